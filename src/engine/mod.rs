@@ -371,6 +371,7 @@ impl Engine {
                 omits_stale_quorum: true,
                 decides_as_0_13: true,
                 doubts_unheard_primary: true,
+                late_observers_abstain: true,
                 ..PlaneState::default()
             },
             last_primary: PrimaryHistory {

@@ -52,6 +52,10 @@ pub(super) struct PlaneState {
     /// earlier checkpoints, where that was an outage.
     #[serde(default)]
     pub(super) doubts_unheard_primary: bool,
+    /// Whether an observer abstains while its report is late. It is false only in earlier checkpoints, where
+    /// that counted as a vote against the node.
+    #[serde(default)]
+    pub(super) late_observers_abstain: bool,
     /// See `Engine::defer_evaluations`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) defers_evaluations: bool,

@@ -504,6 +504,34 @@ fn failure_needs_a_quorum_of_observers_and_received_wal_vetoes_it() {
 }
 
 #[test]
+fn late_reports_that_saw_the_primary_do_not_fail_it() {
+    let probe = PeerProbe {
+        node: "n1".into(),
+        answered: Some(Span::millis(50)),
+        unasked: None,
+        round_trip: Some(Span::millis(1)),
+        resource_runs: Some(true),
+        closed: false,
+        is_pending: false,
+    };
+    // The primary's reports stop first. It sends no WAL, but answers every probe.
+    for later_reports in [0, 3, 20] {
+        let mut world = World::steady(Strategy::Automatic);
+        for _ in 0..=later_reports {
+            for node in ["n2", "n3"] {
+                let mut report = NodeReport { peers: vec![probe.clone()], ..report(node) };
+                report.resource.upstream_age = Some(Span::secs(5));
+                world.receive(report);
+            }
+            world.pass(100);
+        }
+        world.pass(3_000);
+        assert_eq!(world.orders(), [""; 0], "{later_reports}");
+        assert_eq!(world.engine.view().nodes[0].verdict, Verdict::Suspect);
+    }
+}
+
+#[test]
 fn a_restarted_plane_resumes_the_run() {
     let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::detector::Silence;
 use super::node::NodeEvidence;
+use crate::engine::parts::PlaneState;
 use crate::model::topology::Cluster;
 use crate::model::{NodeId, Span, Timestamp};
 
@@ -36,8 +37,10 @@ impl crate::engine::handlers::Evidence<'_> {
     }
 }
 
-/// Whether each observer sees `node`. Observers without a fresh report or a first result are left out.
-pub(crate) fn votes(
+/// Whether each observer sees `node`. Observers without a fresh report or a first result are left out,
+/// and so are those that saw it in their last report and are late with the next.
+pub(in crate::engine) fn votes(
+    plane: &PlaneState,
     cluster: &Cluster,
     nodes: &BTreeMap<NodeId, NodeEvidence>,
     node: &NodeId,
@@ -56,16 +59,25 @@ pub(crate) fn votes(
         if age > OBSERVER_STALE.max(Span(evidence.detector.interval().unwrap_or_default().0 * 3)) {
             continue;
         }
-        // Add the age of the report to the ages in it.
-        let fresh = |then: Option<Span>, limit: Span| then.is_some_and(|t| t + age < limit);
         let probe = report.peers.iter().find(|p| p.node == *node);
         let pace = evidence.detector.interval().unwrap_or_default();
         let stale = PROBE_STALE.max(Span(pace.0 * 5 / 2));
-        let answers = probe.is_some_and(|p| fresh(p.silence(), stale));
-        let receives = report.resource.receiving_from.as_ref() == Some(node)
-            && fresh(report.resource.upstream_age, WAL_STALE);
+        // Whether the probe and the WAL still show the node, this long after the report.
+        let signs_after = |elapsed: Span| {
+            let fresh = |then: Option<Span>, limit: Span| then.is_some_and(|t| t + elapsed < limit);
+            let answers = probe.is_some_and(|p| fresh(p.silence(), stale));
+            let receives = report.resource.receiving_from.as_ref() == Some(node)
+                && fresh(report.resource.upstream_age, WAL_STALE);
+            (answers, receives)
+        };
+        let (answers, receives) = signs_after(age);
+        let sees = answers || receives;
+        // Once its next report is due, the observer's silence says nothing about the node.
+        if plane.late_observers_abstain && !sees && signs_after(age.min(pace)) != (false, false) {
+            continue;
+        }
         if receives || !probe.is_some_and(|p| p.is_pending && !p.closed) {
-            votes.push((observer.node_id.clone(), answers || receives));
+            votes.push((observer.node_id.clone(), sees));
         }
     }
     votes

@@ -250,7 +250,7 @@ impl Assessor<'_> {
         for node in ids {
             let is_primary = primary.as_ref() == Some(&node);
             let votes = || {
-                let votes = observers::votes(self.cluster, self.nodes, &node, now);
+                let votes = observers::votes(self.plane, self.cluster, self.nodes, &node, now);
                 observers::one_a_host(
                     votes,
                     self.cluster,
@@ -308,7 +308,7 @@ impl Assessor<'_> {
                 why if why.is_empty() => format!("{node}: {} → {}", from.word(), to.word()),
                 why => format!("{node}: {} → {}: {why}", from.word(), to.word()),
             };
-            let votes: Vec<_> = observers::votes(self.cluster, self.nodes, &node, now);
+            let votes: Vec<_> = observers::votes(self.plane, self.cluster, self.nodes, &node, now);
             let phi = self.nodes[&node].phi_milli(now);
             self.evidence().note(
                 decision,
@@ -391,7 +391,9 @@ impl Assessor<'_> {
         };
         let evidence = &self.nodes[&primary];
         let sees = |of: &NodeId| {
-            observers::votes(self.cluster, self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
+            observers::votes(self.plane, self.cluster, self.nodes, of, self.now)
+                .iter()
+                .any(|(_, sees)| *sees)
         };
         // A plane that started during a partition knows no less than one that lost the primary in it.
         let is_unheard = self.plane.doubts_unheard_primary

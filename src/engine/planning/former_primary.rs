@@ -4,6 +4,7 @@ use super::plans::PlanRequest;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::evidence::observers;
 use crate::engine::handlers::{Automation, Evidence};
+use crate::engine::parts::PlaneState;
 use crate::engine::rules;
 use crate::model::topology::Strategy;
 use crate::model::view::Phase;
@@ -14,14 +15,14 @@ const RECOVERY_MAX: Span = Span::secs(20);
 
 impl Evidence<'_> {
     /// Whether the former primary's agent has stepped down, is still reachable, and has its data.
-    fn may_supply_wal(&self, former: &NodeId) -> bool {
+    fn may_supply_wal(&self, former: &NodeId, plane: &PlaneState) -> bool {
         let has_data = self.report(former).is_none_or(|report| {
             Some(&report.member) == self.durable.holder.as_ref()
                 && report.data.system.is_some()
                 && report.data_fault.is_none()
         });
         let is_seen = || {
-            observers::votes(self.cluster, self.nodes, former, self.now)
+            observers::votes(plane, self.cluster, self.nodes, former, self.now)
                 .iter()
                 .any(|(_, sees)| *sees)
         };
@@ -46,7 +47,7 @@ impl Automation<'_> {
             && self.evidence().database().fetches
             && !self.evidence().shares_traffic()
             && self.planner().draft(request).is_ok_and(|plan| !plan.loss.within(0));
-        if !is_lossy || !self.evidence().may_supply_wal(former) {
+        if !is_lossy || !self.evidence().may_supply_wal(former, self.plane) {
             // The time goes on, or each failed attempt to resume would extend the wait.
             return false;
         }

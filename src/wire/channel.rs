@@ -115,8 +115,8 @@ fn lazy_channel(
             Ok::<_, NotConnected>(TokioIo::new(credentials.revocable(tls, |tls| tls.get_ref().1)))
         }
     });
-    let endpoint = minded(endpoint.connect_timeout(Duration::from_secs(1)));
-    Ok(endpoint.connect_with_connector_lazy(connector))
+    // Each step above has a timeout. One of tonic's would not say that nothing was sent.
+    Ok(minded(endpoint).connect_with_connector_lazy(connector))
 }
 
 /// A client of one server, or of whichever of several planes leads. The constructors take their

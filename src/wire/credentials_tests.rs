@@ -102,3 +102,22 @@ fn remaining_validity_is_reported_in_readable_steps() {
     }
     assert_eq!(coarse(i64::MAX), Span(u64::MAX));
 }
+
+#[tokio::test]
+async fn a_slow_handshake_does_not_count_as_a_request_that_was_sent() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = authority("root", 9_000, None);
+    let files = install(directory.path(), &root, &root, &params("ann", 24));
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let client = crate::wire::Client::new(&address, "plane", &files).unwrap();
+    // Each step of connecting starts late, as on an overloaded host.
+    tokio::spawn(async {
+        loop {
+            std::thread::sleep(Duration::from_millis(200));
+            tokio::task::yield_now().await;
+        }
+    });
+    let error = client.send::<()>("call", &(), HOUR).await.unwrap_err();
+    assert!(error.unreachable && !error.outcome_unknown, "{error}");
+}

@@ -35,8 +35,7 @@ impl Plane {
         let is_new = peers != engine.peers().cloned().unwrap_or_default();
         self.controller.links = links;
         if is_new {
-            let decision = self.controller.input(self.now(), os::wall(), Input::Peers(peers));
-            self.settle(decision);
+            self.input(Input::Peers(peers));
         }
         if loss > self.observed.last_loss {
             self.observed.last_loss = loss;

@@ -371,7 +371,7 @@ fn take_history(h: &History) -> Result<Outcome> {
     let approval = approve(&identity, signed.order.digest(), &signed.order.reason)?;
     signed.approvals.push(approval);
     if let Some(path) = &h.sign {
-        return signed.write(path, "history");
+        return signed.write(path, "accept-data");
     }
     let words = signed.order.words();
     let order = PersonOrder::History { order: signed.order, approvals: signed.approvals };

@@ -19,7 +19,7 @@ pub(super) fn run(Arguments { name }: &Arguments) -> Result<Outcome> {
     say!("{token}");
     eprintln!(
         "The token is stored nowhere, so keep it now. Add this line to the identities in \
-         allowlist.yaml, then run `quorate reload`:\n  - {{name: {}, roles: [service], token_hash: \"{}\"}}",
+         allowlist.yaml, then run `quorate config apply`:\n  - {{name: {}, roles: [service], token_hash: \"{}\"}}",
         serde_json::json!(name),
         token::hash(&token)
     );

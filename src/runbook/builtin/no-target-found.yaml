@@ -31,7 +31,7 @@ steps:
   - id: relax
     title: Relax the constraint
     task: |
-      Edit policy.yaml on every host, and restart the control plane and the agents.
+      Edit policy.yaml, and apply the change with `quorate config apply`.
       A higher lag or loss limit can lose commits. Less capacity can overload the new primary.
       Do not relax data residency without compliance. Restore the policy afterwards.
   - id: failover

@@ -2,10 +2,6 @@
 
 use std::fmt::Write as _;
 
-use clap::CommandFactory as _;
-
-use super::Arguments;
-
 /// The visible commands, in the order of the help and of the reference.
 pub(super) const GROUPS: [(&str, &[&str]); 10] = [
     ("Inspect", &["console", "attach", "status", "regions", "resilience", "why", "verify"]),
@@ -58,13 +54,13 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
 const EVERYDAY: [(&str, &[&str]); 4] = [
     ("Set up", &["attach", "init", "install", "doctor"]),
     ("Inspect", &["console", "status", "why", "audit"]),
-    ("Respond", &["switchover", "approve", "execute", "runbook", "incident"]),
+    ("Respond", &["switchover", "plan", "approve", "execute", "runbook", "incident"]),
     ("Maintain", &["hold", "resume", "node", "settings", "config", "backup", "restore", "upgrade"]),
 ];
 
 /// The definition with a help that lists `groups`. clap has no headings for subcommands.
 fn listing(groups: &[(&str, &[&str])], end: &str) -> clap::Command {
-    let command = Arguments::command();
+    let command = super::definition();
     let mut list = String::new();
     for (heading, names) in groups {
         let _ = writeln!(list, "{heading}:");
@@ -99,6 +95,7 @@ pub(super) fn whole(arguments: &[std::ffi::OsString]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::Arguments;
 
     #[test]
     fn every_visible_command_is_in_one_group() {

@@ -11,9 +11,10 @@ use super::help;
 const TABLE: &str = "\n| Argument | Meaning |\n|---|---|\n";
 
 /// The options that the reference explains once, with a command that has them.
-const COMMON: [(&str, &str, &[&str]); 3] = [
+const COMMON: [(&str, &str, &[&str]); 4] = [
     ("Connection", "status", &["identity", "context", "plane", "cluster"]),
     ("Output", "status", &["output"]),
+    ("Message", "hold", &["output"]),
     ("Display", "console", &["theme", "keymap", "ascii", "read-only"]),
 ];
 

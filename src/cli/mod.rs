@@ -45,6 +45,7 @@ mod manual;
 #[cfg(test)]
 mod manual_tests;
 mod member;
+mod messages;
 mod node;
 mod notify;
 mod output;
@@ -79,7 +80,7 @@ mod workload_tests;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{FromArgMatches as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::access::Verdict;
 
@@ -339,6 +340,11 @@ enum Command {
     Completions(manual::CompletionsArguments),
 }
 
+/// The whole command line, for parsing, the help, the man pages and the completions.
+fn definition() -> clap::Command {
+    messages::with_option(Arguments::command(), "")
+}
+
 /// The result of a command, which determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -373,8 +379,9 @@ pub fn main() -> ExitCode {
         output::line(help.trim_end());
         return ExitCode::SUCCESS;
     }
-    let arguments =
-        Arguments::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|e| e.exit());
+    let matches = help::command().get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|e| e.exit());
+    messages::begin(&matches);
     if arguments.command.as_ref().is_some_and(Command::runs_on_server)
         && let Err(why) = crate::os::require_linux("this command")
     {
@@ -466,6 +473,7 @@ pub fn main() -> ExitCode {
         Some(Command::Lab(arguments)) => lab::run(arguments),
         None => console::alone(&arguments.alone),
     };
+    messages::finish();
     match result {
         Ok(Outcome::Done) => ExitCode::SUCCESS,
         Ok(Outcome::Usage) => ExitCode::from(2),

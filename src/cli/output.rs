@@ -106,6 +106,9 @@ impl Kind {
 
 /// Prints a line. A closed pipe ends the program quietly; any other failure ends it with code 1.
 pub(super) fn line(text: &str) {
+    if super::messages::collect(text) {
+        return;
+    }
     match writeln!(std::io::stdout(), "{text}") {
         Ok(()) => {}
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),

@@ -1,6 +1,6 @@
 //! Takes a plan from the request through its confirmation to its result, for every command that executes one.
 
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::io::{BufRead as _, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -270,8 +270,7 @@ pub(super) async fn confirm_and_run(
 }
 
 pub(super) fn prompt(question: &str) -> Result<String> {
-    print!("{question} (Enter alone cancels): ");
-    std::io::stdout().flush()?;
+    eprint!("{question} (Enter alone cancels): ");
     let mut line = String::new();
     std::io::stdin().lock().read_line(&mut line)?;
     match line.trim() {

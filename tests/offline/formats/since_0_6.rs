@@ -99,3 +99,11 @@ fn every_metric_is_still_documented() {
     let missing: Vec<_> = names.filter(|name| !manual.contains(name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
+
+#[test]
+fn a_message_is_text_in_a_pipe_unless_json_is_requested() {
+    let files = samples().into_iter().next().unwrap();
+    let line = ["audit", "verify", "--file", "audit.jsonl", "--output", "json"];
+    let json: Value = serde_json::from_str(&quorate(files.path(), &line)).unwrap();
+    assert_eq!(json["message"], quorate(files.path(), &line[..4]).trim_end());
+}

@@ -424,7 +424,32 @@ def mishaps(site):
     _make_primary(site, db1)
     vote.run("quorate reload --reason test")
     writer.longest_gap()
-    writer.check(db1)
+    _replace_plane(site, db1, writer)
+    writer.check(db2)
+
+
+def _replace_plane(site, operator, writer):
+    """The steps of docs/respond/recovery.md, for a host that also had the witness."""
+    print("  Replacing the only plane", flush=True)
+    site.hosts["vote"].cut()
+    [vote] = site.boot(vote=3)
+    operator.exports = ["export QUORATE_IDENTITY=o/users/oncall"]
+    operator.run("""quorate config export current
+        rm -f o/plane/rbac.yaml
+        cp current/*.yaml o/plane/
+        cp o/authority/ca.pem o/plane/plane/
+        quorate pki renew o/plane --dir o
+        scp -qr quorate_*.deb o/plane o/nodes/vote 10.0.0.3:""")
+    vote.run("apt-get install -y --no-install-recommends ./quorate_*.deb && quorate install plane --yes")
+    until("the new plane", lambda: "audit_broken" in _codes(operator))
+    operator.run("quorate config apply current --reason test")
+    vote.run("quorate install vote --yes")
+    operator.run("quorate node readmit vote")
+    operator.run("quorate audit accept-loss --reason test")
+    site.healthy()
+    _gap("the new plane", writer, 3)
+    operator.run("quorate switchover --to db2 --confirm db1 --reason test")
+    writer.longest_gap()
 
 
 def patroni(site):

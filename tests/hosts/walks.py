@@ -35,11 +35,20 @@ def _gap(what, writer, limit):
     assert seconds <= limit, f"the limit is {limit} s"
 
 
+def _once_eligible(operator, command):
+    """A standby is healthy as soon as it streams, but is a target only once it has caught up."""
+    def accepted():
+        code, text = operator.attempt(command)
+        assert code == 0 or code == 3 and "not eligible" in text, f"{command} exited {code}:\n{text}"
+        return code == 0 and text
+    return until(f"the target of {command}", accepted, 30)
+
+
 def _make_primary(site, host):
     operator, primary = next(iter(site.hosts.values())), site.healthy()
     if primary is not host:
         operator.run("quorate reset-limits --reason test")
-        operator.run(f"quorate switchover --to {host.name} --confirm {primary.name} --reason test")
+        _once_eligible(operator, f"quorate switchover --to {host.name} --confirm {primary.name} --reason test")
     until(f"{host.name} to be the primary", lambda: site.healthy() is host)
     operator.run("quorate reset-limits --reason test")
 

@@ -146,7 +146,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 /// A single-threaded runtime: each event causes one wakeup and no handoff between threads.
 pub(super) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()
+    crate::os::threads::local_runtime()
 }
 
 pub(super) fn need_terminal() -> Result<()> {
@@ -172,7 +172,7 @@ pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
     let (stage, incidents) = mpsc::channel(4);
     let decision = {
         let directory = directory.clone();
-        std::thread::spawn(move || {
+        crate::os::threads::spawn("demo", move || {
             super::demo::run(&directory, lab_options, &program, &steps, incidents)
         })
     };

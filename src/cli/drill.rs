@@ -263,7 +263,7 @@ fn scripted(runner: &mut Runner, drill: Drill) -> Result<DrillReport> {
             identity = runner.prepare(&drill, |_| {}) => identity?,
             _ = inputs.recv() => return Err(eyre!("stopped before the drill began")),
         };
-        Ok(runner.play(drill, &identity, &mut inputs, |_| {}).await?)
+        Ok(Box::pin(runner.play(drill, &identity, &mut inputs, |_| {})).await?)
     })
 }
 
@@ -293,7 +293,7 @@ fn guided(
                 shown = progress;
             }
         };
-        let report = runner.play(drill, &identity, &mut inputs, show).await?;
+        let report = Box::pin(runner.play(drill, &identity, &mut inputs, show)).await?;
         let last = DrillProgress { report: report.clone(), question: None, ..shown };
         let _ = steps.send(Ok(Step::Drill(Box::new(last)))).await;
         // Dropping the sender would tell the console that the runner has failed.
@@ -302,7 +302,7 @@ fn guided(
     };
     let (background, foreground) = (super::runtime()?, super::console::runtime()?);
     std::thread::scope(|scope| {
-        let working = scope.spawn(|| background.block_on(work));
+        let working = crate::os::threads::spawn_in(scope, "drill", || background.block_on(work));
         let shown = foreground.block_on(console::run(Source::Drill(inbox, sender), options));
         if !working.is_finished() {
             // The terminal may be gone, and the lab still has to be removed.

@@ -515,7 +515,7 @@ impl Command {
 }
 
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
+    crate::os::threads::pool("worker", 2)
 }
 
 fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
@@ -528,7 +528,7 @@ fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
     use crate::agent::runtime::{StartError, run};
     // One thread runs the lease and the network, and another the database, so a hung data disk
     // cannot delay a vote and an idle node has no cross-thread wakeups.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = crate::os::threads::local_runtime()?;
     match runtime.block_on(run(config)) {
         // The systemd unit restarts the agent after any exit except this one.
         Err(StartError::Released(why)) => {

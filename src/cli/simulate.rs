@@ -285,7 +285,7 @@ pub(super) fn dealt(
             // Whole groups of seeds that share a warmed-up cluster stay together.
             let mut own = seeds.clone().filter(move |seed| (seed / 50) % workers == w);
             let (play, played) = (&play, &played);
-            scope.spawn(move || play(&mut own, played))
+            crate::os::threads::spawn_in(scope, "simulation", move || play(&mut own, played))
         };
         let handles: Vec<_> = (0..workers).map(worker).collect();
         handles.into_iter().flat_map(|h| h.join().unwrap_or_default()).collect()
@@ -448,7 +448,9 @@ fn run_seeds(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> 
                 }
             }
         };
-        let handles: Vec<_> = (0..workers).map(|_| scope.spawn(worker)).collect();
+        let handles: Vec<_> = (0..workers)
+            .map(|_| crate::os::threads::spawn_in(scope, "simulation", worker))
+            .collect();
         handles.into_iter().filter_map(|h| h.join().ok()).collect()
     });
     let total = |f: fn(&Sum) -> u64| sums.iter().map(f).sum::<u64>();

@@ -173,7 +173,7 @@ fn with_term(
         let (_working, done) = std::sync::mpsc::channel::<()>();
         let own = &term;
         let interval = client.config().lease / 5;
-        scope.spawn(move || {
+        crate::os::threads::spawn_in(scope, "etcd-lease", move || {
             let is_due =
                 || done.recv_timeout(interval) == Err(std::sync::mpsc::RecvTimeoutError::Timeout);
             while is_due() && own.renew().is_ok() {}

@@ -68,7 +68,7 @@ impl Account {
             return Ok(work());
         }
         std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().stack_size(8 << 20);
+            let thread = super::threads::named("as-user");
             let work = || {
                 super::sys::switch_thread_to(self.uid, self.gid(), &self.groups).map(|()| work())
             };

@@ -26,6 +26,7 @@ pub mod stillness;
 #[cfg_attr(target_os = "linux", path = "sys/linux.rs")]
 #[cfg_attr(not(target_os = "linux"), path = "sys/other.rs")]
 pub(crate) mod sys;
+pub(crate) mod threads;
 
 pub use alarm::{Alarm, Timer};
 pub use hangup::Hangup;
@@ -115,21 +116,14 @@ pub(crate) fn on_own_thread<F: Future<Output = ()>>(
     name: &str,
     run: impl FnOnce() -> F + Send + 'static,
 ) -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(run())).map(drop)
+    let runtime = threads::local_runtime()?;
+    threads::named(name).spawn(move || runtime.block_on(Box::pin(run()))).map(drop)
 }
 
 /// The runtime that all of a process's clusters share for work that no decision waits for.
 pub(crate) fn background() -> std::io::Result<tokio::runtime::Handle> {
-    use tokio::runtime::{Builder, Runtime};
-    static RUNTIME: std::sync::LazyLock<std::io::Result<Runtime>> =
-        std::sync::LazyLock::new(|| {
-            Builder::new_multi_thread()
-                .worker_threads(2)
-                .thread_name("background")
-                .enable_all()
-                .build()
-        });
+    static RUNTIME: std::sync::LazyLock<std::io::Result<tokio::runtime::Runtime>> =
+        std::sync::LazyLock::new(|| threads::pool("background", 2));
     RUNTIME.as_ref().map(|runtime| runtime.handle().clone()).map_err(std::io::Error::other)
 }
 

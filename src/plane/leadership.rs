@@ -131,7 +131,7 @@ impl Candidate {
         let own = Arc::clone(term);
         let state = self.state.clone();
         let planes = self.planes.clone();
-        std::thread::spawn(move || {
+        crate::os::threads::spawn("etcd-upkeep", move || {
             let mut upkeep = Upkeep::new(Arc::clone(&own), state);
             let mut logged = None;
             while own.check().is_ok() {

@@ -54,7 +54,9 @@ async fn verify(clusters: &Clusters, id: &ClusterId) -> Result<String> {
         if let Some(obstacle) = obstacles(&ends).first() {
             bail!("link {name}: {obstacle}");
         }
-        tables.extend(compare(pairs, &ends, true).await?.into_iter().map(|table| (name, table)));
+        tables.extend(
+            Box::pin(compare(pairs, &ends, true)).await?.into_iter().map(|table| (name, table)),
+        );
     }
     let worst =
         tables.iter().max_by_key(|(_, table)| (table.differing.len(), table.changing.len()));

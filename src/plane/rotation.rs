@@ -156,7 +156,7 @@ impl Rotator {
         state.keys.switch_to(key);
         // Not a blocking task, which would delay a shutdown.
         let (done, result) = oneshot::channel();
-        std::thread::spawn(move || {
+        crate::os::threads::spawn("rotation", move || {
             let one = |id| -> Result<u64, Box<dyn std::error::Error>> {
                 recorder::reencrypt(&state.of(&id), &state.keys)?;
                 Ok(state.open(&id)?.reencrypt_rows(|| std::thread::sleep(PAUSE))?)

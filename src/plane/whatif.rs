@@ -144,7 +144,7 @@ async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Option<T> + Send + 'static,
 ) -> Option<T> {
     let (done, result) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("simulation".into()).spawn(move || {
+    let thread = os::threads::named("simulation").spawn(move || {
         // If the priority cannot be lowered, the pauses still limit the CPU use.
         let _ = rustix::process::nice(nice);
         let _ = done.send(work());

@@ -8,7 +8,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tracing::Instrument as _;
 
@@ -52,9 +52,8 @@ pub(super) struct Place {
 impl Pool {
     fn new(name: &str, jobs_per_core: usize, patience_ms: u64, nice: i32) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from).clamp(2, 8);
-        let threads = Builder::new_current_thread()
+        let threads = crate::os::threads::local_builder()
             .thread_name(name)
-            .thread_stack_size(8 << 20)
             .max_blocking_threads(THREADS_MAX)
             .on_thread_start(move || _ = rustix::process::nice(nice))
             .build();

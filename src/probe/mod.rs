@@ -74,11 +74,11 @@ impl Prober {
             }
         };
         let trackers: Shared = Arc::new(Mutex::new(probes.iter().map(tracker).collect()));
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = os::threads::local_runtime()?;
         for (index, probe) in probes.iter().enumerate() {
             runtime.spawn(run(probe.clone(), index, Arc::clone(&trackers)));
         }
-        std::thread::Builder::new().name("probes".into()).spawn(move || {
+        os::threads::named("probes").spawn(move || {
             let _ = runtime.block_on(stopped);
             runtime.shutdown_background();
         })?;

@@ -60,7 +60,7 @@ pub fn serve(
     answer: impl Fn(&Uri) -> Reply + Clone + Send + 'static,
 ) -> std::io::Result<()> {
     listener.set_nonblocking(true)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = crate::os::threads::local_runtime()?;
     let serve = async move {
         // The listener is valid and non-blocking, so this should not fail.
         let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
@@ -95,7 +95,7 @@ pub fn serve(
             });
         }
     };
-    std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(serve))?;
+    crate::os::threads::named(name).spawn(move || runtime.block_on(serve))?;
     Ok(())
 }
 

@@ -99,7 +99,7 @@ impl Postgres {
         given: Option<SecretString>,
     ) -> Result<Self, String> {
         let Login { host, port, .. } = login;
-        Self::open(login, given)
+        Box::pin(Self::open(login, given))
             .await
             .map_err(|why| format!("cannot connect to {host}:{port}: {why}"))
     }

@@ -158,7 +158,7 @@ impl Resolver {
         let resolver = self.clone();
         let host = host.to_owned();
         let began = Instant::now();
-        let thread = std::thread::Builder::new().name("resolver".into()).spawn(move || {
+        let thread = crate::os::threads::named("resolver").spawn(move || {
             let found = (resolver.lookup)(&host);
             resolver.finish(host, found, began.elapsed(), done);
         });

@@ -179,3 +179,23 @@ fn the_printed_rules_are_the_rules_in_force() {
     sorted.dedup();
     assert_eq!(sorted.len(), numbers.len(), "a rule's number is used once");
 }
+
+#[test]
+fn threads_and_runtimes_are_built_with_a_stated_stack_size() {
+    let may_build = |path: &Path| {
+        // `runbook` is above `os`, and states its own size.
+        path.ends_with("os/threads.rs")
+            || path.ends_with("runbook/expression.rs")
+            || path.to_string_lossy().ends_with("tests.rs")
+    };
+    for (path, text) in sources().iter().filter(|(path, _)| !may_build(path)) {
+        let program = text.split("#[cfg(test)]\nmod tests").next().unwrap();
+        for builder in ["thread::Builder::new", "new_current_thread", "new_multi_thread"] {
+            assert!(
+                !program.contains(builder),
+                "{} has {builder}: use os::threads",
+                path.display()
+            );
+        }
+    }
+}

@@ -139,7 +139,7 @@ fn watch(deadline: &Arc<Deadline<Folders>>, state_dir: &Path) {
         );
         let _ = std::fs::write(evidence(state_dir), text);
         // A log that blocks must not delay the next deadline.
-        let _ = std::thread::Builder::new().spawn(move || {
+        let _ = os::threads::named("guard").spawn(move || {
             let survivors = remaining.len();
             tracing::error!(
                 killed,

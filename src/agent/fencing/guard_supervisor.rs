@@ -78,7 +78,7 @@ impl Keeper {
             done: guarded.then_some(Order { number: 0, until: armed }),
             told,
         };
-        std::thread::Builder::new().name("guard-keeper".into()).spawn(move || work.run())?;
+        os::threads::named("guard-keeper").spawn(move || work.run())?;
         let pending = std::collections::VecDeque::new();
         Ok(Self { order, kept, pending, guarded, waits })
     }
@@ -178,7 +178,7 @@ impl Work {
     fn wake_on_guard_exit(&self) {
         let Some(ended) = self.guard.as_ref().and_then(Guard::wait_for_end) else { return };
         let order = Arc::clone(&self.order);
-        let _ = std::thread::Builder::new().name("guard-end".into()).spawn(move || {
+        let _ = os::threads::named("guard-end").spawn(move || {
             ended();
             // Take the lock, so that the wakeup is not lost between the supervisor's check and its
             // wait.

@@ -215,7 +215,7 @@ impl ManagedServer {
                 server.with(|known| known.addresses = found.iter().map(|at| at.ip()).collect());
             }
         };
-        if literal { resolve() } else { drop(std::thread::Builder::new().spawn(resolve)) }
+        if literal { resolve() } else { drop(os::threads::named("resolver").spawn(resolve)) }
     }
 
     /// What listens in the server's place.

@@ -24,7 +24,7 @@ impl Fence {
     pub fn start(managed: ManagedServer) -> std::io::Result<Self> {
         let fence = Self(Arc::new(Deadline::new()?));
         let deadline = Arc::clone(&fence.0);
-        std::thread::Builder::new().name("self-fence".into()).spawn(move || {
+        os::threads::named("self-fence").spawn(move || {
             loop {
                 let (at, ()) = deadline.passed(|| ());
                 let server = managed.server().map(|s| s.process);

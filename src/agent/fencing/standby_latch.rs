@@ -54,9 +54,7 @@ impl Latch {
     fn try_in_time(self) -> Tried {
         let (done, told) = std::sync::mpsc::channel();
         // If the thread cannot be started, the result is `NotSet`.
-        let _ = std::thread::Builder::new()
-            .name("latch".into())
-            .spawn(move || done.send(self.try_now()));
+        let _ = os::threads::named("latch").spawn(move || done.send(self.try_now()));
         told.recv_timeout(SET_WITHIN).unwrap_or(Tried::NotSet)
     }
 

@@ -61,7 +61,7 @@ impl Rooms {
         };
         if let Some((data_dir, server)) = data_dir.clone().zip(server.cloned()) {
             let shared = Arc::downgrade(&disks.copies);
-            std::thread::Builder::new().name("copies".into()).spawn(move || {
+            os::threads::named("copies").spawn(move || {
                 let mut search = copies::Search::default();
                 let others = copies::Neighbour::all(&cluster, &me);
                 loop {
@@ -74,7 +74,7 @@ impl Rooms {
             })?;
         }
         let (shared, stale) = (Arc::downgrade(&disks.rooms), Arc::downgrade(&disks.stale));
-        std::thread::Builder::new().name("rooms".into()).spawn(move || {
+        os::threads::named("rooms").spawn(move || {
             loop {
                 std::thread::sleep(CHECK_INTERVAL);
                 credentials.look();

@@ -47,8 +47,7 @@ async fn apart<T: Send + 'static>(
         let turn = turns.acquire().await.ok()?;
         let work = move || {
             let _turn = turn;
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+            let runtime = crate::os::threads::local_runtime().ok()?;
             runtime.block_on(async { timeout(WORK_MAX, work()).await.ok() })
         };
         tokio::task::spawn_blocking(work).await.ok()?

@@ -197,19 +197,14 @@ pub(super) fn start(
     let places = Arc::new(Semaphore::new(places.min(CONNECTIONS_MAX)));
     let failed = |e: std::io::Error| format!("cannot start the Sentinel endpoint: {e}");
     listener.set_nonblocking(true).map_err(failed)?;
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let runtime = os::threads::local_runtime().map_err(failed)?;
     let entered = runtime.enter();
     let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
     drop(entered);
     let serve = async move {
         tokio::join!(endpoint.watch_topology(), accept(&listener, &endpoint, tls, places));
     };
-    std::thread::Builder::new()
-        .name("sentinel".into())
-        .spawn(move || runtime.block_on(serve))
-        .map(drop)
-        .map_err(failed)
+    os::threads::named("sentinel").spawn(move || runtime.block_on(serve)).map(drop).map_err(failed)
 }
 
 async fn accept(

@@ -116,7 +116,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
             return Ok(Outcome::Refused);
         }
         match arguments.begin {
-            Some(_) => begin(&config, &look, arguments.at_next_stop).await,
+            Some(_) => Box::pin(begin(&config, &look, arguments.at_next_stop)).await,
             None => Ok(Outcome::Done),
         }
     })

@@ -178,7 +178,7 @@ async fn adopt(config: &AgentConfig) -> Result<Outcome> {
         Ok(found) => {
             super::list("Warnings:", &found.beware);
             say!("Restarting the server.");
-            adopt::begin(config, &found, false).await
+            Box::pin(adopt::begin(config, &found, false)).await
         }
         Err(missing) => {
             super::list(

@@ -166,7 +166,7 @@ impl Named {
         let identity = self.person.identity()?;
         let other =
             async |id: &ClusterId| open(&identity.for_cluster(id.clone()), &self.name).await;
-        pairs(open(&identity, &self.name).await?, peer, other).await
+        Box::pin(pairs(open(&identity, &self.name).await?, peer, other)).await
     }
 }
 

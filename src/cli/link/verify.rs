@@ -17,7 +17,7 @@ pub(super) async fn run(
     let ends = describe(&pairs).await?;
     refuse_any(obstacles(&ends))?;
     warn(&ends);
-    let tables = compare(pairs, &ends, drains).await?;
+    let tables = Box::pin(compare(pairs, &ends, drains)).await?;
     match Format::or_default(format) {
         Format::Json => output::json(&tables),
         Format::Table => tables.iter().for_each(print),

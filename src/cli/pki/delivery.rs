@@ -338,7 +338,7 @@ async fn deliver(
     delivery: &Delivery,
 ) -> Result<Result<Outcome, NotDone>> {
     let plane = Client::of(identity)?;
-    let (survey, mut chosen) = survey(pki, identity, &plane, task).await?;
+    let (survey, mut chosen) = Box::pin(survey(pki, identity, &plane, task)).await?;
     if pki.revoked_serials().any(|serial| !survey.leader.revoked.contains(&serial)) {
         eprintln!(
             "quorate: warning: this includes earlier revocations that were not delivered. Hint: to \

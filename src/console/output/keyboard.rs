@@ -20,10 +20,8 @@ pub(crate) type Keys = ReceiverStream<(io::Result<Event>, bool)>;
 /// Starts the thread. It ends when the stream is dropped.
 pub(crate) fn read() -> io::Result<Keys> {
     let (sender, receiver) = mpsc::channel(1_024);
-    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    std::thread::Builder::new()
-        .name("keyboard".into())
-        .spawn(move || runtime.block_on(forward(sender)))?;
+    let runtime = crate::os::threads::local_builder().build()?;
+    crate::os::threads::named("keyboard").spawn(move || runtime.block_on(forward(sender)))?;
     Ok(ReceiverStream::new(receiver))
 }
 

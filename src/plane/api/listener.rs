@@ -84,7 +84,7 @@ pub(super) fn serve(
     credentials: Credentials,
     router: Router,
 ) -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = crate::os::threads::local_runtime()?;
     let open = Open::default();
     for (listener, tls) in listeners {
         let _entered = runtime.enter();
@@ -92,7 +92,7 @@ pub(super) fn serve(
         let credentials = tls.then(|| credentials.clone());
         runtime.spawn(accept(listener, credentials, open.clone(), router.clone()));
     }
-    std::thread::Builder::new().name("api".into()).spawn(move || {
+    crate::os::threads::named("api").spawn(move || {
         let _ = rustix::process::nice(10);
         runtime.block_on(std::future::pending::<()>());
     })?;

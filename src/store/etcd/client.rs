@@ -251,8 +251,7 @@ impl Client {
     /// # Errors
     /// If its thread cannot be started.
     pub fn new(config: EtcdConfig, password: Option<SecretString>) -> std::io::Result<Self> {
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime = builder.worker_threads(1).thread_name("etcd").enable_all().build()?;
+        let runtime = crate::os::threads::pool("etcd", 1)?;
         let shared = Shared {
             config,
             password,

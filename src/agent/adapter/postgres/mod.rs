@@ -424,7 +424,7 @@ impl Driver {
             Goal::Stopped(Manner::Kill) => self.kill("kill").await,
             Goal::Stopped(Manner::Graceful) | Goal::HandOver { .. } => self.stop_gracefully().await,
             Goal::Standby { upstream, may_init } => {
-                return self.stand_by(upstream.as_ref(), *may_init).await;
+                return Box::pin(self.stand_by(upstream.as_ref(), *may_init)).await;
             }
             Goal::Primary { epoch, sync } => {
                 self.recorded()?;

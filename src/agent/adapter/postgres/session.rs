@@ -224,7 +224,7 @@ impl Session {
         if let Some(password) = passfile::password(config, &config.user) {
             settings.password(password);
         }
-        let (client, connection) = bounded(settings.connect(NoTls)).await?;
+        let (client, connection) = bounded(Box::pin(settings.connect(NoTls))).await?;
         let pid = backend_pid(&client).await;
         Ok(Self { pid, may_be_pooled: false, ..Self::over(client, connection).await? })
     }

@@ -82,7 +82,7 @@ impl TimelineGaps {
                 return;
             }
         };
-        self.asks = std::thread::Builder::new().name("archive-numbers".into()).spawn(ask).ok();
+        self.asks = crate::os::threads::named("archive-numbers").spawn(ask).ok();
     }
 }
 

@@ -207,7 +207,7 @@ impl Driver {
                 self.keep_client(client, began).clone()
             }
         };
-        self.while_progressing(Awaited::Backend(client.pid), sql::look(&client)).await
+        self.while_progressing(Awaited::Backend(client.pid), Box::pin(sql::look(&client))).await
     }
 
     /// Awaits a part of a poll until the server stalls, and keeps reporting meanwhile.

@@ -283,7 +283,7 @@ impl Driver {
                     if still.look(&self.setup.programs.running(), 1, os::now()) > STALL_TIMEOUT {
                         return failed(format!("{doing}: {program} stalled for {STALL_TIMEOUT}"));
                     }
-                    self.poll_during_rebuild().await;
+                    Box::pin(self.poll_during_rebuild()).await;
                     let line = lines.borrow_and_update().clone();
                     let passed = os::now().since(began);
                     self.facts.trouble = match progress(&line, passed) {

@@ -124,7 +124,7 @@ impl Driver {
         control: &Control,
     ) -> Done {
         self.rebuilds.admit(&upstream.node, os::now())?;
-        let rewound = self.rewind_or_clone(upstream, history, control).await;
+        let rewound = Box::pin(self.rewind_or_clone(upstream, history, control)).await;
         self.rebuilds.record(&upstream.node, os::now(), rewound)
     }
 

@@ -96,10 +96,23 @@ impl Holder {
     /// Updates the durability warning, and returns whether it changed. `backed` means that enough
     /// standbys have the WAL from before this epoch.
     pub fn doubts(&mut self, found: Option<&Suspicion>, excluded: &[String], backed: bool) -> bool {
+        self.warn(found, None, excluded, backed)
+    }
+    /// Like [`Self::doubts`]. `late_in_boot` is the host's boot id if `found` is only a late poll.
+    pub(crate) fn warn(
+        &mut self,
+        found: Option<&Suspicion>,
+        late_in_boot: Option<&str>,
+        excluded: &[String],
+        backed: bool,
+    ) -> bool {
+        let late_in_boot = late_in_boot.filter(|_| found.is_some());
         let inherited = self.doubt.inherited.clone().filter(|_| !backed);
         let why = found.map(|f| f.why.clone()).or_else(|| inherited.clone());
         let own_log = found.is_some_and(|f| f.own_log);
-        let same = self.doubt.why == why && self.doubt.own_log == own_log;
+        let same = self.doubt.why == why
+            && self.doubt.own_log == own_log
+            && self.doubt.late_in_boot.as_deref() == late_in_boot;
         let known = same && self.doubt.excluded == excluded && self.doubt.inherited == inherited;
         let first = self.unsaid.filter(|_| found.is_some() || backed);
         let waits = self.unsaid.is_some() && first.is_none();
@@ -111,6 +124,7 @@ impl Holder {
             number: (self.doubt.number + 1).max(first.unwrap_or_default()),
             why,
             own_log,
+            late_in_boot: late_in_boot.map(Into::into),
             until: self.doubt.until.filter(|_| inherited.is_some()),
             inherited,
             excluded: excluded.to_vec(),
@@ -148,6 +162,7 @@ impl Holder {
         if before.unsaid.is_some() {
             let why = "the agent restarted and may not have saved an earlier durability warning";
             self.inherits(why.into(), None);
+            self.doubt.late_in_boot = None;
         }
     }
     /// Restores this holder's earlier warning, from this epoch or the one that it resumes from.
@@ -166,6 +181,7 @@ impl Holder {
         if claimed.why.is_some() {
             warning.own_log = claimed.own_log || warning.why.is_some() && warning.own_log;
             warning.why.clone_from(&claimed.why);
+            warning.late_in_boot = None;
         }
     }
     /// The current durability warning.

@@ -34,6 +34,8 @@ pub struct Account {
     unsynchronised: Excluded,
     /// What the database guarantees.
     database: Capabilities,
+    /// The candidate's own late polls in this boot of its host do not count against its WAL.
+    excused_boot: Option<String>,
 }
 
 impl Account {
@@ -58,6 +60,7 @@ impl Account {
             forecast: false,
             unsynchronised,
             database,
+            excused_boot: None,
         }
     }
 
@@ -295,6 +298,16 @@ impl Account {
         self.known_loss()
     }
 
+    /// Whether the candidate may resume although its data loss is unknown: its own late polls since its
+    /// host booted are the only reason, and no granter has more WAL.
+    pub(crate) fn lacks_only_polls(&self, boot: &str) -> bool {
+        let Some(own) = self.own_position() else { return false };
+        let mut positions = self.testimonies.values().filter_map(|reply| reply.position);
+        let excused = Self { excused_boot: Some(boot.into()), ..self.clone() };
+        positions.all(|other| other <= own || ends_within_next_record(other, own))
+            && excused.loss().within(0)
+    }
+
     /// [`Self::loss`], with an estimate that also covers the WAL that these positions prove was written.
     pub(crate) fn loss_knowing(&self, written: impl Iterator<Item = Position>) -> LossAccount {
         let loss = self.loss();
@@ -333,8 +346,12 @@ impl Account {
         let forecast = self.forecast;
         let by_its_log = |basis: Basis| {
             let by = vec![entry.holder.node.clone()];
+            let is_excused = entry.holder == self.candidate
+                && self.excused_boot.is_some()
+                && self.excused_boot == entry.doubt.late_in_boot;
             Some(
                 loss_from_own_wal_warning(entry)
+                    .filter(|_| !is_excused)
                     .unwrap_or_else(|| basis.proves(by, &excluded(entry, None))),
             )
         };
@@ -493,6 +510,16 @@ impl Account {
     pub fn own_position(&self) -> Option<Position> {
         self.testimonies.get(&self.candidate).and_then(|g| g.position)
     }
+}
+
+/// Whether a standby's WAL may exceed a crashed primary's only by an incomplete record. The WAL writer
+/// flushes whole pages, but recovery ends with the last whole record.
+fn ends_within_next_record(standby: Position, primary: Position) -> bool {
+    const PAGE_BYTES: u64 = 8 << 10;
+    const RECORD_BYTES_MAX: u64 = 1 << 20;
+    standby.timeline == primary.timeline
+        && standby.lsn.0.is_multiple_of(PAGE_BYTES)
+        && standby.lsn.bytes_since(primary.lsn) <= RECORD_BYTES_MAX
 }
 
 fn estimated(holder: NodeId, estimate: LagEstimate) -> LossAccount {

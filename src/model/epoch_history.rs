@@ -35,6 +35,9 @@ impl EpochSync {
         }
         if other.doubt.number > self.doubt.number {
             self.doubt = other.doubt.clone();
+        } else if other.doubt.number == self.doubt.number && self.doubt.late_in_boot.is_none() {
+            // A voter of an earlier release saves the warning without this key.
+            self.doubt.late_in_boot.clone_from(&other.doubt.late_in_boot);
         }
     }
 }

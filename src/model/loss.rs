@@ -64,6 +64,9 @@ pub struct Doubt {
     /// Whether the warning also covers the primary's own WAL ([`Suspicion::own_log`]).
     #[serde(default = "yes")]
     pub own_log: bool,
+    /// If a late poll is the warning's only cause: the boot id of the primary's host at that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub late_in_boot: Option<String>,
     /// Why commits from before this epoch may exist only on the primary. Cleared once enough
     /// synchronous standbys have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -69,6 +69,7 @@ pub mod seal;
 pub mod service;
 pub mod share;
 pub mod size;
+pub(crate) mod strain;
 pub mod supervised;
 pub mod text;
 pub mod time;

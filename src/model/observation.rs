@@ -440,6 +440,9 @@ pub struct ResourceFacts {
     /// A recent health check was late because the server waited for a CPU.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub busy: bool,
+    /// Signs that the server or its storage is slow.
+    #[serde(default, skip_serializing_if = "super::strain::Strain::is_default")]
+    pub strain: super::strain::Strain,
     /// A primary's periodic test writes; `None` in another role, and from older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes: Option<super::writes::WriteRecord>,

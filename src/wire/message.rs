@@ -55,6 +55,7 @@ pub enum PeerMessage {
 /// The reply to a `PeerMessage`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "boxing a public variant would break its callers")]
 pub enum PeerReply {
     /// The lease renewal was granted.
     Ack(Ack),

@@ -502,6 +502,7 @@ impl Machine {
         }
         if self.is_unplanned_attempt()
             && !loses_nothing(self.voter.record(), &claim, &win)
+            && !self.late_poll.allows_resuming(claim.account())
             && !planted(Bug::ReclaimsAtAnyLoss)
         {
             // Another node may have been primary and acknowledged commits that are missing here. A

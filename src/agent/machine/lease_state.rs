@@ -315,7 +315,7 @@ impl Machine {
             return;
         };
         let (warning, backed) = (self.resource.doubt.as_ref(), self.resource.backed);
-        if checked && holder.doubts(warning, &self.resource.excluded, backed) {
+        if checked && holder.warn(warning, self.late_poll.flag(), &self.resource.excluded, backed) {
             *renew_at = now;
             output.effects.push(Effect::Report);
         }

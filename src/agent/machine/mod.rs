@@ -20,6 +20,7 @@ mod data;
 mod estimate;
 mod fallback;
 mod fetching;
+mod late_poll;
 mod lease_state;
 mod membership;
 mod reclaim;
@@ -340,6 +341,7 @@ pub struct Machine {
     /// Consecutive claims that too few voters answered in time.
     unanswered: u32,
     stalemate: stalemate::Stalemate,
+    late_poll: late_poll::LatePoll,
     cascade: replica::Cascade,
     estimator: estimate::Estimator,
     upgrading: upgrade::Upgrading,
@@ -424,6 +426,7 @@ impl Machine {
             marked_at: now,
             unanswered: 0,
             stalemate: stalemate::Stalemate::default(),
+            late_poll: late_poll::LatePoll::default(),
             cascade: replica::Cascade::default(),
             estimator: estimate::Estimator::default(),
             upgrading: upgrade::Upgrading::default(),

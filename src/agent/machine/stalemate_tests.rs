@@ -129,3 +129,47 @@ fn repeated_refusals_stop_claims_until_a_voter_has_new_evidence() {
     assert_eq!(claims, 1);
     assert!(machine.tenure().held(at(150_000)).is_some() || machine.record().is_won());
 }
+
+/// Whether n1 resumes after a crash. The voters have a warning with this flag, and n2's WAL ends here.
+fn resumes_after_warning(late_in_boot: Option<&str>, end_of_n2: u64) -> bool {
+    let mut own = record("n1");
+    let warning = crate::model::loss::Doubt {
+        number: 1,
+        why: Some("its settings are unknown".into()),
+        own_log: true,
+        ..Default::default()
+    };
+    own.history[0].doubt = warning;
+    // n2 runs an earlier release, which drops the flag.
+    let history = own.history.clone();
+    own.history[0].doubt.late_in_boot = late_in_boot.map(Into::into);
+    let position = Some(Position { timeline: 2, lsn: Lsn(end_of_n2) });
+    let of_n2 = Testimony { position, history, ..Testimony::default() };
+    let (mut machine, _) = Machine::start(at(0), setup("n1"), own, &Found::default());
+    machine.note_boot("this".into());
+    play(&mut machine, 0, 13_000, &[("n2", 0, of_n2)]);
+    machine.record().last_won().is_some_and(|won| won.epoch > Epoch(2))
+}
+
+#[test]
+fn a_crashed_primary_resumes_if_a_late_poll_in_this_boot_is_its_only_warning() {
+    assert!(resumes_after_warning(Some("this"), 100));
+    assert!(!resumes_after_warning(None, 100), "a lockout or an unsafe setting");
+    assert!(!resumes_after_warning(Some("earlier"), 100), "the host has rebooted");
+    assert!(!resumes_after_warning(Some("this"), 108), "n2 has more WAL");
+    assert!(resumes_after_warning(Some("this"), 8_192), "n2 has a part of the next record");
+}
+
+#[test]
+fn the_voters_learn_when_a_late_poll_stops_being_the_only_warning() {
+    let mut machine = super::tests::holding();
+    machine.note_boot("this".into());
+    let doubt = Some(crate::model::loss::Suspicion { why: "unknown".into(), own_log: true });
+    for (ms, is_late, saved) in [(10, true, Some("this")), (20, false, None)] {
+        machine.note_late_poll(is_late);
+        let resource = Resource { doubt: doubt.clone(), ..super::tests::writable(&machine) };
+        drop(machine.observed(at(ms), resource));
+        drop(machine.wakeup(at(ms + 1)));
+        assert_eq!(machine.record().history[0].doubt.late_in_boot.as_deref(), saved);
+    }
+}

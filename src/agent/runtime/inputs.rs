@@ -145,6 +145,7 @@ impl Agent {
         }
         let now = os::now();
         self.routers.send_modify(|facts| facts.looked = now);
+        self.machine.note_late_poll(self.facts.strain.late_poll);
         let output = self.machine.observed(now, resource);
         self.perform(output);
     }

@@ -83,6 +83,7 @@ const ADAPTER_STOPPED: &str = "the database adapter stopped because of an intern
 
 /// A request from gRPC to the main loop.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "boxing a public variant would break its callers")]
 pub enum Request {
     /// A peer's message.
     Peer(PeerMessage, oneshot::Sender<PeerReply>),
@@ -230,6 +231,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
     let (mut machine, output) =
         Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
+    machine.note_boot(os::processes::boot_id());
     if joins.is_none() && was_adopted_alone(&config.state_dir) {
         machine.adopt_alone();
     }

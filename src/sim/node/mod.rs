@@ -707,6 +707,7 @@ impl World {
         let witness = here.node.role == Role::Witness;
         let resource = ResourceFacts {
             busy: false,
+            strain: Default::default(),
             writes: None,
             corruption: None,
             companion: None,

@@ -311,6 +311,7 @@ impl Driver {
         // Clear these only now: until the stop is proven, the lease holder keeps renewing and would
         // withdraw its durability warning.
         (self.resource.doubt, self.resource.excluded) = (None, vec![]);
+        self.facts.strain.late_poll = false;
         self.downstream.inserted = None;
         self.find_data();
         self.resource.newest_timeline = self.resource.data.line.as_ref().map(|l| l.timeline);

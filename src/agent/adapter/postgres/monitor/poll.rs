@@ -137,23 +137,22 @@ impl Driver {
             &poll,
             Err(LookError::Answered { code, .. }) if code != CANNOT_CONNECT_NOW
         );
-        let failed = poll.is_err();
-        match poll {
+        match &poll {
             Ok(Look::Standby(poll)) => {
                 self.checks.schedule.note_loaded(started, poll.loaded);
                 let received = poll.received.is_some() && !self.archive_may_run();
-                self.note_standby(&poll, poll.exhausted || received);
+                self.note_standby(poll, poll.exhausted || received);
                 self.resource.writable = false;
                 self.server.recovering = self.server.exit.as_ref().map(|(pid, _)| *pid);
-                self.check_standby(&poll).await;
+                self.check_standby(poll).await;
             }
             Ok(Look::Primary(poll)) => {
                 self.checks.schedule.note_loaded(started, poll.loaded);
-                self.note_primary(&poll);
+                self.note_primary(poll);
                 self.resource.written = Some((self.facts.position, started));
                 self.facts.check.ready = Some(took);
                 self.facts.check.deep = self.write_latency();
-                self.check_primary(&poll).await;
+                self.check_primary(poll).await;
             }
             // The server responds, so it is not hung. Keep the last state until it accepts
             // connections again.
@@ -162,7 +161,7 @@ impl Driver {
                 // The time of the last message from the upstream is now unknown.
                 self.facts.upstream_age = None;
                 self.facts.check.live = Some(took);
-                if let LookError::Answered { code, .. } = &error
+                if let LookError::Answered { code, .. } = error
                     && let Some(state) =
                         state_after_error_reply(&self.facts.state, &self.server.seen, code)
                 {
@@ -189,9 +188,9 @@ impl Driver {
                 }
             }
         }
-        if failed {
+        if let Err(error) = &poll {
             self.detect_writable_from_control_file(admits);
-            self.warn_if_unmonitored();
+            self.warn_if_unmonitored(error);
         }
         self.apply_liveness();
     }
@@ -228,7 +227,7 @@ impl Driver {
             if wait.is_overdue() {
                 self.facts.check.live = Some(wait.elapsed());
                 self.facts.upstream_age = None;
-                self.warn_if_unmonitored();
+                self.warn_if_unmonitored(&LookError::Silent);
                 self.apply_liveness();
                 if self.facts.refuses.is_empty() {
                     self.facts.refuses = format!("poll: {}", LookError::Silent);

@@ -85,6 +85,9 @@ pub struct Doubt {
     scope: Option<Scope>,
     #[serde(default)]
     own_log: bool,
+    /// A late poll is the only cause.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_late_poll: bool,
     /// The sessions that may have started with the unsafe value. Empty if saved by an older agent.
     #[serde(default)]
     whose: BTreeSet<RoleAndDatabase>,
@@ -159,6 +162,7 @@ impl Doubt {
         self.whose.extend(&standing.whose);
         self.scope = self.scope.max(standing.scope);
         self.own_log |= standing.own_log;
+        self.is_late_poll = false;
         // The next poll sets a new correction time, which is later than both earlier ones.
         self.state = State::Wrong;
     }
@@ -175,13 +179,34 @@ impl Doubt {
 
     /// Processes one poll. Returns true if the reported warning changed.
     pub fn see(&mut self, sight: &Sample) -> bool {
-        let before = self.suspicion();
+        let before = (self.suspicion(), self.is_late_poll);
         self.step(sight);
+        (self.suspicion(), self.is_late_poll) != before
+    }
+
+    /// Processes a poll that is late. Returns true if the reported warning changed.
+    pub(super) fn see_late_poll(&mut self, late: Wrong) -> bool {
+        let is_only_cause = self.state == State::None || self.is_late_poll;
+        let before = self.suspicion();
+        self.step(&Sample { wrong: vec![late], ..Sample::default() });
+        self.is_late_poll = is_only_cause;
         self.suspicion() != before
+    }
+
+    pub(super) fn is_late_poll(&self) -> bool {
+        self.is_late_poll
+    }
+
+    /// Ends a warning whose only cause is a late poll, because no setting changed meanwhile.
+    pub(super) fn end_late_poll(&mut self) {
+        if self.is_late_poll {
+            *self = Self::none(self.epoch);
+        }
     }
 
     fn step(&mut self, sight: &Sample) {
         if !sight.wrong.is_empty() {
+            self.is_late_poll = false;
             if matches!(self.state, State::None) {
                 self.what.clear();
                 self.whose.clear();

@@ -25,6 +25,7 @@ pub(super) mod reconcile;
 pub(super) mod running;
 mod startup_check;
 pub(super) mod sync_active;
+mod unmonitored;
 
 use std::ops::RangeInclusive;
 

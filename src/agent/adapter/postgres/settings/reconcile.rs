@@ -9,6 +9,7 @@ use super::durability::{Doubt, RoleAndDatabase, Sample, Scope, Wrong};
 use super::exempt::ExemptRoles;
 use super::monitored::{confirmed, guarded, own_settings, strange};
 use super::sync_active::SyncActivation;
+use super::unmonitored::Unmonitored;
 use super::{Moving, overrides, sync_setting};
 use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
 use crate::agent::adapter::postgres::archive::Archive;
@@ -18,7 +19,7 @@ use crate::agent::adapter::postgres::monitor::commit_waits::WAIT_MAX;
 use crate::agent::adapter::postgres::replication::receivers::Connection;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::sql::{PrimaryLook, StandbyLook};
+use crate::agent::adapter::postgres::sql::{LookError, PrimaryLook, StandbyLook};
 use crate::agent::adapter::postgres::{Done, Driver, archive, files, sql};
 use crate::agent::adapter::stalls::Stalls;
 use crate::agent::machine::{Goal, Upstream};
@@ -50,16 +51,12 @@ const UNFILLED_MIN_FREE_BYTES: u64 = 2 << 30;
 /// How long a notice, such as one about a reverted setting, stays on the screen.
 const NOTED_MAX: Span = Span::secs(12);
 
-/// How long polls of a live primary may fail before its settings count as unknown.
-const UNSEEN_MAX: Span = Span::secs(1);
-
 /// The state used to compare the server's settings with the desired ones.
 #[derive(Debug, Default)]
 pub(crate) struct SettingsMonitor {
     /// Databases whose sessions are read-only by default. An empty name means all databases.
     pub(crate) read_only: Vec<String>,
-    /// When polls of the primary began to fail.
-    unseen: Option<Timestamp>,
+    unmonitored: Unmonitored,
     doubt: Doubt,
     taken_up: SyncActivation,
     /// Whether enough standbys have the WAL that predates the synchronous set.
@@ -179,7 +176,7 @@ impl Driver {
     /// Resets the monitor for a promotion in `epoch`. An existing durability warning remains until
     /// the standbys have the affected WAL.
     pub(crate) async fn begin_watch(&mut self, epoch: Epoch) {
-        self.settings.monitor.unseen = None;
+        self.settings.monitor.unmonitored = Unmonitored::default();
         self.settings.monitor.sampled = Sampled::default();
         self.settings.monitor.backing = CatchUp::default();
         self.settings.monitor.stalls = Stalls::default();
@@ -327,6 +324,7 @@ impl Driver {
             tracing::error!("{}: {error}", path.display());
         }
         self.resource.doubt = found;
+        self.facts.strain.late_poll = self.settings.monitor.doubt.is_late_poll();
         self.resource.excluded = excluded;
     }
 
@@ -358,34 +356,17 @@ impl Driver {
 
     /// Raises a durability warning if the primary serves clients while the agent's polls fail,
     /// because its settings cannot be verified. An unresponsive primary loses its lease instead.
-    pub(crate) fn warn_if_unmonitored(&mut self) {
+    pub(crate) fn warn_if_unmonitored(&mut self, error: &LookError) {
         let Some(ok) = self.checks.liveness.write_ok() else { return };
-        let since = *self.settings.monitor.unseen.get_or_insert_with(os::now);
-        if ok.max(self.checks.liveness.progress.last()).since(since) < UNSEEN_MAX {
-            return;
-        }
-        let what = if self.checks.liveness.progress.is_busy() {
-            "the server is too busy to answer the agent: its settings are unknown"
-        } else {
-            "the agent cannot query this server, although it is serving clients: its settings are \
-             unknown; hint: restore access for the agent's user (pg_hba.conf, connection limits, \
-             LOGIN)"
-        };
-        // Role overrides, which affect whole sessions, are checked at the next successful poll.
-        let wrong = Wrong {
-            what: what.into(),
-            scope: Scope::Transactions,
-            own_log: true,
-            ..Wrong::default()
-        };
-        if self.settings.monitor.doubt.see(&Sample { wrong: vec![wrong], ..Sample::default() }) {
+        let alive = ok.max(self.checks.liveness.progress.last());
+        let SettingsMonitor { unmonitored, doubt, .. } = &mut self.settings.monitor;
+        if unmonitored.miss(os::now(), error, alive, doubt) {
             let excluded = self.resource.excluded.clone();
             self.publish_durability_warning(excluded);
         }
     }
 
     pub(crate) async fn check_primary(&mut self, poll: &PrimaryLook) {
-        self.settings.monitor.unseen = None;
         let ordered = self.settings.managed.written().map(|o| o.sync.clone());
         let (mut wrong, listed) = guarded(
             poll,
@@ -428,7 +409,8 @@ impl Driver {
         }
         let excluded = self.settings.monitor.outside.names();
         let sight = self.waited_for(self.settings.monitor.doubt.waits_for(), &sight).await;
-        if self.settings.monitor.doubt.see(&sight) || excluded != self.resource.excluded {
+        let SettingsMonitor { unmonitored, doubt, .. } = &mut self.settings.monitor;
+        if unmonitored.answer(poll, &sight, doubt) || excluded != self.resource.excluded {
             self.publish_durability_warning(excluded);
         }
         // A set that is not in effect has not acknowledged anything yet.

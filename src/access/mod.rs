@@ -295,6 +295,7 @@ pub fn check_order(
         | Order::PauseForPeer { .. }
         | Order::Prove
         | Order::Checkpoint
+        | Order::EndLease { .. }
         | Order::Restart => Ok(()),
     }
 }

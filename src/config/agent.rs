@@ -18,6 +18,8 @@ use crate::model::{DatabaseKind, NodeId, Span};
 
 /// The default of `postgres.busy_grace_s`.
 pub(crate) const BUSY_GRACE: Span = Span::secs(60);
+/// The default of `postgres.frozen_volume_s`.
+const FROZEN_VOLUME: Span = Span::secs(30);
 
 /// The kind of database that the agent manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -182,6 +184,9 @@ struct PostgresEntry {
     /// How long a [busy primary](postgresql.md#busy-or-hung) keeps its lease after its last complete
     /// health check, in seconds. 0 gives it no grace. Default: 60.
     busy_grace_s: Option<Seconds>,
+    /// How long the primary's data volume may complete no write before it is
+    /// [failed over](postgresql.md#frozen-or-slow-volumes), in seconds. 0 means never. Default: 30.
+    frozen_volume_s: Option<Seconds>,
 }
 
 /// Addresses of a peer that override those in `cluster.yaml`.
@@ -373,6 +378,12 @@ impl AgentConfig {
     pub(crate) fn busy_grace(&self) -> Result<Span, Problem> {
         let postgres = super::read::<File>(self.sources.path("agent.yaml"))?.postgres;
         Ok(postgres.and_then(|own| own.busy_grace_s).map_or(BUSY_GRACE, |grace| grace.span()))
+    }
+
+    /// `postgres.frozen_volume_s` as the file has it now.
+    pub(crate) fn frozen_volume(&self) -> Result<Span, Problem> {
+        let postgres = super::read::<File>(self.sources.path("agent.yaml"))?.postgres;
+        Ok(postgres.and_then(|own| own.frozen_volume_s).map_or(FROZEN_VOLUME, |limit| limit.span()))
     }
 
     /// Reads `agent.yaml` and the files it names.

@@ -113,6 +113,9 @@ pub(super) struct Triggers {
     /// Since when a failover that may lose commits has waited for the former primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) awaits_former_since: Option<Timestamp>,
+    /// When a primary with a frozen volume was last told to end its lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ended_lease_at: Option<Timestamp>,
     /// Since when reachable agents have disagreed on the traffic shares.
     pub(super) apart_since: Option<Timestamp>,
     /// Why no plan could be made or started; empty if nothing was refused.

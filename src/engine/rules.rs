@@ -33,6 +33,8 @@ rules! {
                       the measured value and the remedy.";
     GRACEFUL = 303, "The primary's health score stayed below the graceful threshold, so a \
                      switchover is planned while it still runs.";
+    VOLUME_FROZEN = 304, "The primary's data volume is frozen and a standby can take over, so its \
+                          agent is told to end the lease.";
     NO_GOOD_TARGET = 315, "The primary is unhealthy and no target is healthy enough. An operator \
                            must decide.";
     FAILS_BACK = 316, "Automatic failback is enabled and the preferred node has been healthy for \

@@ -149,6 +149,7 @@ impl World {
             Order::Unpause { .. } => "unpause",
             Order::Checkpoint => "checkpoint",
             Order::Restart => "restart",
+            Order::EndLease { .. } => "end",
             Order::Voters { .. } => "voters",
             Order::Override { .. } => "override",
             Order::History { .. } => "history",

@@ -157,6 +157,11 @@ pub enum Order {
         /// The step to take.
         step: super::upgrade::UpgradeStep,
     },
+    /// Kill the primary, whose data volume is frozen, because a failover can follow.
+    EndLease {
+        /// The epoch in which the plane has checked that.
+        epoch: Epoch,
+    },
 }
 
 /// Adds, removes or replaces one voter. A reinstalled node replaces its previous incarnation.

@@ -1,6 +1,10 @@
 //! Signs that a server or its storage is slow, although it has not failed.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
+
+use super::Span;
 
 /// What an agent has measured besides its health checks. Older agents send none of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,9 +14,57 @@ pub struct Strain {
     /// A late poll is the only cause of the primary's durability warning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) late_poll: bool,
+    /// How long the primary's last WAL flush took, if most of its recent ones were slow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) slow_flush: Option<Span>,
+    /// The volumes whose probe is late or fails; `None` unless all are being probed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) volumes: Option<Vec<VolumeFault>>,
+}
+
+/// A volume that does not complete a small write in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VolumeFault {
+    pub(crate) path: String,
+    /// Only the tables on it are affected.
+    pub(crate) is_tablespace: bool,
+    pub(crate) state: VolumeState,
+}
+
+/// From best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum VolumeState {
+    /// Its device completes other writes.
+    Slow,
+    /// It has completed no write for a few seconds.
+    Stalled,
+    /// It has completed none for `postgres.frozen_volume_s`.
+    Frozen,
+}
+
+impl fmt::Display for VolumeFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = if self.state == VolumeState::Slow { "is slow" } else { "completes no write" };
+        write!(f, "the volume of {} {what}", self.path)
+    }
 }
 
 impl Strain {
+    pub(crate) fn worst_volume(&self) -> Option<&VolumeFault> {
+        self.volumes.iter().flatten().max_by_key(|fault| (fault.state, !fault.is_tablespace))
+    }
+
+    /// A frozen volume that all writes need.
+    pub(crate) fn frozen_volume(&self) -> Option<&VolumeFault> {
+        self.worst_volume()
+            .filter(|fault| fault.state == VolumeState::Frozen && !fault.is_tablespace)
+    }
+
+    pub(crate) fn has_passing_probes(&self) -> bool {
+        self.volumes.as_ref().is_some_and(Vec::is_empty)
+    }
+
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
     }

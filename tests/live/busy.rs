@@ -133,6 +133,10 @@ impl Disk {
         run(Command::new("mountpoint").arg(&self.0));
         run(Command::new("/usr/sbin/fsfreeze").arg("--freeze").arg(&self.0));
     }
+
+    fn thaw(&self) {
+        run(Command::new("/usr/sbin/fsfreeze").arg("--unfreeze").arg(&self.0));
+    }
 }
 
 impl Drop for Disk {
@@ -163,5 +167,42 @@ fn a_busy_primary_with_a_frozen_disk_gets_no_grace() {
     fails_over_from(&cluster, "node-1");
     load.reach(50);
     drop(disk);
+    nothing_lost(&load.end(&cluster));
+}
+
+#[test]
+fn a_frozen_data_volume_is_failed_over_but_not_for_a_snapshot() {
+    let mut cluster = Cluster::prepared(quick(), |lab| {
+        let data = lab.join("node-1/data");
+        run(Command::new("install")
+            .args(["-d", "-m", "700", "-o", "postgres"])
+            .args([&data, &lab.join("wal")]));
+        Disk::mount(&data);
+        let arguments = format!("initdb_args: [--waldir={}, ", lab.join("wal").display());
+        crate::fencing::edit(&lab.join("node-1/agent.yaml"), "initdb_args: [", &arguments);
+    });
+    let disk = Disk(cluster.lab().dir().join("node-1/data"));
+    cluster.steady_at("node-1");
+    let server = cluster.server("node-1");
+    let load = cluster.load();
+    load.reach(10);
+
+    disk.freeze();
+    let frozen = Instant::now();
+    cluster.until("a freeze of 10 s is named", 30, |view| {
+        let is_named = view.findings.iter().any(|finding| finding.code == "volume_frozen");
+        is_named && frozen.elapsed() >= Duration::from_secs(10)
+    });
+    disk.thaw();
+    cluster.steady_at("node-1");
+    assert!(server.still_runs());
+
+    disk.freeze();
+    cluster.until("a failover", 70, |view| {
+        view.primary.as_ref().is_some_and(|new| new.as_str() != "node-1")
+    });
+    load.reach(50);
+    disk.thaw();
+    cluster.steady();
     nothing_lost(&load.end(&cluster));
 }

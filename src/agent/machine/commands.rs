@@ -38,6 +38,7 @@ impl Machine {
             Order::Arm { .. }
             | Order::Demote { .. }
             | Order::Voters { .. }
+            | Order::EndLease { .. }
             | Order::History { .. } => self.require_no_upgrade()?,
             _ => {}
         }
@@ -180,6 +181,22 @@ impl Machine {
             Order::Shift { plan, .. } => {
                 authority?;
                 self.take_shares(&plan, output)
+            }
+            Order::EndLease { epoch } => {
+                if matches!(self.lease_state, LeaseState::Ending { epoch: ending, .. } if ending == epoch)
+                {
+                    return Ok(());
+                }
+                authority?;
+                let holder = self.lease_state.held(now).filter(|holder| holder.epoch() == epoch);
+                let holder =
+                    holder.ok_or_else(|| format!("this node is not primary in epoch {epoch}"))?;
+                // The plane may have assessed the loss before this warning.
+                if let Some(why) = &holder.doubt().why {
+                    return Err(format!("the data loss of a failover is unknown: {why}"));
+                }
+                self.end(epoch, "the data volume is frozen", output);
+                Ok(())
             }
             Order::Restart => {
                 if !matches!(self.lease_state, LeaseState::None) {

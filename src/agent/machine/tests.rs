@@ -525,6 +525,7 @@ fn every_command_is_answered_in_every_state() {
             Order::Prove,
             Order::Checkpoint,
             Order::Restart,
+            Order::EndLease { epoch: Epoch(2) },
             Order::Voters { order: change.clone(), approvals: vec![] },
             Order::Override { order: gone.clone(), approvals: vec![] },
             Order::History { order: history.clone(), approvals: vec![] },
@@ -552,6 +553,7 @@ fn every_command_is_answered_in_every_state() {
             | Order::Prove
             | Order::Checkpoint
             | Order::Restart
+            | Order::EndLease { .. }
             | Order::Voters { .. }
             | Order::Override { .. }
             | Order::CommitAlone { .. }
@@ -755,4 +757,20 @@ fn standbys_detach_while_the_stop_is_verified_and_keep_their_lease_grant() {
     drop(standby.message(at(11), PeerMessage::Renew(message), Ok(())));
     assert!(!follows(&standby));
     assert!(standby.voter().lease_left(at(11)) >= Span::secs(2));
+}
+
+#[test]
+fn the_lease_is_ended_only_for_a_frozen_volume_in_its_epoch_and_without_a_warning() {
+    let is_killed = |epoch, probe: Result<(), String>, has_warning: bool| {
+        let mut machine = holding();
+        let doubt = has_warning.then(|| Suspicion { why: "a poll is late".into(), own_log: true });
+        drop(machine.observed(at(4), Resource { doubt, ..writable(&machine) }));
+        let (_, outcome) = machine.order(at(5), Order::EndLease { epoch: Epoch(epoch) }, probe);
+        assert_eq!(outcome.is_ok(), machine.goal() == &Goal::Stopped(Manner::Kill));
+        outcome.is_ok()
+    };
+    assert!(is_killed(2, Ok(()), false));
+    assert!(!is_killed(1, Ok(()), false));
+    assert!(!is_killed(2, Err("it has thawed".into()), false));
+    assert!(!is_killed(2, Ok(()), true));
 }

@@ -104,6 +104,12 @@ impl Agent {
     }
 
     fn authority(&self, order: &Order) -> Result<(), String> {
+        // It needs no signature, so this agent's own probe has to agree.
+        if matches!(order, Order::EndLease { .. }) {
+            let shown = self.shown.borrow();
+            let frozen = shown.report.as_ref().and_then(|own| own.resource.strain.frozen_volume());
+            return frozen.map(drop).ok_or_else(|| "no volume of this node is frozen".into());
+        }
         let policy = &self.config.policy;
         if let Some(verdict) =
             access::check_accepted_by_policy(order, policy, self.config.cluster.engine)
@@ -205,6 +211,9 @@ impl Agent {
         let mut resource = self.facts.clone();
         self.database.add_writes(&mut resource);
         self.vitals.add_to(&mut resource);
+        let disks = self.rooms.found();
+        let runs_postgres = self.server_pid.is_some() && self.config.resource.has_postgres();
+        resource.strain.volumes = self.volumes.faults(&disks, runs_postgres);
         let report = NodeReport {
             member: self.setup.me.clone(),
             process: self.process,
@@ -221,7 +230,7 @@ impl Agent {
             peers: self.peers.probes(),
             armed: self.machine.armed(),
             shares: self.machine.shares().cloned(),
-            rooms: self.rooms.found(),
+            rooms: disks,
             unguarded: self.unguarded.clone(),
             copies: self.rooms.copies(),
             stale: self.rooms.stale(),

@@ -31,6 +31,7 @@ mod shutdown;
 mod start;
 mod upgrade;
 mod vitals;
+mod volumes;
 pub mod voter_store;
 
 pub use super::start_error::StartError;
@@ -111,6 +112,7 @@ struct Agent {
     guard_supervisor: Option<Keeper>,
     fence: Option<Fence>,
     rooms: Rooms,
+    volumes: volumes::Volumes,
     credentials: Credentials,
     peers: Peers,
     beats: HeartbeatSchedule,
@@ -290,6 +292,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let backups = Backups::start(&config, restored)
         .map_err(|e| other("cannot start the agent's threads", e))?;
     let beats = HeartbeatSchedule::of(&config);
+    let frozen_after = config.frozen_volume().map_err(|e| StartError::Other(e.to_string()))?;
+    let volumes = volumes::Volumes::new(frozen_after);
     let mut agent = Agent {
         config,
         reloaded: reloader.running(),
@@ -304,6 +308,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         guard_supervisor: supervisor,
         fence,
         rooms: disks,
+        volumes,
         credentials,
         peers,
         beats,

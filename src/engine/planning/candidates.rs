@@ -9,6 +9,7 @@ use crate::engine::evidence::disk_space;
 use crate::engine::handlers::Ranking;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Candidate, Check};
+use crate::model::strain::VolumeState;
 use crate::model::topology::{Node, Role};
 use crate::model::view::Verdict;
 use crate::model::words::{CheckName, Finding};
@@ -343,7 +344,9 @@ impl Ranking<'_> {
             measured(Finding::RefusesAgent { said: resource.refuses.clone() }.check(false));
         }
         readiness::guard_and_certificate_checks(report).for_each(&mut measured);
-        if let Some(message) = report.unfit().next().cloned() {
+        let stalled =
+            resource.strain.worst_volume().filter(|fault| fault.state > VolumeState::Slow);
+        if let Some(message) = report.unfit().next().cloned().or(stalled.map(ToString::to_string)) {
             measured(Finding::Unfit { said: message }.check(false));
         }
         measured(disk_space::check(report, self.policy.constraints.disk_free_min));

@@ -13,6 +13,7 @@ mod companion;
 pub(super) mod constraints;
 mod defects;
 mod former_primary;
+mod frozen_volume;
 pub(super) mod loss;
 #[cfg(test)]
 mod loss_tests;

@@ -86,6 +86,9 @@ impl Automation<'_> {
             }
         }
         let verdict = self.nodes[&primary].verdict;
+        if verdict != Verdict::Failed {
+            self.leave_frozen_volume(decision, &primary);
+        }
         match verdict {
             Verdict::Failed => self.consider_failed(decision, &primary),
             Verdict::Suspect => {

@@ -1,6 +1,6 @@
 //! Builds the `ClusterView` that users see from the engine's state.
 
-use crate::engine::handlers::{Evidence, Status};
+use crate::engine::handlers::{Evidence, Planner, Status};
 use crate::engine::{Engine, JUDGE_INTERVAL, sharing};
 use crate::model::database::Losses;
 use crate::model::observation::ResourceState;
@@ -327,7 +327,7 @@ impl Status<'_> {
         let failed = self.evidence().has_failed(&primary);
         let holds = self.nodes.get(&primary).and_then(|m| m.report.as_ref());
         let holds = holds.is_some_and(|r| r.holding.is_some());
-        let then = self.then(&primary, &candidates);
+        let then = self.planner().then(&primary, &candidates);
         // The forecast applies only to a cluster that is serving and could fail over.
         let foreseen = !failed
             && holds
@@ -440,11 +440,13 @@ impl Status<'_> {
             _ => Next::Runs,
         }
     }
+}
 
+impl Planner<'_> {
     /// What would happen if this primary failed now.
-    fn then(&self, primary: &NodeId, candidates: &[Candidate]) -> Then {
+    pub(crate) fn then(&self, primary: &NodeId, candidates: &[Candidate]) -> Then {
         if self.evidence().shares_traffic() {
-            return self.planner().shared_without(primary);
+            return self.shared_without(primary);
         }
         let best = candidates.iter().find(|c| c.rank == 1);
         let (Some(best), Some(holder)) = (best, self.durable.holder.as_ref()) else {

@@ -1,0 +1,123 @@
+//! Ends the lease of a primary whose data volume is frozen, so that the ordinary failover follows.
+//!
+//! Such a primary still serves reads, and recovers if the volume does. So it is killed only if that
+//! failover is allowed now, and has a target whose own volumes work.
+
+use crate::engine::decision::DecisionBuilder;
+use crate::engine::handlers::Automation;
+use crate::engine::rules;
+use crate::model::command::{Command, Order};
+use crate::model::outlook::Then;
+use crate::model::{NodeId, Span};
+
+const RESEND: Span = Span::secs(5);
+
+impl Automation<'_> {
+    pub(super) fn leave_frozen_volume(&mut self, decision: &mut DecisionBuilder, primary: &NodeId) {
+        let is_due = self.triggers.ended_lease_at.is_none_or(|at| self.now.since(at) >= RESEND);
+        let evidence = self.evidence();
+        let report =
+            evidence.report(primary).filter(|_| is_due && evidence.has_fresh_report(primary));
+        let Some((fault, lease)) = report
+            .and_then(|report| report.resource.strain.frozen_volume().zip(report.holding.as_ref()))
+        else {
+            return;
+        };
+        // The agent would refuse.
+        if lease.doubt.why.is_some() {
+            return;
+        }
+        let Some(successor) = self.sound_successor(primary) else { return };
+        let epoch = lease.epoch;
+        let id = format!("{}/{epoch}/end-lease", self.cluster.cluster_id);
+        let text = format!("command {id} to {primary}: {fault}, and {successor} can take over");
+        self.triggers.ended_lease_at = Some(self.now);
+        self.evidence().note(decision, rules::VOLUME_FROZEN, "plane", "command", text, ().into());
+        decision.command(primary.clone(), Command { id, order: Order::EndLease { epoch } });
+    }
+
+    /// The target of an automatic failover now, if its volumes pass their probes.
+    fn sound_successor(&self, primary: &NodeId) -> Option<NodeId> {
+        let candidates = self.ranking().candidates(Some(primary));
+        let Then::Promotes { to, asks: false, waits_for, .. } =
+            self.planner().then(primary, &candidates)
+        else {
+            return None;
+        };
+        let is_sound = self.evidence().report(&to)?.resource.strain.has_passing_probes();
+        (is_sound && waits_for.is_empty()).then_some(to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::tests::{World, report};
+    use crate::engine::{Input, PersonOrder};
+    use crate::model::Span;
+    use crate::model::observation::NodeReport;
+    use crate::model::strain::VolumeState::{Frozen, Slow, Stalled};
+    use crate::model::strain::{VolumeFault, VolumeState};
+    use crate::model::topology::Strategy;
+
+    fn volumes(state: VolumeState, is_tablespace: bool) -> Option<Vec<VolumeFault>> {
+        Some(vec![VolumeFault { path: "/data".into(), is_tablespace, state }])
+    }
+
+    /// Whether n1 is told to end its lease. Its data volume is frozen, unless `change` says otherwise.
+    fn is_ended(mut world: World, change: impl Fn(&mut [NodeReport; 3])) -> bool {
+        for _ in 0..30 {
+            let mut reports = ["n1", "n2", "n3"].map(report);
+            reports.iter_mut().for_each(|report| report.resource.strain.volumes = Some(vec![]));
+            reports[0].resource.strain.volumes = volumes(Frozen, false);
+            change(&mut reports);
+            reports.into_iter().for_each(|report| world.receive(report));
+            world.pass(100);
+        }
+        assert!(matches!(world.orders()[..], [] | ["end"]), "{:?}", world.orders());
+        !world.orders().is_empty()
+    }
+
+    fn automatic() -> World {
+        World::steady(Strategy::Automatic)
+    }
+
+    #[test]
+    fn only_a_frozen_data_volume_ends_the_lease() {
+        assert!(is_ended(automatic(), |_| {}));
+        for (state, is_tablespace) in [(Slow, false), (Stalled, false), (Frozen, true)] {
+            let change = |all: &mut [NodeReport; 3]| {
+                all[0].resource.strain.volumes = volumes(state, is_tablespace);
+            };
+            assert!(!is_ended(automatic(), change), "{state:?}");
+        }
+    }
+
+    #[test]
+    fn the_lease_is_kept_unless_an_automatic_failover_is_allowed() {
+        assert!(!is_ended(World::steady(Strategy::Manual), |_| {}));
+
+        let mut held = automatic();
+        let order = PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "a snapshot".into() };
+        held.input(Input::Person { who: "ann".into(), order });
+        assert!(!is_ended(held, |_| {}));
+
+        assert!(!is_ended(automatic(), |all| {
+            all[0].holding.as_mut().unwrap().doubt.why = Some("a poll is late".into());
+        }));
+    }
+
+    #[test]
+    fn the_lease_is_kept_unless_a_standby_passes_its_own_probes() {
+        for of_standbys in [None, volumes(Stalled, false), volumes(Frozen, false)] {
+            let change = |all: &mut [NodeReport; 3]| {
+                all[1..]
+                    .iter_mut()
+                    .for_each(|one| one.resource.strain.volumes = of_standbys.clone());
+            };
+            assert!(!is_ended(automatic(), change), "{of_standbys:?}");
+        }
+        assert!(
+            is_ended(automatic(), |all| all[1].resource.strain.volumes = volumes(Stalled, false))
+        );
+    }
+}

@@ -126,12 +126,12 @@ impl World {
         let decision = self.engine.handle(self.now, WallTime(0), input);
         self.take(decision);
     }
-    pub(super) fn receive(&mut self, mut report: NodeReport) {
+    pub(crate) fn receive(&mut self, mut report: NodeReport) {
         self.sequence += 1;
         report.sequence = self.sequence;
         self.input(Input::Report(Box::new(report)));
     }
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(crate) fn pass(&mut self, ms: u64) {
         let until = self.now + Span::millis(ms);
         while self.now < until {
             self.now = self.now.max(self.engine.next_wakeup().0).min(until);

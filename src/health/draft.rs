@@ -110,6 +110,7 @@ impl Finding {
         let privilege = match action {
             Action::Wait | Action::Manual => None,
             Action::Recover
+            | Action::SwitchOver
             | Action::Evacuate { .. }
             | Action::DropSlot { .. }
             | Action::Rebuild { .. } => Some(Privilege::GeneratePlan),

@@ -66,6 +66,8 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
     let (mut findings, mut parts, unknown) = answers.finish();
     if view.supervisor.is_some() {
         findings = findings.into_iter().map(checks::by_hand).collect();
+    } else {
+        checks::explain(&case, &mut findings);
     }
     findings.extend(unexplained(view, &findings));
     if let Some(history) = sources.history {

@@ -252,9 +252,10 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
         // There is no other operator to wait for.
         _ if view.is_attached() => true,
         Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
-        Action::DropSlot { .. } | Action::Rebuild { .. } | Action::Evacuate { .. } => {
-            user.may.has(Permission::Plan)
-        }
+        Action::DropSlot { .. }
+        | Action::Rebuild { .. }
+        | Action::Evacuate { .. }
+        | Action::SwitchOver => user.may.has(Permission::Plan),
         _ => user.may.has(Permission::Operate),
     };
     let task = NextStep::task(may, &finding.remedy, target_of(view, finding))
@@ -290,6 +291,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         Action::Undrain { node } => Target::Undrain(node),
         Action::ResumeReplay { node } => Target::ResumeReplay(node),
         Action::Evacuate { region } => Target::Region(region),
+        Action::SwitchOver => Target::Promote { to: None, accepts_loss: false },
         Action::EndHold => Target::EndHold,
         Action::RunBackup => Target::Backups,
         Action::RunJob { .. } => Target::Jobs,

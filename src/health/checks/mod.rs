@@ -9,6 +9,7 @@ mod primary;
 mod queried;
 mod replication;
 mod resources;
+mod strain;
 mod supervised;
 mod writes;
 
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use self::nodes::role;
 pub(super) use self::queried::by_hand;
+pub(super) use self::strain::explain;
 pub(super) use self::writes::failing_since;
 use super::answers::{Answers, Evidence, Fresh, Missing};
 use super::trends::Trend;

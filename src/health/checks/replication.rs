@@ -15,7 +15,7 @@ use crate::model::{DatabaseKind, Span, freshness};
 /// of a record that is still being written.
 const STALLED: (u64, Span) = (64 << 10, Span::secs(30));
 
-fn standbys<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NodeView> {
+pub(super) fn standbys<'a>(case: &Case<'a>) -> impl Iterator<Item = &'a NodeView> {
     let view = case.view;
     let has_primary =
         view.engine != DatabaseKind::Service && view.nodes.iter().all(|node| node.share.is_none());

@@ -116,6 +116,9 @@ codes! {
         critical("it is unknown whether there is a primary", "bring the nodes or the network back").unknown().writes(Unknown),
     PrimarySuspect "primary_suspect" Primary =>
         warning("primary {} may have failed", "wait for the verdict of the observers").unknown().writes(Unknown).engine(),
+    VolumeFrozen "volume_frozen" Disks =>
+        warning("a volume of {} completes no write", "thaw or repair that volume on {}").weakens().incident(),
+    DiskSlow "disk_slow" Disks => warning("a disk of {} is slow", "check that disk on {}").weakens().incident(),
     CommitsBlocked "commits_blocked" Primary => critical("commits on {} wait for a standby", "bring a standby back"),
     StandbyLacking "standby_lacking" Primary =>
         critical("{} lacks a synchronous standby, so its commits wait", "bring a standby back, or change synchronous_standby_names").beyond_engine(),

@@ -133,6 +133,7 @@ pub(crate) enum Action {
     Evacuate {
         region: String,
     },
+    SwitchOver,
     EndHold,
     Reload,
     RunBackup,
@@ -153,6 +154,7 @@ impl Action {
             Self::Evacuate { region } => {
                 format!("quorate evacuate --leave {}", shell_words::quote(region))
             }
+            Self::SwitchOver => "quorate switchover".into(),
             Self::EndHold => "quorate resume".into(),
             Self::Reload => "quorate reload".into(),
             Self::RunBackup => "quorate backup run".into(),

@@ -443,6 +443,7 @@ impl Driver {
         self.resource.has_data = files::has_data(&self.setup.config.data_dir);
         self.resource.write_ok = self.checks.liveness.write_ok();
         self.facts.busy = self.server.exit.is_some() && self.checks.liveness.progress.is_busy();
+        self.facts.strain.slow_flush = self.checks.liveness.signs().slow_flush();
         let (free, total) = os::disk(&self.setup.config.data_dir);
         (self.facts.disk_free, self.facts.disk_total) = (free, total);
         self.facts.unsynchronised_sessions = self.settings.monitor.cancelled;

@@ -43,6 +43,8 @@ const STEADY_INTERVAL: Span = Span::secs(4);
 /// The same while idle. A server that refuses every client looks idle, so twice this and two leases
 /// must fit into the default `max_failover_time_s`.
 const IDLE_INTERVAL: Span = Span::secs(15);
+/// A write check that takes this long on a server that has a CPU shows a slow disk.
+const SLOW_FLUSH: Span = Span::secs(1);
 /// A role that does not exist: its connection shows whether an error comes before authentication.
 const NO_SUCH_ROLE: &str = "quorate health check";
 
@@ -71,6 +73,8 @@ pub(crate) struct Liveness {
     pub(crate) ok: Option<Timestamp>,
     /// How long the last write took.
     pub(crate) write_took: Option<Span>,
+    /// One bit for each recent write check, the newest lowest. It is set if the check waited for the disk.
+    slow_writes: u8,
     /// The time until the next write check is due.
     pub(crate) pause: Span,
     /// Since when neither endpoint has responded; `None` while one does.
@@ -114,6 +118,17 @@ enum Write {
 }
 
 impl Liveness {
+    /// Records a completed write check. A busy server's is slow for lack of a CPU.
+    fn note_write(&mut self, took: Span, is_busy: bool) {
+        self.slow_writes = self.slow_writes << 1 | u8::from(took >= SLOW_FLUSH && !is_busy);
+    }
+
+    /// The whole seconds of the last write check, if three of the last five were slow.
+    pub(crate) fn slow_flush(&self) -> Option<Span> {
+        let took = self.write_took.filter(|_| (self.slow_writes & 0b1_1111).count_ones() >= 3)?;
+        Some(Span::secs(took.as_millis() / 1_000).max(SLOW_FLUSH))
+    }
+
     /// Records the result of one round. `asked`: an endpoint was probed in this round, so the
     /// connection results are current.
     fn record_round(
@@ -402,7 +417,12 @@ async fn round(checker: &Checker<'_>, probes: &mut Probes, writes: bool, steady:
     }
     let answers = (&probes.socket, &probes.tcp);
     let now = os::now();
-    checker.out.send_modify(|signs| signs.record_round(now, began, asked, answers, &write));
+    checker.out.send_modify(|signs| {
+        signs.record_round(now, began, asked, answers, &write);
+        if let Write::Done(took) = write {
+            signs.note_write(took, checker.progress.is_busy());
+        }
+    });
     if checker.out.borrow().ok == Some(now) {
         checker.progress.note_passed(now, asked);
     }
@@ -612,5 +632,19 @@ mod tests {
         ] {
             assert_eq!(address_of(listens, 5432).as_deref(), address, "{listens:?}");
         }
+    }
+
+    #[test]
+    fn a_disk_is_slow_while_most_flushes_are_and_the_server_has_a_cpu() {
+        let after = |seconds: &[u64], is_busy| {
+            let mut signs =
+                Liveness { write_took: Some(Span::millis(3_400)), ..Liveness::default() };
+            seconds.iter().for_each(|took| signs.note_write(Span::secs(*took), is_busy));
+            signs.slow_flush()
+        };
+        assert_eq!(after(&[3, 0, 3, 3], false), Some(Span::secs(3)));
+        assert_eq!(after(&[3, 3], false), None);
+        assert_eq!(after(&[3, 3, 3, 0, 0, 0], false), None);
+        assert_eq!(after(&[3, 3, 3], true), None);
     }
 }

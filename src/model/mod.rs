@@ -9,6 +9,7 @@
 //! fields and variants are part of a format.
 
 pub mod approval;
+pub(crate) mod backoff;
 pub mod backup;
 pub(crate) mod charts;
 pub(crate) mod client_errors;

@@ -557,7 +557,8 @@ impl Setback {
     /// The factor for the retry delay. It doubles every ten failures, up to 16: a persistent
     /// failure rarely clears soon, and each attempt may put load on other nodes.
     pub fn pauses(&self) -> u32 {
-        (1 << (self.times / 10).min(4)).max(1)
+        let factor = super::backoff::Backoff::gentle(Span(1), Span(16));
+        u32::try_from(factor.pause(self.times.saturating_add(1)).0).unwrap_or(u32::MAX)
     }
 }
 

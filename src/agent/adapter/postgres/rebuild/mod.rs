@@ -2,8 +2,8 @@
 //!
 //! Before a node with diverged WAL follows a new upstream, `Driver` saves that WAL (`diverged_wal`)
 //! and the node's configuration (`configuration`). It then runs `pg_rewind` (`rewind`), and falls
-//! back to `pg_basebackup` (`clone`, `destinations`) if a rewind fails or is unsafe. Failed
-//! attempts are retried with exponential backoff.
+//! back to `pg_basebackup` (`clone`, `destinations`) if a rewind fails or is unsafe. The
+//! pauses between attempts grow until the node streams.
 //!
 //! An `Unfinished` marker in the state directory lets a restarted agent resume moving a clone into
 //! place, or replace a half-rewound data directory.
@@ -107,11 +107,12 @@ impl Driver {
         );
         // Keep the server running until the source responds: a detached standby can still report
         // its WAL position.
-        self.rebuilds.admit(&upstream.node, os::now())?;
+        self.rebuilds.admit(upstream, os::now())?;
         // Detach it in the meantime, because its WAL does not match the upstream's.
         self.stop_receiving_wal()?;
-        let checkpoint = self.checkpoint_at(upstream).await;
-        self.rebuilds.record(&upstream.node, os::now(), checkpoint)?;
+        if let failure @ Err(_) = self.checkpoint_at(upstream).await {
+            return self.rebuilds.record(upstream, os::now(), failure);
+        }
         self.stop_gracefully().await?;
         let control = Control::read(&self.setup.programs, &self.setup.config.data_dir).await?;
         self.rewind(upstream, history, &control).await
@@ -123,9 +124,9 @@ impl Driver {
         history: &TimelineHistory,
         control: &Control,
     ) -> Done {
-        self.rebuilds.admit(&upstream.node, os::now())?;
+        self.rebuilds.admit(upstream, os::now())?;
         let rewound = Box::pin(self.rewind_or_clone(upstream, history, control)).await;
-        self.rebuilds.record(&upstream.node, os::now(), rewound)
+        self.rebuilds.record(upstream, os::now(), rewound)
     }
 
     async fn rewind_or_clone(
@@ -148,7 +149,7 @@ impl Driver {
         let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir);
         if local.rejoin(control, has_own_files) == Rejoin::Replace {
             self.save_rogue_wal(control)?;
-            return self.reclone(upstream).await;
+            return self.replace_data(upstream).await;
         }
         // pg_rewind needs a consistent state, so a crashed server must complete crash recovery
         // first.
@@ -214,7 +215,7 @@ impl Driver {
 
     /// Clones `upstream` into a data directory that has no database.
     pub(super) async fn first_clone(&mut self, upstream: &Upstream) -> Done {
-        self.rebuilds.admit(&upstream.node, os::now())?;
+        self.rebuilds.admit(upstream, os::now())?;
         let mut cloned = self.clone_from(upstream).await;
         if let Err(Failed(why)) = &mut cloned
             && self.data.expected.borrow().line.is_some()
@@ -225,24 +226,25 @@ impl Driver {
                  failed: {why}"
             );
         }
-        self.rebuilds.record(&upstream.node, os::now(), cloned)
+        self.rebuilds.record(upstream, os::now(), cloned)
     }
 
     /// Replaces the existing data with a clone. The old data stays, and its server keeps running,
     /// until the clone is complete.
     pub(super) async fn reclone(&mut self, upstream: &Upstream) -> Done {
-        self.rebuilds.admit(&upstream.node, os::now())?;
+        self.rebuilds.admit(upstream, os::now())?;
+        let cloned = self.replace_data(upstream).await;
+        self.rebuilds.record(upstream, os::now(), cloned)
+    }
+
+    async fn replace_data(&mut self, upstream: &Upstream) -> Done {
         let data_dir = self.setup.config.data_dir.clone();
-        let cloned = async {
-            match Control::read(&self.setup.programs, &data_dir).await {
-                Ok(control) => self.same_system(upstream, &control).await?,
-                // Half-rewound: the system identifier was checked before the rewind.
-                Err(_) if unfinished::is_here(&self.setup) => {}
-                Err(error) => return Err(error.into()),
-            }
-            self.clone_from(upstream).await
+        match Control::read(&self.setup.programs, &data_dir).await {
+            Ok(control) => self.same_system(upstream, &control).await?,
+            // Half-rewound: the system identifier was checked before the rewind.
+            Err(_) if unfinished::is_here(&self.setup) => {}
+            Err(error) => return Err(error.into()),
         }
-        .await;
-        self.rebuilds.record(&upstream.node, os::now(), cloned)
+        Box::pin(self.clone_from(upstream)).await
     }
 }

@@ -41,7 +41,10 @@ impl Driver {
                 .as_ref()
                 .is_some_and(|history| !self.compared_with(history).has_diverged())
             && std::fs::remove_file(&path).is_ok();
-        self.rebuilds.needs_copy |= is_taken;
+        if is_taken {
+            self.rebuilds.needs_copy = true;
+            self.rebuilds.reset_backoff();
+        }
         is_taken
     }
 }

@@ -3,11 +3,11 @@
 use super::rewind::RunningRewind;
 use crate::agent::adapter::postgres::{Done, failed};
 use crate::agent::machine::Upstream;
-use crate::model::{NodeId, Span, Timestamp};
+use crate::model::backoff::{Attempts, Backoff};
+use crate::model::{Epoch, NodeId, Span, Timestamp};
 
-/// The pause after a failed rebuild doubles from `PAUSE_MIN` up to `PAUSE_MAX`.
-const PAUSE_MIN: Span = Span::secs(1);
-const PAUSE_MAX: Span = Span::secs(60);
+const BACKOFF: Backoff = Backoff::steep(Span::secs(1), Span::secs(60));
+const NOT_STREAMING: &str = "the last rebuild did not lead to streaming";
 
 #[derive(Default)]
 pub(crate) struct Rebuilds {
@@ -20,35 +20,39 @@ pub(crate) struct Rebuilds {
     /// The upstream from which the data for the next start was rebuilt.
     pub(crate) source: Option<Upstream>,
     pub(crate) rule: crate::agent::adapter::copy_rule::CopyRule,
-    failure: Option<Failure>,
+    attempts: Attempts,
+    last: Option<LastAttempt>,
 }
 
-struct Failure {
-    source: NodeId,
+struct LastAttempt {
+    source: (NodeId, Epoch),
     why: String,
-    at: Timestamp,
-    pause: Span,
 }
 
 impl Rebuilds {
-    /// Fails during the pause after a failure. Each attempt costs the source a checkpoint and a copy.
-    pub(super) fn admit(&self, source: &NodeId, now: Timestamp) -> Done {
-        match &self.failure {
-            Some(last) if last.source == *source && now < last.at + last.pause => {
-                failed(format!("{} (retrying in {})", last.why, now.until(last.at + last.pause)))
-            }
-            _ => Ok(()),
+    /// Fails during the pause after an attempt. Each attempt costs the source a checkpoint and a copy.
+    pub(super) fn admit(&mut self, source: &Upstream, now: Timestamp) -> Done {
+        if self.last.as_ref().is_some_and(|last| last.source != (source.node.clone(), source.epoch))
+        {
+            self.reset_backoff();
+        }
+        match self.last.as_ref().zip(self.attempts.wait(now)) {
+            Some((last, wait)) => failed(format!("{} (retrying in {wait})", last.why)),
+            None => Ok(()),
         }
     }
 
-    /// Records the result of an attempt, and passes it on.
-    pub(super) fn record(&mut self, source: &NodeId, now: Timestamp, done: Done) -> Done {
-        let last = self.failure.take().filter(|last| last.source == *source);
-        let pause = last.map_or(PAUSE_MIN, |last| Span(last.pause.0 * 2).min(PAUSE_MAX));
-        done.inspect_err(|why| {
-            self.failure =
-                Some(Failure { source: source.clone(), why: why.0.clone(), at: now, pause });
-        })
+    /// Counts an attempt, and passes its result on. A copy is no success until the node streams.
+    pub(super) fn record(&mut self, source: &Upstream, now: Timestamp, done: Done) -> Done {
+        let why = done.as_ref().map_or_else(|why| why.0.clone(), |()| NOT_STREAMING.into());
+        self.last = Some(LastAttempt { source: (source.node.clone(), source.epoch), why });
+        self.attempts.count(BACKOFF, now);
+        done
+    }
+
+    pub(crate) fn reset_backoff(&mut self) {
+        self.attempts.reset();
+        self.last = None;
     }
 }
 
@@ -56,19 +60,28 @@ impl Rebuilds {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_pause_doubles_until_a_success_or_another_source() {
-        let mut rebuilds = Rebuilds::default();
+    fn upstream(node: &str, epoch: u64) -> Upstream {
+        Upstream { node: node.into(), epoch: Epoch(epoch), history: None, system: None }
+    }
+
+    fn pause(rebuilds: &mut Rebuilds, source: &Upstream, done: Done) -> u64 {
         let at = |second| Timestamp(Span::secs(second).0);
-        let mut pause = |source: &str, done| {
-            let _ = rebuilds.record(&source.into(), at(0), done);
-            assert!(rebuilds.admit(&"another".into(), at(0)).is_ok());
-            (0..99).find(|second| rebuilds.admit(&source.into(), at(*second)).is_ok()).unwrap()
-        };
-        assert_eq!([(); 8].map(|()| pause("a", failed("full"))), [1, 2, 4, 8, 16, 32, 60, 60]);
-        assert_eq!(
-            [failed("full"), Ok(()), failed("full")].map(|done| pause("b", done)),
-            [1, 0, 1]
-        );
+        let _ = rebuilds.admit(source, at(0));
+        let _ = rebuilds.record(source, at(0), done);
+        (0..99).find(|second| rebuilds.admit(source, at(*second)).is_ok()).unwrap()
+    }
+
+    #[test]
+    fn the_pause_doubles_even_after_a_copy_until_the_node_streams_or_has_a_new_upstream() {
+        let mut rebuilds = Rebuilds::default();
+        let source = upstream("a", 2);
+        let pauses = [(); 7].map(|()| pause(&mut rebuilds, &source, failed("full")));
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60]);
+        assert_eq!(pause(&mut rebuilds, &source, Ok(())), 60);
+
+        rebuilds.reset_backoff();
+        assert_eq!(pause(&mut rebuilds, &source, failed("full")), 1);
+        assert_eq!(pause(&mut rebuilds, &upstream("a", 3), failed("full")), 1);
+        assert_eq!(pause(&mut rebuilds, &upstream("b", 3), failed("full")), 1);
     }
 }

@@ -195,6 +195,7 @@ impl Driver {
         if self.upstream.stall.streams(now) {
             (self.upstream.stall.since, self.upstream.stall.given) = (None, None);
             self.rebuilds.has_tried_repository = false;
+            self.rebuilds.reset_backoff();
             if self.archiving.archive.accepts.is_some() {
                 self.leave_archive();
             }

@@ -12,14 +12,14 @@ use super::{
     virtual_ip,
 };
 use crate::agent::http::RouterFacts;
+use crate::model::backoff::{Attempts, Backoff};
 use crate::model::link::Link;
 use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
 use crate::model::topology::{Cluster, Role};
 use crate::model::{ClusterId, DatabaseKind, Digest, Epoch, NodeId, Span, WallTime};
 use crate::os;
 
-/// The delay after a failed attempt doubles from the first of these to the second.
-const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+const BACKOFF: Backoff = Backoff::steep(Span::millis(40), Span::secs(2));
 /// A route that works is read back, and tested with a write, this often.
 const TEST_INTERVAL: Duration = Duration::from_secs(5);
 /// A check that takes longer makes the last result unknown, as when the pooler is frozen.
@@ -69,7 +69,7 @@ impl Worker {
     }
 
     pub(super) async fn run(mut self) {
-        let mut retry = RETRY.0;
+        let mut attempts = Attempts::default();
         // A route that is added later must not pause for a plan that has ended.
         self.report.pause = self
             .pause
@@ -98,18 +98,17 @@ impl Worker {
             let work = async {
                 let began = Instant::now();
                 let next = if self.follow_in_time(target.as_ref()).await {
-                    retry = RETRY.0;
+                    attempts.reset();
                     began + self.recheck_interval()
                 } else {
-                    retry = (retry * 2).min(RETRY.1);
-                    Instant::now() + retry
+                    Instant::now() + attempts.count(BACKOFF, os::now()).std()
                 };
                 sleep_until(next).await;
             };
             tokio::select! {
                 () = work => {}
                 is_running = async { moved.await.is_ok() } => match is_running {
-                    true => retry = RETRY.0,
+                    true => attempts.reset(),
                     false => return,
                 },
                 Ok(()) = watchers.1.changed(), if route.pooler().is_some() => {}

@@ -11,10 +11,12 @@ use crate::agent::adapter::postgres::upgrade::{check, perform};
 use crate::agent::machine::upgrade::{Job, Worked};
 use crate::config::AgentConfig;
 use crate::model::Digest;
+use crate::model::Span;
+use crate::model::backoff::{Attempts, Backoff};
 use crate::model::upgrade::{Survey, UpgradeState};
 use crate::os;
 
-const RETRY: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::gentle(Span::secs(2), Span::secs(32));
 const CHECK_MAX: Duration = Duration::from_secs(1_800);
 /// How many results are kept for their callers.
 const CHECKS_KEPT: usize = 8;
@@ -71,12 +73,13 @@ async fn work(mut jobs: watch::Receiver<Option<Assignment>>, outcomes: mpsc::Sen
     loop {
         let mut due = jobs.borrow_and_update().clone();
         let attempts = async {
+            let mut failed = Attempts::default();
             while let Some((job, upgrade, config)) = &due {
                 let result = perform(config, upgrade, *job).await;
                 let repeats = result.is_err() && *job != Job::Convert;
                 let _ = outcomes.send((*job, upgrade.plan.clone(), result)).await;
                 due.take_if(|_| !repeats);
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(failed.count(BACKOFF, os::now()).std()).await;
             }
             std::future::pending().await
         };

@@ -33,6 +33,8 @@ pub(super) struct ServerProcess {
     pub(super) recovering: Option<u32>,
     /// A promotion was started; its outcome must be assessed before anything is retried.
     pub(super) promoting: bool,
+    /// The agent's own restarts of a standby, until one has cured it.
+    pub(super) restarts: crate::model::backoff::Attempts,
 }
 
 /// Replication into this server, while it is a standby.

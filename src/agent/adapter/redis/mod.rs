@@ -17,6 +17,7 @@ mod fitness;
 mod lineage;
 mod poll;
 mod refusals;
+mod retries;
 mod roles;
 mod server;
 pub(crate) mod unmanaged;
@@ -214,6 +215,8 @@ struct Driver {
     connections: Connections,
     lineage: Lineage,
     following: Option<Following>,
+    full_syncs: retries::FullSyncs,
+    starts: retries::Starts,
     fitness: fitness::Fitness,
     busy: busy::Busy,
     client_writes: refusals::ClientWrites,
@@ -246,6 +249,8 @@ pub async fn run(setup: Setup, mut port: Port) {
         connections: Connections::default(),
         lineage,
         following: None,
+        full_syncs: Default::default(),
+        starts: Default::default(),
         paused: false,
         fitness: fitness::Fitness::default(),
         busy: Default::default(),
@@ -285,6 +290,7 @@ impl Driver {
                         self.facts.trouble = why;
                     }
                     self.publish().await;
+                    tokio::time::sleep(self.starts.note_exit(os::now()).std()).await;
                 }
                 Ok(()) = asked.prove.changed(), if proves => if let Goal::Primary { epoch, .. } = goal {
                     let asked = asked.prove.borrow_and_update().clone();
@@ -370,6 +376,7 @@ impl Driver {
         let logged = std::fs::metadata(&log).map_or(0, |file| file.len());
         let pid = server::spawn(&self.setup).map_err(|e| format!("cannot start Redis: {e}"))?;
         self.process = os::watch_exit(pid).map(|exited| (pid, exited));
+        self.starts.note_start(os::now());
         // `serve` saves the record again, and fails if it cannot.
         let _ = self.setup.managed.note(pid);
         (self.resource.stopped, self.resource.ended) = (None, false);

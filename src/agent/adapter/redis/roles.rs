@@ -124,10 +124,15 @@ impl Driver {
         if let Some(following) = self.following.as_mut().filter(|f| f.node == *node && is_pointed) {
             following.was_linked |= info.is_linked();
             if info.is_linked() {
+                self.full_syncs.note_linked(os::now());
                 return self.catch_up(upstream, &route, &info).await;
             }
-            let connects =
-                !following.was_linked && os::now().since(following.since) < Span::secs(5);
+            if info.is_syncing() {
+                self.full_syncs.note_syncing();
+            }
+            let connects = !following.was_linked
+                && !self.full_syncs.has_begun()
+                && os::now().since(following.since) < Span::secs(5);
             if info.is_syncing() || connects {
                 return Ok(());
             }
@@ -135,6 +140,11 @@ impl Driver {
         // Redis would reconnect to whatever listens there next, and copy even an empty server.
         if !is_detached(&info) {
             info = self.detach().await?;
+        }
+        if let Some(wait) = self.full_syncs.wait(upstream, os::now()) {
+            return Err(format!(
+                "the full synchronisation from {node} has failed (retrying in {wait})"
+            ));
         }
         let id = self.ask(upstream).await?;
         if let Some(own) =

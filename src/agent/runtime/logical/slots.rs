@@ -6,13 +6,16 @@ use crate::agent::adapter::postgres::logical::{Result, configure, has_failover_s
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::runtime::inputs::restart_standby;
 use crate::config::AgentConfig;
+use crate::model::backoff::{Attempts, Backoff};
 use crate::model::freshness;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::{Span, Timestamp};
 use crate::os;
 
-/// The least time between two restarts. It doubles while they bring no usable copy.
+/// The least time between two restarts.
 const RESTART_PAUSE: Span = Span::secs(30);
+/// The pause between restarts that bring no usable copy.
+const RESTART_BACKOFF: Backoff = Backoff::steep(Span::secs(60), Span::secs(7_680));
 /// How long a standby waits for another one that does not take its turn.
 const TURN_MAX: Span = Span::secs(60);
 
@@ -23,7 +26,7 @@ struct Keeper {
     waits_since: Option<Timestamp>,
     /// When the last restart was requested, and of which server.
     restarted: Option<(Timestamp, Option<u32>)>,
-    restarts: u32,
+    restarts: Attempts,
 }
 
 pub(super) async fn run(mut context: Context) {
@@ -104,7 +107,9 @@ impl Keeper {
         let now = os::now();
         if missing.is_empty() {
             self.waits_since = None;
-            self.restarts *= u32::from(own.logical_slots().any(|slot| !slot.carried));
+            if own.logical_slots().all(|slot| slot.carried) {
+                self.restarts.reset();
+            }
             return Ok(());
         }
         // Standbys restart in the order of their names, so that one always acknowledges commits.
@@ -115,9 +120,8 @@ impl Keeper {
                     || lacks_one && peer.member.node < own.member.node)
         };
         let earlier = peers(context, standby.config).iter().filter(goes_first).count() as u64;
-        let is_soon = self
-            .restarted
-            .is_some_and(|(at, _)| now.since(at).0 < RESTART_PAUSE.0 << self.restarts.min(8));
+        let is_soon = !self.restarts.is_due(now)
+            || self.restarted.is_some_and(|(at, _)| now.since(at) < RESTART_PAUSE);
         if is_soon || now.since(*self.waits_since.get_or_insert(now)).0 < TURN_MAX.0 * earlier {
             return Err("it waits for its turn to restart".into());
         }
@@ -130,8 +134,9 @@ impl Keeper {
             }
         }
         if !fetched.is_empty() && restart_standby(&context.requests).await {
-            (self.restarted, self.restarts, self.waits_since) =
-                (Some((now, own.pids.postmaster)), self.restarts + 1, None);
+            self.restarted = Some((now, own.pids.postmaster));
+            self.restarts.count(RESTART_BACKOFF, now);
+            self.waits_since = None;
             context.record(
                 format!("no copy of the logical slots {}", fetched.join(", ")),
                 "restarting the standby with copies".into(),

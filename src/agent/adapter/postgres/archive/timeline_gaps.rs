@@ -10,14 +10,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use super::Archive;
 use crate::agent::adapter::postgres::{ServerEnvironment, archive, files};
+use crate::model::Span;
+use crate::model::backoff::{Attempts, Backoff};
+use crate::os;
 
-/// The initial delay between checks of the archive. It doubles after each check without progress.
-const PAUSE: Duration = Duration::from_secs(10);
-const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// The pause between checks of the archive that find no further file.
+const BACKOFF: Backoff = Backoff::steep(Span::secs(10), Span::secs(3_600));
 
 /// Tracks which of the skipped timelines have a history file in the archive.
 #[derive(Debug, Default)]
@@ -25,9 +26,9 @@ pub(crate) struct TimelineGaps {
     known: Arc<Mutex<BTreeSet<u32>>>,
     /// The thread that is checking the archive, if any.
     asks: Option<std::thread::JoinHandle<()>>,
-    /// The earliest time of the next check, the current delay, and the size of `known` when the
-    /// delay began.
-    again: Option<(Instant, Duration, usize)>,
+    checks: Attempts,
+    /// The size of `known` at the last check.
+    known_before: usize,
     /// There are gaps to check, but no `restore_command` to check them with.
     pub(crate) mute: bool,
 }
@@ -49,15 +50,16 @@ impl TimelineGaps {
         self.mute = !left.is_empty() && !Archive::load(state_dir).exists();
         let newest = files::newest_timeline(data_dir).filter(|_| !left.is_empty() && !self.mute);
         let Some(newest) = newest else {
-            self.again = None;
+            self.checks.reset();
             return;
         };
-        let pause = match self.again {
-            Some((at, ..)) if Instant::now() < at => return,
-            Some((_, pause, then)) if then == known.len() => (pause * 2).min(PAUSE_MAX),
-            _ => PAUSE,
-        };
-        self.again = Some((Instant::now() + pause, pause, known.len()));
+        if !self.checks.is_due(os::now()) {
+            return;
+        }
+        if std::mem::replace(&mut self.known_before, known.len()) != known.len() {
+            self.checks.reset();
+        }
+        self.checks.count(BACKOFF, os::now());
         let known = Arc::clone(&self.known);
         let state_dir = state_dir.to_owned();
         let ask = move || {
@@ -82,7 +84,7 @@ impl TimelineGaps {
                 return;
             }
         };
-        self.asks = crate::os::threads::named("archive-numbers").spawn(ask).ok();
+        self.asks = os::threads::named("archive-numbers").spawn(ask).ok();
     }
 }
 
@@ -115,7 +117,7 @@ mod tests {
         // Received from the previous primary, so PostgreSQL considers it archived.
         std::fs::write(status.join("00000004.history.done"), "").unwrap();
         let offered = |numbers: &mut TimelineGaps| {
-            numbers.again = None;
+            numbers.checks.reset();
             numbers.inspect(server.clone(), &state);
             numbers.asks.take().unwrap().join().unwrap();
             let entries = std::fs::read_dir(&status).unwrap().flatten();
@@ -138,7 +140,7 @@ mod tests {
         assert!(numbers.asks.is_none(), "it was asked a moment ago");
         std::fs::write(store.join("00000002.history"), "").unwrap();
         assert_eq!(offered(&mut numbers), both);
-        numbers.again = None;
+        numbers.checks.reset();
         numbers.inspect(server.clone(), &state);
         assert!(numbers.asks.is_none() && !numbers.mute, "all are there");
         archive::Archive::default().save(&state).unwrap();

@@ -16,6 +16,7 @@ use crate::agent::adapter::postgres::settings::pending;
 use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, rebuild, settings, sql};
 use crate::agent::machine::Goal;
+use crate::model::backoff::Backoff;
 use crate::model::observation::Certificate;
 use crate::model::observation::LockWaits;
 use crate::model::readiness::Sender;
@@ -34,8 +35,10 @@ const SENDERS: &str = "SELECT DISTINCT application_name, \
 pub(crate) const CONFLICT_MIN: Span = Span::secs(2);
 /// How often to look up what is blocking replay.
 const ASK_INTERVAL: Span = Span::secs(1);
-/// The minimum time between restarts of a standby that is broken or has too low settings.
-const RESTART_MIN: Span = Span::secs(60);
+/// The pause between restarts of a standby that is broken or has too low settings.
+const RESTART_BACKOFF: Backoff = Backoff::steep(Span::secs(60), Span::secs(600));
+/// The pause after a refused test connection.
+const PROBE_BACKOFF: Backoff = Backoff::gentle(Span::secs(2), Span::secs(32));
 /// The interval between test replication connections. A refused one is retried sooner.
 const TRY_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -67,7 +70,6 @@ pub(crate) struct ReplayBlock {
     paused: bool,
     /// `recovery_min_apply_delay`; empty: none.
     pub(crate) delay: String,
-    restarted: Option<Timestamp>,
     /// Replay as the one waiter, and the first session that it waits for.
     pub(crate) wait: Option<LockWaits>,
 }
@@ -147,7 +149,7 @@ impl PeerProbes {
 fn pause(refused: u32) -> Duration {
     match refused {
         0 => TRY_INTERVAL,
-        _ => (RETRY_INTERVAL * (1 << (refused / 10).min(4))).min(TRY_INTERVAL),
+        _ => PROBE_BACKOFF.pause(refused).std(),
     }
 }
 
@@ -429,10 +431,7 @@ impl Driver {
     /// Updates the replay block from a poll of a standby.
     pub(crate) async fn update_replay_block(&mut self, poll: &StandbyLook) {
         if !poll.paused && !poll.conflicts && poll.delay.is_empty() {
-            self.upstream.replay_block = ReplayBlock {
-                restarted: self.upstream.replay_block.restarted,
-                ..ReplayBlock::default()
-            };
+            self.upstream.replay_block = ReplayBlock::default();
             return;
         }
         let now = os::now();
@@ -495,15 +494,15 @@ impl Driver {
     /// the goal has to be reached again.
     pub(crate) async fn restart_if_settings_too_low(&mut self, goal: &Goal) -> bool {
         let now = os::now();
-        let lately =
-            self.upstream.replay_block.restarted.is_some_and(|at| now.since(at) < RESTART_MIN);
+        let lately = !self.server.restarts.is_due(now);
         if !self.upstream.replay_block.fatal || lately || !matches!(goal, Goal::Standby { .. }) {
             return false;
         }
         let by = std::mem::take(&mut self.upstream.replay_block.by);
         tracing::warn!("replay stopped: {by}: restarting the database");
         let stopped = self.stop_gracefully().await;
-        self.upstream.replay_block = ReplayBlock { restarted: Some(now), ..ReplayBlock::default() };
+        self.upstream.replay_block = ReplayBlock::default();
+        self.server.restarts.count(RESTART_BACKOFF, now);
         if let Err(failure) = &stopped {
             self.note(format!("the server could not be stopped: {}", failure.0));
         }
@@ -518,12 +517,14 @@ impl Driver {
     pub(crate) async fn restart_if_broken(&mut self, goal: &Goal) -> bool {
         let now = os::now();
         let signs = self.checks.liveness.signs();
-        let lately =
-            self.upstream.replay_block.restarted.is_some_and(|at| now.since(at) < RESTART_MIN);
+        let lately = !self.server.restarts.is_due(now);
+        if !signs.broken && !lately && !self.upstream.replay_block.fatal {
+            self.server.restarts.reset();
+        }
         if !signs.broken || lately || !matches!(goal, Goal::Standby { .. }) {
             return false;
         }
-        self.upstream.replay_block.restarted = Some(now);
+        self.server.restarts.count(RESTART_BACKOFF, now);
         if let Err(failure) = self.kill("it refused every new connection").await {
             self.note(format!("the server could not be stopped: {}", failure.0));
         }

@@ -103,3 +103,27 @@ fn a_server_full_of_ordinary_clients_is_degraded_and_stays_primary() {
     clients.abort();
     assert_eq!(cluster.steady().primary, before.primary);
 }
+
+#[test]
+fn agents_that_restart_on_a_full_server_leave_a_connection_for_a_superuser() {
+    const OWN: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'quorate' \
+        AND backend_start < now() - interval '2 s'";
+    let mut cluster = Cluster::start(quorate::lab::Options { lease_ms: 10_000, ..quick() });
+    cluster.steady_at("node-1");
+    cluster.sql("node-1", &["CREATE ROLE app LOGIN"]).unwrap();
+    let server = format!("host=127.0.0.1 port={} user=app dbname=postgres", cluster.port("node-1"));
+    cluster.lab().kill("node-1", quorate::lab::What::Agent).unwrap();
+    cluster.until_sql("node-1", OWN, "0");
+    let connect =
+        || cluster.runtime.block_on(tokio_postgres::connect(&server, tokio_postgres::NoTls)).ok();
+    let clients = Vec::from_iter(std::iter::from_fn(connect));
+    assert!(clients.len() > 20, "{}", clients.len());
+
+    cluster.lab().heal("node-1").unwrap();
+    cluster.until("a full server", 30, |view| {
+        view.findings.iter().any(|one| one.code == "connections_full")
+    });
+    cluster.until_sql("node-1", &format!("SELECT ({OWN}) > 0"), "t");
+    let reserved: u32 = cluster.sql("node-1", &[OWN]).unwrap().parse().unwrap();
+    assert!(reserved <= 2, "{reserved}");
+}

@@ -196,6 +196,23 @@ impl Session {
         }
     }
 
+    /// Like [`Self::connect`], for a session that the lease does not need.
+    pub(crate) async fn connect_spare(config: &PostgresConfig) -> Result<Self, LookError> {
+        Self::connect(config).await?.unless_reserved().await
+    }
+
+    /// Ends this session if it has a reserved connection. The health checks take two of those, and an
+    /// administrator needs the last.
+    pub(super) async fn unless_reserved(self) -> Result<Self, LookError> {
+        const IS_RESERVED: &str = "SELECT count(*) > current_setting('max_connections')::int \
+            - current_setting('superuser_reserved_connections')::int \
+            FROM pg_stat_activity WHERE backend_type = 'client backend'";
+        match self.query_one(IS_RESERVED, &[]).await?.get(0) {
+            true => Err(LookError::Said("only reserved connections are free".into())),
+            false => Ok(self),
+        }
+    }
+
     /// The names of the databases that allow connections and are not templates, sorted.
     ///
     /// # Errors

@@ -163,7 +163,7 @@ impl Reader {
 }
 
 async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
-    let session = Session::connect(config).await?;
+    let session = Session::connect_spare(config).await?;
     session.execute("SET statement_timeout = '2s'; SET jit = off").await?;
     Ok(session)
 }

@@ -62,7 +62,7 @@ impl Keeper {
         }
         let session = match self.session.take().filter(|session| !session.is_closed()) {
             Some(session) => session,
-            None => Session::connect(postgres).await?,
+            None => Session::connect_spare(postgres).await?,
         };
         let result = async {
             for setting in configure(&session, postgres, config).await? {

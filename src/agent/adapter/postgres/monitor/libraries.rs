@@ -56,7 +56,7 @@ pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Re
 }
 
 async fn inspect(config: &PostgresConfig) -> Result<Libraries, LookError> {
-    let session = Session::connect(config).await?;
+    let session = Session::connect_spare(config).await?;
     let row = session.query_one(SETTINGS, &[]).await?;
     let search = Search { own: row.get(0), path: row.get(1) };
     let preloaded = Some(row.get(2));

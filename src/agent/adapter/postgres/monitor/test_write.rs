@@ -31,6 +31,10 @@ const RETRY: Duration = Duration::from_millis(500);
 const WRITE: &str = "SELECT pg_logical_emit_message(true, 'quorate', '')::text";
 /// A shutdown cancels the wait, which in the server log would count as a client's cancelled commit.
 const SETTINGS: &str = "SET log_min_messages = log; SET client_min_messages = warning";
+/// A backend that waits for a standby does not notice that its agent has exited.
+const END_ORPHANS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+    WHERE application_name = 'quorate' AND usename = current_user AND client_addr IS NULL \
+    AND wait_event = 'SyncRep' AND query = $1";
 
 #[derive(Debug, Default)]
 pub(crate) struct TestWriter {
@@ -118,6 +122,8 @@ impl Writes {
 
 async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
     let session = Session::connect(config).await?;
+    session.query(END_ORPHANS, &[&WRITE]).await?;
+    let session = session.unless_reserved().await?;
     session.execute(SETTINGS).await?;
     // Discard any warning from connecting, such as a collation version mismatch.
     session.warning().await;

@@ -62,6 +62,9 @@ pub(in crate::agent) trait Database: Send + Sync {
     /// Adds the record of the test writes to the adapter's last facts.
     fn add_writes(&self, _facts: &mut ResourceFacts) {}
 
+    /// Takes a peer's newest report.
+    fn note_peer(&self, _report: &crate::model::observation::NodeReport) {}
+
     /// Stops a standby's server, which the adapter then starts again.
     fn stop_for_restart(&self, _pid: u32) -> BoxFuture<'static, ()> {
         Box::pin(async {})

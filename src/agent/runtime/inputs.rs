@@ -181,6 +181,7 @@ impl Agent {
             let asked = Timestamp(now.0.saturating_sub(answered.took.0));
             let word = Word::of(&report, asked, &self.setup.me.node);
             self.adapter.words.send_modify(|words| _ = words.insert(answered.from.clone(), word));
+            self.database.note_peer(&report);
             self.routers.send_modify(|facts| facts.receive(now, &report));
             self.shown.send_modify(|s| _ = s.peers.insert(answered.from.clone(), (report, now)));
         }

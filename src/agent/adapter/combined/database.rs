@@ -56,6 +56,10 @@ impl Database for Both {
         }
     }
 
+    fn note_peer(&self, report: &crate::model::observation::NodeReport) {
+        self.postgres.note_peer(report);
+    }
+
     fn foreign_redis(&self) -> Option<String> {
         self.redis.foreign_redis()
     }

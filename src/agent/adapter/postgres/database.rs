@@ -4,15 +4,13 @@ use futures_util::future::BoxFuture;
 
 use crate::agent::adapter;
 use crate::agent::adapter::Port;
-use crate::agent::adapter::copy_rule::CopyRule;
 use crate::agent::adapter::database::Database;
-use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::{ManagedServer, Server};
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
 use crate::config::agent::{PostgresConfig, ResourceKind};
 use crate::model::drift::Settings;
-use crate::model::observation::ResourceFacts;
+use crate::model::observation::{NodeReport, ResourceFacts};
 use crate::model::{Span, Timestamp};
 use crate::os;
 
@@ -24,9 +22,7 @@ pub(in crate::agent) struct Postgres {
     server: Option<ManagedServer>,
     /// Set by `prepare`.
     programs: Option<super::Programs>,
-    progress: super::Progress,
-    writes: WriteLog,
-    copies: CopyRule,
+    shared: super::Shared,
 }
 
 impl Postgres {
@@ -36,10 +32,8 @@ impl Postgres {
             config: config.postgres.clone()?,
             resource,
             server: None,
-            copies: CopyRule::default(),
             programs: None,
-            progress: Default::default(),
-            writes: Default::default(),
+            shared: Default::default(),
         })
     }
 }
@@ -66,7 +60,7 @@ impl Database for Postgres {
         if self.resource.has_postgres() {
             self.programs = Some(super::Programs::of(&self.config)?.of_agent(&config.state_dir));
             let grace = config.busy_grace().map_err(|e| StartError::Other(e.to_string()))?;
-            self.progress = super::Progress::with_grace(grace);
+            self.shared.progress = super::Progress::with_grace(grace);
         }
         Ok(())
     }
@@ -76,7 +70,7 @@ impl Database for Postgres {
     }
 
     fn adopt(&self, config: &AgentConfig) {
-        self.copies.adopt(config);
+        self.shared.copies.adopt(config);
     }
 
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
@@ -107,20 +101,22 @@ impl Database for Postgres {
             write_checks: super::WriteChecks::for_lease(config.cluster.lease),
             me,
         };
-        let progress = self.progress.clone();
-        let writes = self.writes.clone();
-        let copies = self.copies.clone();
-        os::on_own_thread("database", move || {
-            super::run_sharing(setup, port, progress, writes, copies)
-        })
+        let shared = self.shared.clone();
+        os::on_own_thread("database", move || super::run_sharing(setup, port, shared))
     }
 
     fn add_writes(&self, facts: &mut ResourceFacts) {
-        facts.writes = self.writes.record(os::now());
+        facts.writes = self.shared.writes.record(os::now());
+        // The standbys need to know before their timeout, and the adapter's poll may be waiting.
+        facts.busy |= facts.writes.is_some() && self.shared.progress.is_busy();
+    }
+
+    fn note_peer(&self, report: &NodeReport) {
+        self.shared.busy_peers.note(report, os::now());
     }
 
     fn renewable_until(&self, lease: Span) -> Option<Timestamp> {
-        self.resource.has_postgres().then(|| self.progress.renewable_until(lease))
+        self.resource.has_postgres().then(|| self.shared.progress.renewable_until(lease))
     }
 
     fn stop_for_restart(&self, pid: u32) -> BoxFuture<'static, ()> {

@@ -167,16 +167,19 @@ struct Driver {
 
 /// Runs the adapter until the runtime shuts down. The server keeps running; only a goal stops it.
 pub async fn run(setup: Setup, port: Port) {
-    run_sharing(setup, port, Progress::default(), WriteLog::default(), Default::default()).await;
+    Box::pin(run_sharing(setup, port, Shared::default())).await;
 }
 
-async fn run_sharing(
-    setup: Setup,
-    mut port: Port,
+/// What the adapter shares with the agent's main loop, which cannot wait for its reports.
+#[derive(Clone, Default)]
+struct Shared {
     progress: Progress,
     writes: WriteLog,
     copies: super::copy_rule::CopyRule,
-) {
+    busy_peers: replication::busy_upstream::BusyPeers,
+}
+
+async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
     let kind = "postgres".to_owned();
     let mut driver = Driver {
         facts: ResourceFacts { kind, since: os::wall(), ..ResourceFacts::default() },
@@ -196,9 +199,10 @@ async fn run_sharing(
         reloaded: port.unsynchronised,
         backup: port.backup,
     };
-    driver.checks.liveness.progress = progress;
-    driver.checks.test_writer.log = writes;
-    driver.rebuilds.rule = copies;
+    driver.checks.liveness.progress = shared.progress;
+    driver.checks.test_writer.log = shared.writes;
+    driver.rebuilds.rule = shared.copies;
+    driver.upstream.busy_peers = shared.busy_peers;
     driver.recall();
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = driver.log_ends();

@@ -52,6 +52,7 @@ pub(super) struct UpstreamLink {
     pub(super) replay_block: ReplayBlock,
     /// Results of the test replication connections to the peers.
     pub(super) probes: PeerProbes,
+    pub(super) busy_peers: replication::busy_upstream::BusyPeers,
 }
 
 /// Replication from this server to the others.

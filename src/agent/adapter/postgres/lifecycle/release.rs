@@ -49,6 +49,7 @@ pub async fn give_back(
     own.extend([
         ("primary_slot_name", None),
         (crate::agent::adapter::postgres::settings::RETRY, None),
+        (crate::agent::adapter::postgres::settings::RECEIVER_TIMEOUT, None),
     ]);
     if let Some(upstream) = upstream {
         let me = config.node.node_id.as_str();

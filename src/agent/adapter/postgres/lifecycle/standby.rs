@@ -220,6 +220,7 @@ impl Driver {
             restore: self.restore_command(),
             waited_for: self.downstream.slots.waited_for.clone(),
             retry: Some(settings::RETRY_SOON.into()),
+            receiver_timeout: Some(settings::RECEIVER_TIMEOUT_USUAL.into()),
             unfilled: upstream.is_some() && os::now() < self.settings.managed.unfilled_until,
         }
     }

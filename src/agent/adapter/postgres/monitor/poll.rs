@@ -70,8 +70,11 @@ impl Driver {
         self.facts.replayed = poll.replayed;
         self.facts.upstream_age = poll.upstream_age;
         self.facts.sessions = poll.sessions;
-        let streams = self.upstream.stall.sees(poll.receiver.filter(|_| poll.streaming), os::now())
-            || self.is_renaming_receiver();
+        let is_connected = |pid: &u32| {
+            poll.streaming || self.upstream.stall.has_streamed(*pid) && self.is_upstream_busy()
+        };
+        let receiver = poll.receiver.filter(is_connected);
+        let streams = self.upstream.stall.sees(receiver, os::now()) || self.is_renaming_receiver();
         self.facts.receiving_from =
             self.upstream.following.as_ref().filter(|_| streams).map(|u| u.node.clone());
         self.facts.standbys.clear();

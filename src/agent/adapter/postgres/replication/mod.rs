@@ -7,6 +7,7 @@
 //! - `upstream` finds out why a standby is not streaming (`StreamingStall`), and falls back to the
 //!   archive or a clone if the WAL it needs is gone.
 
+pub(super) mod busy_upstream;
 pub(super) mod receivers;
 pub mod slots;
 pub(super) mod upstream;

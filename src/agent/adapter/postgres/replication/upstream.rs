@@ -67,6 +67,11 @@ impl StreamingStall {
         !was_dry || self.streams(now)
     }
 
+    /// Whether this WAL receiver was streaming at the last poll.
+    pub(crate) fn has_streamed(&self, pid: u32) -> bool {
+        self.stream.is_some_and(|(known, _)| known == pid)
+    }
+
     /// Resets the archive progress when the server starts.
     pub(crate) fn starts(&mut self) {
         self.given = None;

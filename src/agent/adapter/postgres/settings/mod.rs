@@ -63,6 +63,11 @@ pub(super) const RETRY: &str = "wal_retrieve_retry_interval";
 /// while.
 pub(super) const RETRY_SOON: &str = "20ms";
 pub(super) const RETRY_LATER: &str = "2s";
+/// The setting for how long a standby waits for a message from its upstream.
+pub(super) const RECEIVER_TIMEOUT: &str = "wal_receiver_timeout";
+pub(super) const RECEIVER_TIMEOUT_USUAL: &str = "5s";
+/// While the upstream's agent reports that its server is busy. TCP still detects a lost host in 4 s.
+pub(super) const RECEIVER_TIMEOUT_BUSY: &str = "1min";
 /// Turns off zero-filling of WAL segments briefly during a role change. The unusual but valid
 /// spelling of `off` distinguishes this line from the user's; `ALTER SYSTEM` would drop a comment.
 pub(super) const UNFILLED: &str = "wal_init_zero = 'of'\n";
@@ -177,7 +182,6 @@ pub const TABLE: &[Setting] = &[
         Want::Is("1s"),
         "commits wait for standby acknowledgements",
     ),
-    fixed("wal_receiver_timeout", Want::Is("5s"), "a failed upstream must be detected"),
     fixed("port", Want::Port, "the other nodes connect to this port"),
     fixed("unix_socket_directories", Want::SocketDir, "the agent connects through this directory"),
     fixed("data_directory", Want::DataDir, "the guard watches this directory"),
@@ -196,6 +200,7 @@ pub const TABLE: &[Setting] = &[
         "a long interval delays role changes; a short one floods the logs if no WAL \
                    arrives",
     ),
+    moving(RECEIVER_TIMEOUT, "a failed upstream must be detected, and a busy one awaited"),
     moving("restore_command", "a detached standby must not fetch WAL from the archive"),
     row(
         "synchronous_commit (role, database)",
@@ -381,6 +386,8 @@ pub struct Moving {
     pub waited_for: Option<String>,
     /// `wal_retrieve_retry_interval`; `None` if unknown.
     pub retry: Option<String>,
+    /// `wal_receiver_timeout`; `None` if unknown.
+    pub receiver_timeout: Option<String>,
     /// Whether to skip zero-filling new WAL segments. The first commit after a role change waits
     /// for a new segment.
     pub unfilled: bool,
@@ -397,6 +404,7 @@ impl Moving {
         ];
         pairs.extend(self.waited_for.iter().map(|slots| (WAITED_FOR, slots.as_str())));
         pairs.extend(self.retry.iter().map(|after| (RETRY, after.as_str())));
+        pairs.extend(self.receiver_timeout.iter().map(|limit| (RECEIVER_TIMEOUT, limit.as_str())));
         pairs
     }
 
@@ -407,9 +415,11 @@ impl Moving {
         self.pairs()
             .into_iter()
             .filter_map(|(name, ordered)| Some((name, ordered, found(name)?)))
-            // A server started by an older agent has this value on its command line.
+            // A server started by an older agent has these values on its command line.
             .filter(|(name, ordered, found)| {
-                ordered != found && (*name, *found) != (RETRY, RETRY_SOON)
+                ordered != found
+                    && ![(RETRY, RETRY_SOON), (RECEIVER_TIMEOUT, RECEIVER_TIMEOUT_USUAL)]
+                        .contains(&(*name, *found))
             })
             .map(|(name, ordered, found)| (name, ordered.to_owned(), found.to_owned()))
             .collect()
@@ -550,7 +560,6 @@ mod tests {
     fn acceptable_values_are_distinguished_from_unacceptable_ones() {
         let row = |name: &str| TABLE.iter().find(|s| s.name == name).unwrap();
         assert!(row("wal_receiver_status_interval").is_right(&config(), "1"));
-        assert!(row("wal_receiver_timeout").is_right(&config(), "5000"));
         assert!(!row("fsync").is_right(&config(), "off"));
         assert!(!row("synchronous_commit").is_right(&config(), "remote_write"));
         assert!(row("synchronous_commit").is_right(&config(), "remote_apply"));

@@ -331,6 +331,7 @@ impl Driver {
     pub(crate) async fn check_standby(&mut self, poll: &StandbyLook) {
         self.revert_managed_settings(&poll.moving).await;
         self.check_commits_wait(&poll.moving.sync).await;
+        self.adjust_receiver_timeout();
         self.check_receiver_rename(poll.receiver, poll.streaming).await;
         let of_a_primary = self.upstream.following.as_ref().is_some_and(|u| u.history.is_some());
         if poll.streaming && of_a_primary && self.settings.monitor.doubt.why().is_some() {

@@ -128,6 +128,7 @@ const STANDBY: &str = "\
     current_setting('primary_conninfo') AS conninfo, \
     current_setting('primary_slot_name') AS slot, \
     current_setting('wal_retrieve_retry_interval') AS retry, \
+    current_setting('wal_receiver_timeout') AS receiver_timeout, \
     current_setting('synchronous_standby_names') AS sync, \
     current_setting('restore_command') AS restore, current_setting('fsync') AS fsync, \
     current_setting('synchronized_standby_slots', true) AS waited_for, \
@@ -158,6 +159,7 @@ const PRIMARY: &str = "\
     current_setting('primary_conninfo') AS conninfo, \
     current_setting('primary_slot_name') AS slot, \
     current_setting('wal_retrieve_retry_interval') AS retry, \
+    current_setting('wal_receiver_timeout') AS receiver_timeout, \
     current_setting('synchronous_standby_names') AS sync, \
     current_setting('restore_command') AS restore, current_setting('fsync') AS fsync, \
     current_setting('synchronized_standby_slots', true) AS waited_for, \
@@ -327,6 +329,7 @@ fn moving(row: &Row) -> Moving {
         restore: row.get("restore"),
         waited_for: row.get("waited_for"),
         retry: row.get("retry"),
+        receiver_timeout: row.get("receiver_timeout"),
         ..Moving::default()
     }
 }

@@ -68,7 +68,7 @@ const KINDS: &[Kind] = &[
         remedy: "close its idle sessions, or raise its CONNECTION LIMIT",
     },
     Kind {
-        phrases: &["password authentication failed", "WRONGPASS", "NOAUTH"],
+        phrases: WRONG_PASSWORD,
         least_percent: 10,
         remedy: "give the clients the current password, or make theirs valid again",
     },
@@ -154,6 +154,13 @@ impl Repeats {
         self.lasting = self.lasting.take().or(commonest);
         self.lasting.clone()
     }
+}
+
+const WRONG_PASSWORD: &[&str] = &["password authentication failed", "WRONGPASS", "NOAUTH"];
+
+/// Whether a server's error says that a password is wrong.
+pub(crate) fn is_wrong_password(error: &str) -> bool {
+    WRONG_PASSWORD.iter().any(|phrase| error.contains(phrase))
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
 //! Reads secrets. An error names the source, and never contains what was read.
 
 use std::process::Stdio;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use secrecy::SecretString;
 use tokio::sync::watch;
 
 use crate::config::secret::Secret;
+use crate::model::Span;
+use crate::model::backoff::{Attempts, Backoff};
 
 /// The largest secret, in bytes.
 const SECRET_BYTES_MAX: u64 = 16 << 10;
@@ -16,6 +18,15 @@ pub(crate) const NEEDED_MAX: Duration = Duration::from_secs(30);
 /// A source that takes longer than this is reported.
 pub(crate) const CHECK_MAX: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The least time after a check that a refused login has asked for.
+const REFUSAL_BACKOFF: Backoff = Backoff::steep(Span::secs(1), Span::secs(10));
+
+static REFUSALS: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
+
+/// Has the watched secrets read again soon, because a login has failed and its password may be old.
+pub(crate) fn note_refused_login() {
+    REFUSALS.send_replace(());
+}
 
 fn checked(source: &str, text: &str) -> Result<SecretString, String> {
     match text.trim_start_matches('\u{feff}').trim() {
@@ -120,21 +131,49 @@ pub(crate) fn remember<'a>(secrets: impl IntoIterator<Item = &'a Secret>) {
     }
 }
 
-/// Repeats `check` on a thread of its own, and publishes the problems that it returns.
+/// Repeats `check` on a thread of its own, and publishes the problems that it returns. A refused login
+/// makes the next check due.
 pub(crate) fn watch(
     check: impl AsyncFn() -> Vec<String> + Send + 'static,
 ) -> watch::Receiver<Vec<String>> {
     let (sender, problems) = watch::channel(vec![]);
     let own = sender.clone();
+    let mut refusals = REFUSALS.subscribe();
     let started = super::on_own_thread("secrets", || async move {
+        let mut asked = Attempts::default();
         while own.send(check().await).is_ok() {
             let interval =
                 if own.borrow().is_empty() { CHECK_INTERVAL } else { CHECK_INTERVAL / 6 };
-            tokio::time::sleep(interval).await;
+            if tokio::time::timeout(interval, refusals.changed()).await.is_err() {
+                asked.reset();
+                continue;
+            }
+            tokio::time::sleep(asked.wait(super::now()).unwrap_or_default().std()).await;
+            asked.count(REFUSAL_BACKOFF, super::now());
+            refusals.mark_unchanged();
         }
     });
     if let Err(error) = started {
         sender.send_replace(vec![format!("cannot check the secrets: {error}")]);
     }
     problems
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refused_login_has_the_secrets_read_again_at_once() {
+        let checks = std::sync::atomic::AtomicU32::new(0);
+        let (count, mut counted) = tokio::sync::watch::channel(0);
+        let _problems = super::watch(async move || {
+            count.send_replace(checks.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1);
+            vec![]
+        });
+        counted.wait_for(|count| *count >= 1).await.unwrap();
+        note_refused_login();
+        let again = counted.wait_for(|count| *count >= 2);
+        assert!(tokio::time::timeout(CHECK_INTERVAL / 2, again).await.is_ok());
+    }
 }

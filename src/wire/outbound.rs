@@ -128,8 +128,16 @@ impl Postgres {
         config: &tokio_postgres::Config,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) -> Result<Self, String> {
-        let (client, connection) =
-            config.connect_raw(stream, NoTls).await.map_err(|e| cause(&e))?;
+        let (client, connection) = config.connect_raw(stream, NoTls).await.map_err(|error| {
+            // PgBouncer has no code of its own for a wrong password.
+            if error
+                .as_db_error()
+                .is_some_and(|error| error.message().contains("authentication failed"))
+            {
+                crate::os::secrets::note_refused_login();
+            }
+            cause(&error)
+        })?;
         let (_alive, dropped) = oneshot::channel();
         tokio::spawn(async move {
             let overdue = async {

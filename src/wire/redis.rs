@@ -57,6 +57,7 @@ impl From<redis::RedisError> for Error {
                 Self::Refused(format!("{} {}", first.code(), first.details().unwrap_or_default()))
             }
             _ if error.kind() == redis::ErrorKind::AuthenticationFailed => {
+                crate::os::secrets::note_refused_login();
                 Self::Refused("WRONGPASS the user name or the password is wrong".into())
             }
             _ => Self::Unreachable(error.to_string()),

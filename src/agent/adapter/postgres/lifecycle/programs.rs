@@ -286,6 +286,9 @@ impl Programs {
         }
         let message = message.map_err(io)?;
         let message = String::from_utf8_lossy(&message);
+        if crate::model::client_errors::is_wrong_password(&message) {
+            crate::os::secrets::note_refused_login();
+        }
         // The error already names the program.
         let own = format!("{program}: error: ");
         let lines = message.split(['\n', '\r']).map(str::trim);

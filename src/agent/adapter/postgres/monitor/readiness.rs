@@ -593,7 +593,10 @@ async fn replicates(
     match asked.status().await.ok().and_then(|status| status.code()) {
         Some(REJECTS) => None,
         // The peer may have been starting or stopping during the first attempt.
-        Some(ACCEPTS) => Some(identify_system(programs, way).await.err().unwrap_or_default()),
+        Some(ACCEPTS) => {
+            let refused = identify_system(programs, way).await.err();
+            Some(refused.inspect(|_| os::secrets::note_refused_login()).unwrap_or_default())
+        }
         _ => Some(refused),
     }
 }

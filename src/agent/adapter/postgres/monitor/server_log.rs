@@ -143,7 +143,11 @@ pub(crate) fn subscription_error(
 ) -> Option<String> {
     let log =
         os::end_of(&collected(&config.data_dir).unwrap_or_else(|| path(config, state_dir)), 0);
-    last_error_of(subscription, &log)
+    let error = last_error_of(subscription, &log)?;
+    if crate::model::client_errors::is_wrong_password(&error) {
+        os::secrets::note_refused_login();
+    }
+    Some(error)
 }
 
 fn last_error_of((name, oid): (&str, u32), log: &str) -> Option<String> {

@@ -210,6 +210,10 @@ impl Driver {
             self.upstream.stall.log = self.log_ends();
         }
         let since = *self.upstream.stall.since.get_or_insert(now);
+        // The WAL receiver's error is only in the server's log, and commits may be waiting.
+        if now.since(since) >= STREAM_MIN && self.upstream.stall.stream.is_none() {
+            os::secrets::note_refused_login();
+        }
         let lately = self.upstream.stall.asked_at.is_some_and(|at| now.since(at) < ASK_INTERVAL);
         if now.since(since) < STREAMING_STALL_MAX || lately {
             return false;

@@ -80,6 +80,8 @@ pub fn password(login: &Login) -> Result<Option<SecretString>, String> {
 /// A connection to PostgreSQL or PgBouncer. It has no time limits; dropping it closes it.
 pub struct Postgres {
     client: tokio_postgres::Client,
+    /// Whether the login's parameters would make libpq refuse it for `target_session_attrs=read-write`.
+    is_read_only: bool,
     /// Dropped with the client, which tells the connection to end.
     _alive: oneshot::Sender<()>,
 }
@@ -138,6 +140,8 @@ impl Postgres {
             }
             cause(&error)
         })?;
+        let is_on = |name| connection.parameter(name) == Some("on");
+        let is_read_only = is_on("in_hot_standby") || is_on("default_transaction_read_only");
         let (_alive, dropped) = oneshot::channel();
         tokio::spawn(async move {
             let overdue = async {
@@ -149,7 +153,11 @@ impl Postgres {
                 () = overdue => {}
             }
         });
-        Ok(Self { client, _alive })
+        Ok(Self { client, is_read_only, _alive })
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
     /// Runs statements with the simple query protocol, which every pooler supports.

@@ -399,3 +399,29 @@ fn a_dead_or_frozen_pgbouncer_is_an_outage_for_applications() {
     assert!(audit.contains("Applications cannot write: route pooler"));
     assert!(!audit.contains("resolved: outage 0 ms"), "{audit}");
 }
+
+#[test]
+fn pgbouncer_stops_announcing_a_standby_when_the_same_node_resumes() {
+    let options = Options { pgbouncer: true, reclaim_after_s: 10, ..quick() };
+    let mut cluster = Cluster::prepared(options, |lab| {
+        edit(&lab.join("pgbouncer/users.txt"), "\"postgres\"", "\"app\" \"\"\n\"postgres\"");
+    });
+    let client = cluster.routes().remove(0).client;
+    cluster.routed(&client);
+    cluster.sql("node-1", &["CREATE ROLE app LOGIN"]).unwrap();
+    let connects = |attributes: &str| {
+        let server = format!(
+            "host=127.0.0.1 port={} user=app dbname=postgres target_session_attrs={attributes}",
+            client.port
+        );
+        Command::new("psql").args(["-Xc", "SELECT 1", &server]).output().unwrap().status.success()
+    };
+    cluster.lab().kill_plane().unwrap();
+    cluster.lab().kill("node-1", What::Host).unwrap();
+    cluster.lab().heal("node-1").unwrap();
+    cluster.until_sql("node-1", "SELECT pg_is_in_recovery()", "t");
+    comes_true("the pool of app begins on a standby", 10, || connects("read-only"));
+
+    cluster.until_sql("node-1", "SELECT pg_is_in_recovery()", "f");
+    comes_true("app gets a writable session", 30, || connects("read-write"));
+}

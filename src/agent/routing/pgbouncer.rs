@@ -142,6 +142,14 @@ pub(super) async fn inspect(pooler: &Pooler, standbys: &[&Node]) -> Result<Optio
     }))
 }
 
+/// Whether the file leads to this server already, but for an earlier epoch. The server may have been a
+/// standby meanwhile, and a reload refreshes only the pools whose address changes.
+pub(super) fn has_resumed(pooler: &Pooler, target: &Target) -> bool {
+    let old = std::fs::read_to_string(&pooler.file).unwrap_or_default();
+    let new = file(pooler, target);
+    old != new && old.lines().skip(1).eq(new.lines().skip(1))
+}
+
 /// Points the databases at `target`, and returns whether any led elsewhere.
 ///
 /// # Errors
@@ -354,6 +362,17 @@ pub(super) async fn resume(pooler: &Pooler) -> Result<(), String> {
 /// Has each server connection replaced once its client releases it.
 pub(in crate::agent) async fn reconnect(pooler: &Pooler) -> Result<(), String> {
     let admin = Postgres::connect(&pooler.admin).await?;
+    // PgBouncer counts a login that this cuts short as failed, and then refuses that pool's clients.
+    let no_login = async {
+        while admin
+            .rows("SHOW POOLS")
+            .await
+            .is_ok_and(|pools| pools.iter().any(|pool| text(pool, "sv_login") != "0"))
+        {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let _ = timeout(COMMAND_MAX.std() / 4, no_login).await;
     for name in pooler.databases.keys() {
         admin.rows(&command("RECONNECT", name)).await?;
     }

@@ -12,7 +12,12 @@ const WRITE: &str = "SELECT pg_catalog.set_config('synchronous_commit', 'local',
     pg_catalog.pg_walfile_name(pg_catalog.pg_logical_emit_message(true, 'quorate'::pg_catalog.text, 'route'::pg_catalog.text)), \
     (pg_catalog.pg_control_system()).system_identifier";
 
-pub(super) async fn run(route: &Route, engine: DatabaseKind) -> Result<Written, String> {
+/// `has_resumed`: the server may have been a standby when a pooler connected to it.
+pub(super) async fn run(
+    route: &Route,
+    engine: DatabaseKind,
+    has_resumed: bool,
+) -> Result<Written, String> {
     let client = &route.client;
     if engine == DatabaseKind::Redis {
         let tls = client.ca.clone().map(|ca| ClientTls { ca: Some(ca), identity: None });
@@ -25,7 +30,15 @@ pub(super) async fn run(route: &Route, engine: DatabaseKind) -> Result<Written, 
             .await?;
         return Ok(Written::default());
     }
-    let rows = Postgres::connect(client).await?.rows(WRITE).await?;
+    let session = Postgres::connect(client).await?;
+    let rows = session.rows(WRITE).await?;
+    // PgBouncer repeats to each client what the first server connection of its pool announced.
+    if let Some(pooler) = route.pooler().filter(|_| has_resumed || session.is_read_only()) {
+        super::pgbouncer::reconnect(pooler).await?;
+    }
+    if session.is_read_only() {
+        return Err("the route tells clients that the server is read-only".into());
+    }
     server_of(&rows).ok_or_else(|| "unexpected reply".into())
 }
 

@@ -370,6 +370,7 @@ impl Engine {
                 started: now,
                 omits_stale_quorum: true,
                 decides_as_0_13: true,
+                decides_as_0_14: true,
                 doubts_unheard_primary: true,
                 late_observers_abstain: true,
                 ..PlaneState::default()

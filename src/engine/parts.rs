@@ -48,6 +48,9 @@ pub(super) struct PlaneState {
     /// releases, which must replay as they were recorded.
     #[serde(default)]
     pub(super) decides_as_0_13: bool,
+    /// The same for 0.14.0.
+    #[serde(default)]
+    pub(super) decides_as_0_14: bool,
     /// Whether a primary that has never reported, but that others see, may be serving. It is false only in
     /// earlier checkpoints, where that was an outage.
     #[serde(default)]

@@ -357,7 +357,9 @@ impl Ranking<'_> {
             // Operators have chosen other data than the source's, as when they go back after an upgrade.
             .filter(|r| !report.vote.history_signed || r.data.system == report.data.system)
             .map(|r| major(&r.resource.version));
-        let primarys = of_source.filter(|v| !v.is_empty());
+        let is_newer_redis = self.cluster.engine == crate::model::DatabaseKind::Redis
+            && from.is_some_and(|from| self.has_newer_redis(&node.node_id, from));
+        let primarys = of_source.filter(|v| !v.is_empty() && !is_newer_redis);
         let same = primarys.as_ref().is_none_or(|theirs| *theirs == major(&resource.version));
         let version = Some(resource.version.clone()).filter(|v| !v.is_empty());
         measured(Finding::Version { runs: version, primarys }.check(same));

@@ -10,6 +10,8 @@ use crate::model::plan::Candidate;
 pub(super) struct Defects {
     is_corrupt: bool,
     sorts_differently: bool,
+    /// The nodes whose Redis is too old to load its snapshots.
+    older_nodes: usize,
     /// The access rules, settings and libraries that it lacks.
     others: usize,
 }
@@ -24,6 +26,7 @@ impl Ranking<'_> {
         Defects {
             is_corrupt: own.corruption.is_some(),
             sorts_differently: own.serving.as_ref().is_some_and(|own| !own.collations.is_empty()),
+            older_nodes: self.older_redis_nodes(node).len(),
             others: lacks + self.missing_settings(from, node).len(),
         }
     }
@@ -54,6 +57,11 @@ impl Ranking<'_> {
                 lines.extend(self.limits().successor_lacks(from, node));
             }
         }
+        lines.extend(self.older_redis_nodes(to).into_iter().map(|node| {
+            format!(
+                "{node} runs an older Redis than {to}, and may not follow it until it is upgraded"
+            )
+        }));
         lines
     }
 

@@ -22,6 +22,7 @@ mod pending_tests;
 pub mod plans;
 pub(super) mod readiness;
 mod redis_primary;
+mod redis_versions;
 pub(super) mod resume;
 pub(super) mod slots;
 pub(super) mod stalemate;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::evidence::detector::Silence;
 use super::evidence::node::NodeEvidence;
 use super::evidence::observers;
+use super::handlers::Evidence;
 use super::{Decision, Engine, Input};
 use crate::model::view::Phase;
 use crate::model::{ClusterId, Member, NodeId, Span, Timestamp, WallTime};
@@ -36,16 +37,23 @@ pub fn suspicion(clusters: impl Iterator<Item = (usize, usize)>) -> Option<Strin
     })
 }
 
-impl Engine {
-    /// Whether the next evaluation may start a failover.
-    pub(crate) fn is_about_to_fail_over(&self) -> bool {
+impl Evidence<'_> {
+    /// In a fleet, a failover starts only in an evaluation before which this held.
+    pub(super) fn is_about_to_fail_over(&self) -> bool {
         let report = |holder: &Member| self.nodes.get(&holder.node)?.report.as_ref();
         // A primary that has stepped down is replaced in the same decision.
-        let has_stepped_down = self.evidence().is_released()
+        let has_stepped_down = self.is_released()
             || self.durable.holder.as_ref().and_then(report).is_some_and(|r| r.holding.is_none());
         self.durable.run.is_none()
             && (has_stepped_down
                 || !matches!(self.durable.phase, Phase::Steady | Phase::Stabilising))
+    }
+}
+
+impl Engine {
+    /// Whether the next evaluation may start a failover.
+    pub(crate) fn is_about_to_fail_over(&self) -> bool {
+        self.evidence().is_about_to_fail_over()
     }
 
     /// The number of nodes that the plane has recently stopped hearing, and the number of all nodes.

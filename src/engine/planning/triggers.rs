@@ -409,6 +409,10 @@ impl Automation<'_> {
         {
             return;
         }
+        // The plane asks the fleet for a place only if it foresees a failover.
+        let is_unforeseen = self.plane.decides_as_0_14
+            && self.plane.fleet_pause.is_some()
+            && !self.evidence().is_about_to_fail_over();
         if matches!(self.durable.phase, Phase::Steady | Phase::Suspecting | Phase::Stabilising) {
             let why = self.nodes[primary].why.to_string();
             (self.triggers.gathering_since, self.triggers.failed_at) =
@@ -430,7 +434,8 @@ impl Automation<'_> {
                 self.durable.phase,
                 Phase::Aborted | Phase::NeedsPerson | Phase::RolledBack
             ) && (self.durable.pending.is_none() || self.policy.strategy != Strategy::Manual));
-        if !decides || self.now < self.triggers.retry_at || self.still_gathering() {
+        if !decides || is_unforeseen || self.now < self.triggers.retry_at || self.still_gathering()
+        {
             return;
         }
         let requested = plan::by_policy(&self.policy.policy_id);

@@ -6,6 +6,7 @@
 //! | `ca.key` | Its private key |
 //! | `issued/SERIAL.pem` | Every certificate that it has issued |
 //! | `issued/SERIAL.replaced` | Empty. The host has confirmed a renewal of that certificate. |
+//! | `issued/SERIAL.host` | The host of a plane's certificate, once that has been renewed |
 //! | `addresses.yaml` | The part of `identity.yaml` that all users share |
 //! | `etcd/ca.pem`, `etcd/ca.key` | The authority of the planes' own etcd, if there is one |
 
@@ -137,6 +138,9 @@ pub struct Entry {
     pub(crate) cluster: Option<crate::model::ClusterId>,
     #[serde(rename = "replaced")]
     pub(crate) is_replaced: bool,
+    /// The host of a plane's certificate, if it is known. All planes have one name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) host: Option<String>,
 }
 
 /// An authority's directory, locked against other `quorate pki` commands.
@@ -230,8 +234,10 @@ impl Pki {
             false => "valid",
         };
         let usages = certificate.extended_key_usage().ok().flatten();
+        let name = crate::wire::tls::common_name(der).unwrap_or_default();
         Some(Entry {
-            name: crate::wire::tls::common_name(der).unwrap_or_default(),
+            host: (name == "plane").then(|| self.host_of(&serial, der)).flatten(),
+            name,
             cluster: crate::config::pins::cluster_of(der),
             is_replaced: self.replaced_marker(&serial).exists(),
             serial,
@@ -242,6 +248,33 @@ impl Pki {
                 false => Usage::User,
             },
             fingerprint: crate::config::pins::fingerprint(der),
+        })
+    }
+
+    fn host_marker(&self, serial: &str) -> PathBuf {
+        self.directory.join("issued").join(format!("{serial}.host"))
+    }
+
+    /// The recorded host of a plane's certificate, or else the one whose directory has it.
+    fn host_of(&self, serial: &str, der: &[u8]) -> Option<String> {
+        if let Ok(recorded) = std::fs::read_to_string(self.host_marker(serial)) {
+            return Some(recorded.trim().to_owned());
+        }
+        let root = self.directory.join("..");
+        let hosts =
+            [root.join("nodes"), root].into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let has_it = |host: &std::fs::DirEntry| {
+            let text =
+                std::fs::read_to_string(host.path().join("plane/cert.pem")).unwrap_or_default();
+            sections(&text, "CERTIFICATE").first().is_some_and(|own| own == der)
+        };
+        hosts.filter(has_it).find_map(|host| host.file_name().into_string().ok())
+    }
+
+    /// Records the host of these certificates of a plane.
+    pub(crate) fn mark_host(&self, serials: [&str; 2], host: &str) -> Result<(), SetupError> {
+        serials.into_iter().map(|serial| self.host_marker(serial)).try_for_each(|marker| {
+            std::fs::write(&marker, host).map_err(|error| SetupError::file(&marker, error))
         })
     }
 
@@ -327,6 +360,9 @@ impl Pki {
             Some(days),
         )?;
         let record = self.record(&issued)?;
+        if let Some(host) = &old.host {
+            self.mark_host([&old.serial, &issued.serial], host)?;
+        }
         // If this is interrupted, the old certificate is still there to renew from.
         replace(&directory.join("key.pem"), &issued.key)?;
         replace(&file, &issued.certificate)?;
@@ -357,7 +393,7 @@ impl Pki {
         Ok(Self::open(&own)?.authority)
     }
 
-    /// Revokes the certificate with this serial number, or all with this name, and returns them.
+    /// Revokes the certificate with this serial number, or all of this name or host, and returns them.
     ///
     /// # Errors
     /// If none matches, or `ca.pem` cannot be replaced.
@@ -367,10 +403,14 @@ impl Pki {
         Ok(entries)
     }
 
-    /// The certificate with this serial number, or all with this name.
+    /// The certificate with this serial number, or all with this name and those of that host's plane.
     pub(crate) fn matching(&self, which: &str) -> Result<Vec<Entry>, SetupError> {
         let mut entries = self.entries()?;
-        entries.retain(|entry| entry.name == which || entry.serial.eq_ignore_ascii_case(which));
+        entries.retain(|entry| {
+            entry.name == which
+                || entry.host.as_deref() == Some(which)
+                || entry.serial.eq_ignore_ascii_case(which)
+        });
         if entries.is_empty() {
             let why = format!("no certificate has the name or serial number {which:?}");
             return Err(SetupError::Invalid(format!("{why}; `quorate pki show` lists them")));

@@ -222,3 +222,15 @@ fn a_revocation_leaves_a_quorum_and_a_sign_off() {
         }
     }
 }
+
+#[test]
+fn a_hosts_name_matches_the_certificates_of_its_plane_even_after_a_renewal() {
+    let site = Site::new();
+    site.pki.issue("plane", Kind::Plane, 1, &site.path("nodes/db1/plane")).unwrap();
+    site.pki.renew(&site.path("nodes/db1/plane"), 1).unwrap();
+    std::fs::remove_dir_all(site.path("nodes/db1")).unwrap();
+    let names =
+        |host| Vec::from_iter(site.pki.matching(host).unwrap().into_iter().map(|one| one.name));
+    assert_eq!(names("db1"), ["db1", "plane", "plane"]);
+    assert_eq!(names("vote"), ["vote"]);
+}

@@ -22,6 +22,7 @@ use crate::model::view::ClusterView;
 use crate::model::words::joined;
 use crate::model::{Digest, NotDone, WallTime};
 use crate::os;
+use crate::setup::authority::Usage;
 use crate::setup::pki::{Entry, Pki};
 use crate::wire::certificates::{Description, LeaderRequest, Request, refusal};
 use crate::wire::tls::Credentials;
@@ -72,6 +73,8 @@ struct Survey {
     leader: Description,
     /// The authority's certificates, without those of other clusters.
     issued: Vec<Entry>,
+    /// The certificates of planes that the revoked host has, or may have, and that stay valid.
+    left: Vec<Entry>,
 }
 
 impl Survey {
@@ -114,15 +117,16 @@ impl Survey {
                 .any(|(serial, owner)| owner == name && !before.contains(serial))
         }));
         // A revoked plane would still win elections in etcd, and then reach no agent.
-        let may_be_in_use = self.issued.iter().any(|entry| {
-            entry.name == "plane"
-                && !entry.is_replaced
-                && after.contains(&entry.serial)
-                && !before.contains(&entry.serial)
-        });
+        let is_new =
+            |entry: &&Entry| after.contains(&entry.serial) && !before.contains(&entry.serial);
+        let may_be_in_use = |plane: &Service| {
+            self.issued.iter().filter(is_new).any(|entry| plane.may_use_as_plane(entry))
+        };
         let mut planes = self.services.iter().filter(|one| one.name == "plane");
         let hits_plane = planes.any(|plane| {
-            plane.description().map_or(may_be_in_use, |own| after.contains(&own.serial))
+            plane
+                .description()
+                .map_or_else(|| may_be_in_use(plane), |own| after.contains(&own.serial))
         });
         names.extend(hits_plane.then_some("plane"));
         let own = Credentials::read(&author.tls).map_err(refusal)?.serial();
@@ -220,7 +224,7 @@ impl Survey {
     /// The users with a certificate of this authority, and when their newest one expires.
     fn users(&self) -> BTreeMap<&str, &str> {
         let is_users = |entry: &&Entry| {
-            entry.usage == crate::setup::authority::Usage::User
+            entry.usage == Usage::User
                 && self.users.is_member(&entry.name)
                 && !self.change.revoked.contains_key(&entry.serial)
         };
@@ -244,6 +248,18 @@ impl Survey {
             self.users.approval_key(user).is_some() && self.is_shut_out(user, &serials)
         }) {
             say!("\nThe approval key of {user} still counts. Remove it from allowlist.yaml.");
+        }
+        for Entry { serial, host, .. } in &self.left {
+            match host {
+                Some(host) => say!(
+                    "\nThe plane on {host} still has the valid certificate {serial}. Remove that \
+                     plane, and repeat this command."
+                ),
+                None => say!(
+                    "\nThe certificate {serial} of a plane stays valid, and its host is unknown. No \
+                     running plane uses it, so you can revoke it by that serial number."
+                ),
+            }
         }
         if !other_clusters.is_empty() {
             say!(
@@ -297,6 +313,11 @@ async fn survey(
         return Err(eyre!("that certificate is for another cluster; name it with --cluster"));
     }
     let mut issued = pki.entries()?;
+    let services = Service::all(identity, &cluster, &IdentityArguments::view(plane).await?).await?;
+    let left = match task {
+        Task::Revoke(which) => spare_planes(which, &mut chosen, &issued, &services),
+        Task::Renew(_) => vec![],
+    };
     let serials = pki.revoked_serials().chain(chosen.iter().map(|entry| entry.serial.clone()));
     let revoked = BTreeMap::from_iter(serials.map(|serial| {
         let entry = issued.iter().find(|entry| entry.serial == serial);
@@ -314,7 +335,6 @@ async fn survey(
             cluster.cluster_id
         ));
     }
-    let services = Service::all(identity, &cluster, &IdentityArguments::view(plane).await?).await?;
     let survey = Survey {
         view: IdentityArguments::view(plane).await?,
         leader: ask(plane, Request::Describe).await.map_err(|why| eyre!("the plane {why}"))?,
@@ -327,8 +347,30 @@ async fn survey(
         users: config::revisions::allowlist_of(&newest)?,
         services,
         issued,
+        left,
     };
     Ok((survey, chosen))
+}
+
+/// For the revocation of a node by its name: takes the certificate of a plane that is still in use out of
+/// `chosen`. Returns it, with the valid ones whose host is unknown and that no plane uses.
+fn spare_planes(
+    which: &str,
+    chosen: &mut Vec<Entry>,
+    issued: &[Entry],
+    services: &[Service],
+) -> Vec<Entry> {
+    let is_node = |entry: &Entry| entry.name == which && entry.usage == Usage::Service;
+    if which == "plane" || !chosen.iter().any(is_node) {
+        return vec![];
+    }
+    let is_used = |entry: &Entry| services.iter().any(|service| service.may_use_as_plane(entry));
+    let mut left = Vec::from_iter(chosen.extract_if(.., |entry| is_used(entry)));
+    let is_stray =
+        |entry: &&Entry| entry.name == "plane" && entry.host.is_none() && !is_used(entry);
+    left.extend(issued.iter().filter(is_stray).cloned());
+    left.retain(|entry| entry.state == "valid");
+    left
 }
 
 async fn deliver(
@@ -397,7 +439,7 @@ async fn deliver(
         output::json(&json!({
             "digest": digest, "applied": permit.is_some(), "sign_off": needed,
             "revoked": survey.change.revoked, "services": Vec::from_iter(services),
-            "skipped_users": survey.users(), "skipped_clusters": others,
+            "skipped_users": survey.users(), "skipped_clusters": others, "left_valid": survey.left,
         }));
     } else {
         survey.print(&rows, &others);
@@ -421,6 +463,7 @@ async fn deliver(
     Ok(Ok(match () {
         () if has(Status::Failed) => Outcome::NotDone,
         () if has(Status::Skipped) => Outcome::Degraded,
+        () if survey.left.iter().any(|entry| entry.host.is_some()) => Outcome::Degraded,
         () if has(Status::Revoked) && survey.change.days.is_some() => Outcome::Degraded,
         () => Outcome::Done,
     }))

@@ -11,7 +11,7 @@ use crate::config::Identity;
 use crate::model::seal::Seal;
 use crate::model::topology::Cluster;
 use crate::model::view::ClusterView;
-use crate::setup::pki::Pki;
+use crate::setup::pki::{Entry, Pki};
 use crate::wire::Client;
 use crate::wire::certificates::{Description, Purpose, Request};
 
@@ -98,6 +98,17 @@ impl Service {
         Ok(all)
     }
 
+    /// Whether this is a plane that uses this certificate, or cannot be asked and may use it.
+    pub(super) fn may_use_as_plane(&self, entry: &Entry) -> bool {
+        let is_there = |host: &String| [&*format!("plane {host}"), "plane"].contains(&&*self.label);
+        self.name == "plane"
+            && entry.name == "plane"
+            && match self.description() {
+                Some(own) => own.serial == entry.serial,
+                None => !entry.is_replaced && entry.host.as_ref().is_none_or(is_there),
+            }
+    }
+
     pub(super) fn description(&self) -> Option<&Description> {
         self.found.as_ref().ok().map(|(_, own)| own)
     }
@@ -137,6 +148,9 @@ impl Service {
                 .map_err(|error| error.to_string())
         };
         let (old, new) = answer(Purpose::Service)?;
+        if let Some(host) = &before.plane {
+            pki.mark_host([&old, &new.serial], host).map_err(|error| error.to_string())?;
+        }
         let mut certificates = BTreeMap::from([(Purpose::Service, new.certificate)]);
         if before.has_member {
             certificates.insert(Purpose::Etcd, answer(Purpose::Etcd)?.1.certificate);

@@ -83,7 +83,7 @@ enum Command {
     #[command(mut_arg("signatures", |files| files.requires("reason")))]
     #[command(mut_arg("dry_run", |flag| flag.help(DRY_RUN)))]
     Revoke {
-        /// A serial number, or a name to revoke all of its certificates.
+        /// A serial number, or a name to revoke all of its certificates, including those of a host's plane.
         name_or_serial: String,
         #[command(flatten)]
         delivery: Delivery,
@@ -197,7 +197,8 @@ fn check_has_plane(root: &Path, directory: &Path) -> Result<(), SetupError> {
 fn table(entries: Vec<Entry>) {
     let rows = entries.into_iter().map(|entry| {
         let replaced = if entry.is_replaced { ", replaced on its host" } else { "" };
-        [entry.name, entry.serial, entry.expires, format!("{}{replaced}", entry.state)]
+        let name = entry.host.map_or(entry.name, |host| format!("plane on {host}"));
+        [name, entry.serial, entry.expires, format!("{}{replaced}", entry.state)]
     });
     output::table(["NAME", "SERIAL", "EXPIRES", "STATE"], rows);
 }

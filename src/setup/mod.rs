@@ -52,4 +52,4 @@ impl SetupError {
 #[cfg(test)]
 mod renewal_tests;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -16,7 +16,7 @@ fn member(name: &str, address: &str, data_dir: &str) -> Member {
     Member { name: name.into(), address: address.parse().unwrap(), server }
 }
 
-pub(super) fn orders() -> Deployment {
+pub(crate) fn orders() -> Deployment {
     Deployment {
         cluster: "orders".into(),
         nodes: vec![
@@ -34,7 +34,7 @@ pub(super) fn orders() -> Deployment {
     }
 }
 
-pub(super) fn written(deployment: &Deployment) -> tempfile::TempDir {
+pub(crate) fn written(deployment: &Deployment) -> tempfile::TempDir {
     let out = tempfile::tempdir().unwrap();
     deployment.files().unwrap().write(out.path()).unwrap();
     out

@@ -75,6 +75,8 @@ struct Survey {
     issued: Vec<Entry>,
     /// The certificates of planes that the revoked host has, or may have, and that stay valid.
     left: Vec<Entry>,
+    /// A service that shows that this copy lacks certificates of the node that is revoked by name.
+    renewed_elsewhere: Option<String>,
 }
 
 impl Survey {
@@ -99,6 +101,12 @@ impl Survey {
             return Err(refusal(format!(
                 "{label} has a newer revocation list than this copy of the authority. Hint: use the \
                  current copy, or append that host's certificates/revoked.pem to authority/ca.pem"
+            )));
+        }
+        if let Some(label) = &self.renewed_elsewhere {
+            return Err(refusal(format!(
+                "{label} uses a certificate that this copy of the authority does not have, so the \
+                 revocation would miss it. Hint: use the current copy"
             )));
         }
         let nodes = self.view.nodes.iter().map(|node| node.node.as_str());
@@ -318,6 +326,8 @@ async fn survey(
         Task::Revoke(which) => spare_planes(which, &mut chosen, &issued, &services),
         Task::Renew(_) => vec![],
     };
+    let by_name = if let Task::Revoke(which) = task { Some(which) } else { None };
+    let renewed_elsewhere = by_name.and_then(|name| renewed_elsewhere(name, &issued, &services));
     let serials = pki.revoked_serials().chain(chosen.iter().map(|entry| entry.serial.clone()));
     let revoked = BTreeMap::from_iter(serials.map(|serial| {
         let entry = issued.iter().find(|entry| entry.serial == serial);
@@ -348,6 +358,7 @@ async fn survey(
         services,
         issued,
         left,
+        renewed_elsewhere,
     };
     Ok((survey, chosen))
 }
@@ -371,6 +382,22 @@ fn spare_planes(
     left.extend(issued.iter().filter(is_stray).cloned());
     left.retain(|entry| entry.state == "valid");
     left
+}
+
+/// The agent `name` if its certificate is not among those issued. If it cannot be asked, any such service.
+fn renewed_elsewhere(name: &str, issued: &[Entry], services: &[Service]) -> Option<String> {
+    let is_unknown = |service: &&Service| {
+        service
+            .description()
+            .is_some_and(|own| issued.iter().all(|entry| entry.serial != own.serial))
+    };
+    let is_node = issued.iter().any(|entry| entry.name == name && entry.usage == Usage::Service);
+    let found = match services.iter().find(|service| service.label == name && service.found.is_ok())
+    {
+        Some(named) => Some(named).filter(is_unknown),
+        None => services.iter().find(is_unknown).filter(|_| is_node),
+    };
+    found.map(|service| service.label.clone())
 }
 
 async fn deliver(
@@ -483,4 +510,65 @@ pub(in crate::cli) async fn show_proposed(
         ask(&plane, Request::Leader(LeaderRequest::Propose(change.clone()))).await.ok()?;
     print_effects(&change, &ask(&plane, Request::Describe).await.ok()?, |line| eprintln!("{line}"));
     Some((change.digest(), os::wall() + needed.timeout))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn certificate(name: &str, serial: &str, host: Option<&str>) -> Entry {
+        Entry {
+            name: name.into(),
+            serial: serial.into(),
+            expires: String::new(),
+            fingerprint: String::new(),
+            state: "valid",
+            usage: Usage::Service,
+            cluster: None,
+            is_replaced: false,
+            host: host.map(Into::into),
+        }
+    }
+
+    /// A service that uses this certificate, or cannot be asked.
+    fn service(label: &str, serial: Option<&str>) -> Service {
+        let directory = crate::setup::tests::written(&crate::setup::tests::orders());
+        let files =
+            config::AgentConfig::read(&directory.path().join("nodes/db1/agent.yaml")).unwrap().tls;
+        let described = |serial: &str| {
+            let own = Description { serial: serial.into(), ..Description::default() };
+            (Client::new("127.0.0.1:1", "db1", &files).unwrap(), own)
+        };
+        let name = label.split(' ').next().unwrap().into();
+        Service { name, label: label.into(), found: serial.map(described).ok_or(String::new()) }
+    }
+
+    #[tokio::test]
+    async fn a_copy_that_lacks_a_renewal_cannot_revoke_the_node_by_name() {
+        let issued = [certificate("db1", "01", None), certificate("db3", "03", None)];
+        let found = |of_db1, of_db3| {
+            renewed_elsewhere("db3", &issued, &[service("db1", of_db1), service("db3", of_db3)])
+        };
+        assert_eq!(found(Some("01"), Some("03")), None);
+        assert_eq!(found(Some("01"), None), None);
+        assert_eq!(found(Some("11"), Some("13")).as_deref(), Some("db3"));
+        assert_eq!(found(Some("11"), None).as_deref(), Some("db1"));
+    }
+
+    #[tokio::test]
+    async fn a_plane_certificate_of_a_revoked_host_is_revoked_or_named() {
+        let issued = [
+            certificate("db3", "03", None),
+            certificate("plane", "13", Some("db3")),
+            certificate("plane", "99", None),
+        ];
+        let serials = |all: Vec<Entry>| Vec::from_iter(all.into_iter().map(|entry| entry.serial));
+        let outcome = |plane: Service| {
+            let mut chosen = issued[..2].to_vec();
+            let left = spare_planes("db3", &mut chosen, &issued, &[plane]);
+            (serials(chosen).join(" "), serials(left).join(" "))
+        };
+        assert_eq!(outcome(service("plane db1", Some("11"))), ("03 13".into(), "99".into()));
+        assert_eq!(outcome(service("plane db3", Some("13"))), ("03".into(), "13 99".into()));
+    }
 }

@@ -121,6 +121,7 @@ impl Sources {
             number,
             digest,
             problem: waits.then(|| "cluster.yaml needs a restart".into()),
+            revoked: None,
         })
     }
 

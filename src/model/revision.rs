@@ -97,6 +97,9 @@ pub struct RevisionState {
     /// Why it has not accepted a newer one, or runs only a part of this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<String>,
+    /// How many certificates it refuses as revoked; `None` before 0.14.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revoked: Option<usize>,
 }
 
 /// The newest revision, and the name and a line for each host that has opted in and was last seen with another.

@@ -30,6 +30,7 @@ mod link_check;
 mod monitoring;
 pub(crate) mod recorder;
 mod resignation;
+mod revocations;
 mod rotation;
 mod running;
 pub mod runtime;

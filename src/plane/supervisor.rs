@@ -153,6 +153,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         os::raise_file_limit();
     }
     tokio::spawn(super::runtime::refresh_certificates(credentials.clone()));
+    super::revocations::start(&files, credentials.clone());
     let (allowlist, (rescans, mut rescan)) = (watch::Sender::new(shared), mpsc::channel(4));
     let role = watch::Sender::new(Role::starting());
     let state = storage::state_dir(&files).await?;

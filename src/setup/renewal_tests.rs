@@ -234,3 +234,20 @@ fn a_hosts_name_matches_the_certificates_of_its_plane_even_after_a_renewal() {
     assert_eq!(names("db1"), ["db1", "plane", "plane"]);
     assert_eq!(names("vote"), ["vote"]);
 }
+
+#[test]
+fn a_host_takes_a_longer_list_from_a_peer_but_no_older_or_foreign_one() {
+    let revoke = |site: &mut Site, name| {
+        let mut entries = site.pki.matching(name).unwrap();
+        site.pki.revoke_all(&mut entries).unwrap();
+        site.pki.list().unwrap().unwrap()
+    };
+    let mut site = Site::new();
+    let own = Credentials::of_service(&site.config.tls, &site.config.state_dir).unwrap();
+    let older = revoke(&mut site, "ben");
+    own.keep_longer_list(&revoke(&mut site, "cy")).unwrap();
+    own.keep_longer_list(&older).unwrap();
+    own.keep_longer_list(&revoke(&mut Site::new(), "ann")).unwrap_err();
+    own.keep_longer_list(&revoke(&mut site, "db1")).unwrap_err();
+    assert_eq!(own.revoked_count(), 2);
+}

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::rustls::pki_types::CertificateRevocationListDer as List;
@@ -16,6 +17,9 @@ use super::revocable::{revoked_in, serial_of};
 use crate::config::TlsFiles;
 use crate::config::pins::subject_of;
 use crate::config::store::EtcdConfig;
+use crate::model::text::counted;
+
+const UNTRUSTED: &str = "the revocation list is not signed by a trusted authority";
 
 #[derive(Debug)]
 pub(super) struct Renewed(PathBuf);
@@ -73,6 +77,10 @@ impl Renewed {
         let sync = |directory: PathBuf| std::fs::File::open(directory)?.sync_all();
         [self.0.clone(), self.0.join("..")].into_iter().try_for_each(sync).map_err(failed)
     }
+}
+
+fn serials(list: &[u8]) -> BTreeSet<String> {
+    revoked_in(list).iter().map(|(_, serial)| hex::encode(serial)).collect()
 }
 
 /// `None` if no authority in `ca` has signed it.
@@ -147,14 +155,35 @@ impl Credentials {
         Ok(())
     }
 
+    /// The number of certificates that it refuses as revoked.
+    pub(crate) fn revoked_count(&self) -> usize {
+        self.now().revoked.len()
+    }
+
+    pub(super) fn delivered_list(&self) -> Option<String> {
+        std::fs::read_to_string(self.renewed()?.list_file()).ok()
+    }
+
+    /// Stores a peer's revocation list, unless it adds nothing.
+    pub(crate) fn keep_longer_list(&self, pem: &str) -> Result<(), String> {
+        let list = trusted_list(pem.as_bytes(), &self.configured().ca)?.ok_or(UNTRUSTED)?;
+        let theirs = serials(&list);
+        if theirs.is_subset(&self.revoked()) {
+            return Ok(());
+        }
+        self.keep_list(pem, &theirs)?;
+        tracing::info!("fetched a revocation list with {}", counted(theirs.len(), "certificate"));
+        Ok(())
+    }
+
     /// Stores a revocation list that has exactly the approved serial numbers.
     pub(super) fn keep_list(&self, pem: &str, approved: &BTreeSet<String>) -> Result<(), String> {
+        // A delivery and a fetch must not both compare their lists with the same stored one.
+        static KEEPING: Mutex<()> = Mutex::new(());
+        let _keeping = KEEPING.lock();
         let renewed = self.renewed().ok_or("there is no state directory")?;
         let list = trusted_list(pem.as_bytes(), &self.configured().ca)?;
-        let list = list.ok_or("the revocation list is not signed by a trusted authority")?;
-        let serials = |list: &[u8]| {
-            BTreeSet::from_iter(revoked_in(list).iter().map(|(_, serial)| hex::encode(serial)))
-        };
+        let list = list.ok_or(UNTRUSTED)?;
         // The stored list is not in effect while the other files are refused.
         let mut known = self.revoked();
         known.extend(

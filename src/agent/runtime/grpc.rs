@@ -237,8 +237,15 @@ impl Console for Service {
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
         if request.get_ref().kind == certificates::KIND {
-            let who = self.allow(&request, |list, name| list.may(name, Privilege::ViewAudit))?;
-            let asked = wire::open(certificates::KIND, request.get_ref())?;
+            let asked = wire::open(certificates::KIND, request.get_ref());
+            let is_for_hosts = matches!(asked, Ok(certificates::Request::List));
+            let who = self.allow(&request, |list, name| {
+                let is_host = [Permission::Node, Permission::Plane]
+                    .iter()
+                    .any(|role| list.allows(name, &[*role]));
+                is_for_hosts && is_host || list.may(name, Privilege::ViewAudit)
+            })?;
+            let asked = asked?;
             let recipient = Arc::clone(&self.recipient);
             let config = self.reloader.config();
             return certificates::respond(move || recipient.answer_as_agent(&config, &who, asked))

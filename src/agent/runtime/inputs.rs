@@ -169,10 +169,7 @@ impl Agent {
             && let Some(report) = &hello.report
         {
             let report = (**report).clone();
-            report
-                .revision
-                .iter()
-                .for_each(|its| self.reloader.offer(its.number, answered.from.as_str()));
+            self.reloader.note_peer(answered.from.as_str(), report.revision.as_ref());
             report
                 .maintenance
                 .iter()

@@ -31,6 +31,8 @@ struct Shared {
     busy: Arc<Mutex<()>>,
     /// A newer revision, and the process that has it.
     offered: watch::Sender<(u64, String)>,
+    /// A peer that knows of more revoked certificates.
+    longer_list: watch::Sender<String>,
     /// The last revision that could not be fetched or accepted, and why.
     refused: watch::Sender<Option<(u64, String)>>,
 }
@@ -52,6 +54,7 @@ impl Reloader {
             credentials: credentials.clone(),
             busy: Arc::default(),
             offered: watch::Sender::default(),
+            longer_list: watch::Sender::default(),
             refused: watch::Sender::default(),
         }));
         tokio::spawn(super::revisions::catch_up(
@@ -59,7 +62,21 @@ impl Reloader {
             credentials.clone(),
             reloader.0.offered.subscribe(),
         ));
+        tokio::spawn(super::revisions::catch_up_on_revocations(
+            reloader.clone(),
+            credentials.clone(),
+            reloader.0.longer_list.subscribe(),
+        ));
         reloader
+    }
+
+    /// Notes what a peer's agent runs with.
+    pub(super) fn note_peer(&self, peer: &str, theirs: Option<&RevisionState>) {
+        let Some((own, theirs)) = self.revision_state().zip(theirs) else { return };
+        self.offer(theirs.number, peer);
+        if theirs.revoked > own.revoked {
+            self.0.longer_list.send_replace(peer.to_owned());
+        }
     }
 
     /// Notes the revision that another process runs.
@@ -80,7 +97,8 @@ impl Reloader {
     pub(super) fn revision_state(&self) -> Option<RevisionState> {
         let own = self.0.running.borrow().sources.revision_state()?;
         let refusal = self.0.refused.borrow().clone().filter(|(number, _)| *number > own.number);
-        Some(RevisionState { problem: refusal.map(|(_, why)| why).or(own.problem), ..own })
+        let revoked = Some(self.0.credentials.revoked_count());
+        Some(RevisionState { problem: refusal.map(|(_, why)| why).or(own.problem), revoked, ..own })
     }
 
     pub(super) fn config(&self) -> Arc<AgentConfig> {

@@ -1,4 +1,4 @@
-//! Fetches the revisions that this agent has missed, from its peers or the plane.
+//! Fetches the revisions and the revocations that this agent has missed, from its peers or the plane.
 
 use std::time::Duration;
 
@@ -49,6 +49,25 @@ pub(super) async fn catch_up(
         if has_failed {
             tokio::time::sleep(RETRY).await;
         }
+    }
+}
+
+/// `longer` names a peer that has a longer revocation list.
+pub(super) async fn catch_up_on_revocations(
+    reloader: Reloader,
+    credentials: Credentials,
+    mut longer: watch::Receiver<String>,
+) {
+    let mut logged = None;
+    while longer.changed().await.is_ok() {
+        let from = longer.borrow_and_update().clone();
+        let Some(peer) = client(&reloader.config(), &credentials, &from) else { continue };
+        let problem = peer.fetch_revocations(&credentials).await.err();
+        if let Some(why) = problem.as_ref().filter(|_| problem != logged) {
+            tracing::warn!("cannot take the revocation list of {from}: {why}");
+        }
+        logged = problem;
+        tokio::time::sleep(RETRY).await;
     }
 }
 

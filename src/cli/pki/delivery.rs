@@ -244,11 +244,17 @@ impl Survey {
         say!("");
         output::table(["SERVICE", "STATUS", "DETAILS"], rows.iter().map(cells));
         if rows.iter().any(|(_, status, _)| matches!(status, Status::Skipped | Status::Failed)) {
-            say!(
-                "\nServices do not catch up on their own. Remove the cause, and repeat this command."
-            );
-            if self.change.days.is_none() {
-                say!("Name one of the serial numbers then, or a newer certificate is revoked too.");
+            if self.change.days.is_some() {
+                say!(
+                    "\nRenewals do not catch up on their own. Remove the cause, and repeat this command."
+                );
+            } else {
+                say!(
+                    "\nA service that accepts revisions fetches the list from an agent when it returns."
+                );
+                say!(
+                    "To repeat this command, name a serial number, or a newer certificate is revoked too."
+                );
             }
         }
         let serials = self.change.serials();

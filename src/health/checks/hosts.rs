@@ -168,7 +168,21 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
     });
 }
 
+/// The hosts whose revocation list was shorter than an agent's when they last reported.
+fn revocations(case: &Case<'_>, answers: &mut Answers) {
+    let agents = case.view.nodes.iter().filter_map(|node| {
+        Some((node.node.as_str(), node.report.as_ref()?.revision.as_ref()?.revoked?))
+    });
+    let most = agents.clone().map(|(_, count)| count).max().unwrap_or_default();
+    let plane = case.view.revision.as_ref().and_then(|own| Some(("plane", own.revoked?)));
+    for (host, count) in agents.chain(plane).filter(|(_, count)| *count < most) {
+        let detail = format!("{host} refuses {count} of {most} revoked certificates");
+        answers.add(Part::Revisions, Code::RevocationMissed.about(host).detailed(detail));
+    }
+}
+
 pub(super) fn revisions(case: &Case<'_>, answers: &mut Answers) {
+    revocations(case, answers);
     let Some((_, others)) = revision::standing(case.view.revision.as_ref(), case.view) else {
         return;
     };
@@ -257,5 +271,32 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
             disk_space::is_short(room, policy)
                 .then(|| low("plane", "the plane", room.free, &room.path))
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_with_a_shorter_revocation_list_is_a_finding() {
+        use crate::engine::tests::{World, report};
+        let mut world = World::steady(crate::model::topology::Strategy::Manual);
+        // The agent of n2 is older, and reports no count.
+        for (node, revoked) in [("n1", Some(2)), ("n2", None), ("n3", Some(1))] {
+            let own = revision::RevisionState {
+                number: 0,
+                digest: String::new(),
+                problem: None,
+                revoked,
+            };
+            world.receive(crate::model::observation::NodeReport {
+                revision: Some(own),
+                ..report(node)
+            });
+        }
+        let view = world.engine.view().assessed();
+        let missed = view.findings.iter().filter(|one| one.is(Code::RevocationMissed));
+        assert_eq!(Vec::from_iter(missed.map(|one| &one.subject)), ["n3"]);
     }
 }

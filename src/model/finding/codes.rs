@@ -300,6 +300,8 @@ codes! {
         info("link {} has new conflicts", "let only one cluster write each row").alerts(LinkConflict),
     RevisionBehind "revision_behind" Revisions =>
         warning("{} does not run the newest revision", "see quorate config history").alerts_as(ConfigurationDrift, "revision").listed().after(10),
+    RevocationMissed "revocation_missed" Revisions =>
+        warning("{} still admits revoked certificates", "if this lasts, repeat quorate pki revoke").after(10),
     ConfigurationDrift "configuration_drift" Configuration =>
         warning("a critical setting differs between hosts", "see quorate config drift").alerts_as(ConfigurationDrift, "cluster").listed().after(10),
     SettingsLacking "settings_lacking" Configuration =>

@@ -6,6 +6,7 @@ use super::Plane;
 use crate::health::Facts;
 use crate::model::link::Link;
 use crate::model::region::RegionPlan;
+use crate::model::revision::RevisionState;
 use crate::model::view::ClusterView;
 use crate::model::{NodeId, Span, WallTime};
 use crate::os;
@@ -65,7 +66,10 @@ impl Plane {
             places,
             clusters: observed.clusters,
             channels: self.notifications.notifier.status(),
-            revision: running.sources.revision_state(),
+            revision: running.sources.revision_state().map(|own| RevisionState {
+                revoked: Some(self.credentials.revoked_count()),
+                ..own
+            }),
             store_failure: Some(self.trouble.clone()).filter(|trouble| !trouble.is_empty()),
             etcd_unwritable: self.storage.unwritable(),
             secret_problem: self.storage.secret_problems.borrow().first().cloned(),

@@ -3,6 +3,9 @@
 //! The leading plane checks the sign-off, records the change, and signs a permit. A standby plane has no
 //! current list of users, and relies on the permit. An agent also checks the sign-off itself. Only
 //! certificates, requests for them and the revocation list travel.
+//!
+//! A service that missed a delivery fetches the list from an agent. The authority has signed it, and it can
+//! only shut out more.
 
 mod recipient;
 
@@ -16,6 +19,7 @@ use tonic::{Response, Status};
 pub(crate) use self::recipient::Recipient;
 use super::proto::Envelope;
 use super::signing::Authorities;
+use super::tls::Credentials;
 use super::{Client, Refused};
 use crate::access::certificates::CertificateChange;
 use crate::model::seal::Seal;
@@ -34,6 +38,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) enum Request {
     /// Returns a [`Description`].
     Describe,
+    /// Returns the revocation list that was delivered, if any. Nodes and planes may ask.
+    List,
     /// Returns a signed [`KeyRequest`] for each [`Purpose`].
     NewKeys(Seal),
     /// The certificates for those keys, and the revocation list.
@@ -122,5 +128,15 @@ impl Client {
         request: &Request,
     ) -> Result<Result<T, NotDone>, Refused> {
         self.send(KIND, request, TIMEOUT).await
+    }
+
+    /// Takes this agent's revocation list, if it has more than the one in `own`.
+    pub(crate) async fn fetch_revocations(&self, own: &Credentials) -> Result<(), String> {
+        let reply =
+            self.certificates::<Option<String>>(&Request::List).await.map_err(|error| error.why)?;
+        let Some(list) = reply.map_err(|refusal| refusal.why)? else { return Ok(()) };
+        let own = own.clone();
+        let kept = tokio::task::spawn_blocking(move || own.keep_longer_list(&list));
+        kept.await.map_err(|error| error.to_string())?
     }
 }

@@ -101,6 +101,7 @@ impl Recipient {
             |permit| self.permitted(who, permit).and_then(|change| check(&change).map(|()| change));
         match &request {
             Request::Describe => Ok(json!(self.describe(has_opted_in))),
+            Request::List => Ok(json!(self.own.delivered_list())),
             _ if !has_opted_in => Err(refusal("this host does not accept revisions")),
             Request::NewKeys(permit) if permitted(permit)?.days.is_some() => self.make_keys(permit),
             Request::Install { permit, certificates, list } => {

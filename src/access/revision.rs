@@ -2,7 +2,8 @@
 //! its own `agent.yaml`.
 //!
 //! Releases up to 0.6.0 asked for a sign-off only under `policy_change`. Nothing in a revision proves that it
-//! is that old, so one without today's sign-off is taken only from hosts that have accepted it.
+//! is that old, so one without today's sign-off is taken only from hosts that have accepted it, and only until
+//! the agent has once been up to date with all its peers.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -161,9 +162,9 @@ fn signers<'a>(
     }
     let why = match may_be_old {
         true => format!(
-            "revision {} lacks the sign-off of {}, and no two hosts confirm that they have accepted \
-             it. Hint: start the other hosts, or give this one the files of `quorate config \
-             export` and restart its service",
+            "revision {} lacks the sign-off of {}. Hint: if a release before 0.7.0 made it, start \
+             the other hosts, or give this one the files of `quorate config export` and restart its \
+             service",
             revision.number, workflow.name
         ),
         false => missing_for("the same command", &needed, &author.by, counting.len()),

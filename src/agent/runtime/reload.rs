@@ -1,6 +1,7 @@
 //! Reloads of the shared files, from the host or a revision. The files are read and checked off the main
 //! loop, which only takes over the result.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ struct Shared {
     offered: watch::Sender<(u64, String)>,
     /// A peer that knows of more revoked certificates.
     longer_list: watch::Sender<String>,
+    /// The peers that were seen on this release with no newer revision than this agent's.
+    current_peers: watch::Sender<BTreeSet<String>>,
     /// The last revision that could not be fetched or accepted, and why.
     refused: watch::Sender<Option<(u64, String)>>,
 }
@@ -55,6 +58,7 @@ impl Reloader {
             busy: Arc::default(),
             offered: watch::Sender::default(),
             longer_list: watch::Sender::default(),
+            current_peers: watch::Sender::default(),
             refused: watch::Sender::default(),
         }));
         tokio::spawn(super::revisions::catch_up(
@@ -67,12 +71,22 @@ impl Reloader {
             credentials.clone(),
             reloader.0.longer_list.subscribe(),
         ));
+        tokio::spawn(super::revisions::end_old_exception(
+            reloader.config(),
+            reloader.0.current_peers.subscribe(),
+        ));
         reloader
     }
 
     /// Notes what a peer's agent runs with.
     pub(super) fn note_peer(&self, peer: &str, theirs: Option<&RevisionState>) {
-        let Some((own, theirs)) = self.revision_state().zip(theirs) else { return };
+        let Some(own) = self.revision_state() else { return };
+        if theirs.is_none_or(|theirs| theirs.revoked.is_some() && theirs.number <= own.number) {
+            self.0
+                .current_peers
+                .send_if_modified(|all| !all.contains(peer) && all.insert(peer.into()));
+        }
+        let Some(theirs) = theirs else { return };
         self.offer(theirs.number, peer);
         if theirs.revoked > own.revoked {
             self.0.longer_list.send_replace(peer.to_owned());

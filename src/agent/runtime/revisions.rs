@@ -1,5 +1,7 @@
 //! Fetches the revisions and the revocations that this agent has missed, from its peers or the plane.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -18,6 +20,9 @@ use crate::wire::tls::Credentials;
 const RETRY: Duration = Duration::from_secs(5);
 /// The most revisions that are fetched at once.
 const CHAIN_MAX: usize = 1_000;
+
+/// Its presence in the state directory says that no revision from before 0.7.0 is left to fetch.
+const SIGN_OFF_REQUIRED: &str = "sign-off-required";
 
 /// A client for calls to another of the cluster's processes.
 pub(super) fn client(
@@ -50,6 +55,35 @@ pub(super) async fn catch_up(
             tokio::time::sleep(RETRY).await;
         }
     }
+}
+
+/// Ends the exception for old revisions, once every other voter was seen with none that this agent lacks.
+/// From then on, not even two hosts can vouch for a revision without its sign-off.
+pub(super) async fn end_old_exception(
+    config: Arc<AgentConfig>,
+    mut current_peers: watch::Receiver<BTreeSet<String>>,
+) {
+    let others = config
+        .cluster
+        .nodes
+        .iter()
+        .filter(|node| !node.non_voting && node.node_id != config.node.node_id);
+    let others = BTreeSet::from_iter(others.map(|node| node.node_id.to_string()));
+    if others.is_empty()
+        || current_peers.wait_for(|current| others.is_subset(current)).await.is_err()
+    {
+        return;
+    }
+    let marker = config.state_dir.join(SIGN_OFF_REQUIRED);
+    let write = tokio::task::spawn_blocking(move || {
+        if !marker.exists()
+            && let Err(error) = crate::os::write_durably(&marker, "")
+        {
+            tracing::warn!("cannot write {}: {error}", marker.display());
+        }
+    });
+    // It fails only while the agent exits.
+    let _ = write.await;
 }
 
 /// `longer` names a peer that has a longer revocation list.
@@ -105,7 +139,9 @@ async fn fetch(
     // The later ones may fit only the cluster.yaml of an earlier one, which needs a restart.
     let mut refusal = None;
     while let Some(last) = chain.last() {
-        match reloader.accept(chain.clone(), source_of(last, &hosts).await).await {
+        let may_be_old = !config.state_dir.join(SIGN_OFF_REQUIRED).exists();
+        let source = if may_be_old { source_of(last, &hosts).await } else { Source::Host };
+        match reloader.accept(chain.clone(), source).await {
             Ok(_) => break,
             Err(why) => refusal = Some(why),
         }
@@ -127,4 +163,22 @@ async fn source_of(revision: &Revision, hosts: &[Client]) -> Source {
         }
     }
     Source::Host
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_exception_for_old_revisions_ends_once_every_voter_is_current() {
+        let directory = crate::setup::tests::written(&crate::setup::tests::orders());
+        let mut config = AgentConfig::read(&directory.path().join("nodes/db1/agent.yaml")).unwrap();
+        config.state_dir = directory.path().into();
+        let config = Arc::new(config);
+        for (seen, has_ended) in [(&["no"][..], false), (&["no", "vote"], true)] {
+            let (_, current) = watch::channel(seen.iter().map(ToString::to_string).collect());
+            end_old_exception(Arc::clone(&config), current).await;
+            assert_eq!(directory.path().join(SIGN_OFF_REQUIRED).exists(), has_ended);
+        }
+    }
 }

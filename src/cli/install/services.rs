@@ -12,7 +12,7 @@ use super::plan::{self, Access, Plan, systemctl};
 use crate::cli::host::{AGENT, ETC};
 use crate::config::revisions::Allowed;
 use crate::config::{self, sources};
-use crate::model::revision::FILES;
+use crate::model::revision::{FILES, Revision};
 use crate::os::account::Account;
 use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
 use crate::setup::edit::{edited, push};
@@ -31,6 +31,11 @@ pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Resul
         // Only its node shows that no cluster has been formed.
         let is_in_use = node.is_none_or(|node| node.stage != Stage::New);
         let restarts = copy(directory, "plane", &Account::named("quorate")?, is_in_use, plan)?;
+        if systemctl(&["is-enabled", PLANE_UNIT]).is_err() {
+            let agent = config::AgentConfig::read(AGENT.as_ref()).ok();
+            let revision = agent.as_ref().and_then(|agent| agent.sources.revision());
+            revision.map_or(Ok(()), |revision| use_revision(revision, ETC.as_ref(), plan))?;
+        }
         if directory.join(config::member::FILE).exists() {
             plan.obstacles.extend(crate::cli::member::check_program().err());
             units.push((ETCD_UNIT, restarts));
@@ -76,6 +81,18 @@ pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Resul
         if !is_active || systemctl(&["is-enabled", unit]).is_err() {
             plan.systemctl(&format!("enable and start {unit}"), &["enable", "--now", unit]);
         }
+    }
+    Ok(())
+}
+
+/// A new plane starts from the host's own files, which the revision that its agent runs has replaced. They
+/// may admit users that it has removed.
+fn use_revision(revision: &Revision, etc: &Path, plan: &mut Plan) -> Result<()> {
+    for (name, text) in &revision.files {
+        let target = etc.join(name);
+        let what =
+            format!("replace {} with that of revision {}", target.display(), revision.number);
+        plan.write(&what, &target, text, Access::PUBLIC)?;
     }
     Ok(())
 }
@@ -256,4 +273,21 @@ fn agent_yaml(node: &Node, plan: &mut Plan) -> Result<bool> {
     let with = if added.is_empty() { "" } else { ", with:" };
     plan.write(&format!("write {AGENT}{with}{}", added.concat()), path, &text, Access::PUBLIC)?;
     Ok(!sources::is_same("agent.yaml", before.as_ref(), Some(&text.into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_plane_gets_the_allowlist_of_the_revision_in_force() {
+        let etc = tempfile::tempdir().unwrap();
+        let file = etc.path().join("allowlist.yaml");
+        std::fs::write(&file, "ann and bob").unwrap();
+        let revision = Revision::base("c".into(), [("allowlist.yaml".into(), "ann".into())].into());
+        let mut plan = Plan::default();
+        use_revision(&revision, etc.path(), &mut plan).unwrap();
+        plan.carry_out().unwrap();
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "ann");
+    }
 }

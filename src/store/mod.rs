@@ -11,7 +11,7 @@ mod encryption;
 pub mod etcd;
 pub mod format;
 mod memory;
-mod revisions;
+pub(crate) mod revisions;
 mod sqlite;
 mod state_dir;
 

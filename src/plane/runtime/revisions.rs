@@ -7,10 +7,9 @@ use crate::config::PlaneConfig;
 use crate::model::observation::NodeReport;
 use crate::model::revision::{Revision, RevisionQuery};
 use crate::store::Store;
+pub(super) use crate::store::revisions::REVISION;
 use crate::wire::message::ToAgent;
 
-/// The store's document with the newest accepted revision, from which the other planes get it.
-pub(super) const REVISION: &str = "revision";
 const PROPOSED_MAX: usize = 8;
 
 /// The revisions of recent dry runs, so that approvers can read what they sign.

@@ -9,6 +9,7 @@ use super::copy::{self, Copy};
 use super::layout::{self, Layout, Overview, Progress};
 use super::proto::Transaction;
 use super::term::Term;
+use crate::config::revisions::Archive;
 use crate::model::leader::LeaderToken;
 use crate::model::{ClusterId, WallTime};
 use crate::store::{StateDir, StoreError};
@@ -192,6 +193,9 @@ impl Standby {
             .copied
             .insert(id.clone(), if copy == Copy::Diverged { 0 } else { local.last().0 });
         self.progress.needs_backfill.extend((copy == Copy::Incomplete).then(|| id.clone()));
+        if let Err(error) = Archive::in_directory(&self.state.of(id)).keep_stored(&local) {
+            tracing::debug!(cluster = %id, "cannot keep the revision in force: {error}");
+        }
         self.managed.remove(id);
         self.managed.extend(crate::store::managed(&local)?.map(|_| id.clone()));
         copy.usable(id, &local).map(|()| copy)

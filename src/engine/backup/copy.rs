@@ -9,6 +9,8 @@ use crate::model::backup::BackupTask;
 use crate::model::command::{Command, Order};
 use crate::model::{NodeId, NotDone, WallTime};
 
+const CLOCK_TOLERANCE: crate::model::Span = crate::model::Span::secs(5);
+
 impl Engine {
     /// The node that would start the copy, or remove it if there is no time.
     pub(crate) fn copy_node(
@@ -39,7 +41,8 @@ impl Backups<'_> {
                 _ => Err(refused("several nodes have a copy; name one with --node".into())),
             };
         };
-        if to_time > self.wall {
+        // The engine's time is that of its last input, and the operator's clock may be ahead.
+        if to_time > self.wall + CLOCK_TOLERANCE {
             return Err(refused(format!("{} is in the future", to_time.seconds())));
         }
         let node = self.backup_node(BackupTask::Verify, wanted)?;
@@ -62,6 +65,22 @@ impl BackupTasks<'_> {
         let id = format!("{}/{}/copy/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
         let text = format!("{who} requested {} on {node}: {reason}", order.words());
         self.evidence().note(decision, rules::BACKUP, who, "backup", text, json!({"copy": id}));
-        decision.command(node, Command { id, order: Order::Copy { to_time: *to_time } });
+        let to_time = to_time.map(|time| time.min(self.wall));
+        decision.command(node, Command { id, order: Order::Copy { to_time } });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_present_is_not_the_future_between_two_evaluations() {
+        let world = crate::engine::tests::World::with_keys("backup: {stanza: s}");
+        let is_future = |ms| {
+            let refusal = world.engine.copy_node(Some(WallTime(ms)), None).err();
+            refusal.is_some_and(|refusal| refusal.why.ends_with("is in the future"))
+        };
+        assert_eq!([1_000, 60_000].map(is_future), [false, true]);
     }
 }

@@ -139,12 +139,40 @@ fn check_healthy(view: &ClusterView) -> std::result::Result<(), String> {
     }
 }
 
+/// The version that each agent finds installed now.
+async fn ask_installed(plane: &Client, identity: &Identity) -> Result<Vec<(String, String)>> {
+    let ask = async |(node, agent): (String, Client)| match agent.installed_version().await {
+        Ok(version) => Some((node, version?)),
+        Err(error) => {
+            eprintln!(
+                "quorate: warning: the installed version of {node} may be a minute old: {}",
+                super::output::text(&error.why)
+            );
+            None
+        }
+    };
+    let asked = plane.agents(identity).await?.into_iter().map(ask);
+    Ok(futures_util::future::join_all(asked).await.into_iter().flatten().collect())
+}
+
+fn note_installed(view: &mut ClusterView, installed: &[(String, String)]) {
+    for (name, version) in installed {
+        let node = view.nodes.iter_mut().find(|node| node.node.as_str() == name);
+        if let Some(serving) = node.and_then(|node| node.report.as_mut()?.resource.serving.as_mut())
+        {
+            serving.installed.clone_from(version);
+        }
+    }
+}
+
 pub(super) async fn run(identity: &Identity, wanted: &Rolling<'_>) -> Result<Outcome> {
     let client = IdentityArguments::client(identity)?;
     // A standby's report may be one heartbeat old, and the primary's view of it one more.
     let end = Instant::now() + SETTLES_WITHIN;
+    let installed = if wanted.outdated { ask_installed(&client, identity).await? } else { vec![] };
     let (view, steps) = loop {
-        let view = fetch_view(&client).await?;
+        let mut view = fetch_view(&client).await?;
+        note_installed(&mut view, &installed);
         let steps = steps(&view, wanted.outdated);
         match blocker(&view, &steps) {
             None => break (view, steps),

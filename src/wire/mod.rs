@@ -18,6 +18,7 @@ pub(crate) mod heartbeats;
 pub mod http;
 pub mod incidents;
 pub(crate) mod inspection;
+pub(crate) mod installed;
 pub mod leader;
 pub(crate) mod libpq_tls;
 pub(crate) mod links;

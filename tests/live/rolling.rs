@@ -57,16 +57,16 @@ fn a_minor_version_is_rolled_out() {
     let next = format!("{}.99", runs.split('.').next().unwrap());
     std::fs::write(directory.path().join("said"), format!("postgres (PostgreSQL) {next}\n"))
         .unwrap();
+    // The agents have not looked again yet. Another node's name means that the operator's view is out of date.
+    let other = NODES.iter().find(|n| **n != primary).unwrap();
+    let (code, _, err) = cluster.quorate(&["node", "restart", "--outdated", "--confirm", other]);
+    assert!(code == 3 && err.contains(&format!("the primary is {primary}")), "{err}");
     let all_know = |v: &ClusterView| {
         NODES.iter().all(|n| of(v, n).resource.serving.is_some_and(|s| s.installed == next))
     };
     cluster.until("every agent sees what is installed", 90, all_know);
     let words = format!("{runs} is running but {next} is installed");
     cluster.until("every node is outdated", 20, |v| v.nodes.iter().all(|n| n.why.contains(&words)));
-    // Confirming with another node's name means that the operator's view is out of date.
-    let other = NODES.iter().find(|n| **n != primary).unwrap();
-    let (code, _, err) = cluster.quorate(&["node", "restart", "--outdated", "--confirm", other]);
-    assert!(code == 3 && err.contains(&format!("the primary is {primary}")), "{err}");
     let before = cluster.steady();
     let load = cluster.load();
     let output = cluster.runs(&["node", "restart", "--outdated", "--confirm", &primary]);

@@ -251,6 +251,11 @@ impl Console for Service {
             return certificates::respond(move || recipient.answer_as_agent(&config, &who, asked))
                 .await;
         }
+        if request.get_ref().kind == wire::installed::KIND {
+            self.allow(&request, |list, name| list.may(name, Privilege::ViewAudit))?;
+            let version = installed_version(self.reloader.config()).await;
+            return Ok(Response::new(wire::seal(wire::installed::KIND, &version)));
+        }
         let is_node = |list: &Allowlist, name: &str| list.allows(name, &[Permission::Node]);
         let call = wire::open("call", request.get_ref());
         let is_for_peers =
@@ -374,4 +379,10 @@ impl Console for Service {
         };
         Ok(Response::new(wire::seal("call", &reply)))
     }
+}
+
+async fn installed_version(config: Arc<crate::config::AgentConfig>) -> Option<String> {
+    let find =
+        move || crate::agent::adapter::postgres::Programs::of(config.postgres.as_ref()?).ok();
+    tokio::task::spawn_blocking(find).await.ok()??.installed().await
 }

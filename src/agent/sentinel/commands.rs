@@ -87,6 +87,36 @@ impl Topology {
         ])
     }
 
+    /// The reply to `INFO` with these sections. An agent has no tilt mode, and runs no scripts.
+    fn info(&self, sections: &[String]) -> String {
+        let is_wanted = |name: &str| {
+            let covers = |asked: &String| {
+                [name, "all", "default", "everything"]
+                    .iter()
+                    .any(|word| asked.eq_ignore_ascii_case(word))
+            };
+            sections.is_empty() || sections.iter().any(covers)
+        };
+        let server = "# Server\r\nredis_version:7.0.0\r\nredis_mode:sentinel\r\n".to_owned();
+        let mut sentinel = format!(
+            "# Sentinel\r\nsentinel_masters:{}\r\nsentinel_tilt:0\r\nsentinel_tilt_since_seconds:-1\r\n\
+             sentinel_running_scripts:0\r\nsentinel_scripts_queue_length:0\r\n\
+             sentinel_simulate_failure_flags:0\r\n",
+            usize::from(self.primary.is_some())
+        );
+        if let Some((host, port)) = &self.primary {
+            let status = if self.is_serving { "ok" } else { "odown" };
+            sentinel += &format!(
+                "master0:name={},status={status},address={host}:{port},slaves={},sentinels={}\r\n",
+                self.name,
+                self.replicas.len(),
+                self.agents
+            );
+        }
+        let all = [("server", server), ("sentinel", sentinel)].into_iter();
+        Vec::from_iter(all.filter(|(name, _)| is_wanted(name)).map(|(_, lines)| lines)).join("\r\n")
+    }
+
     fn answer(&self, command: &str, name: Option<&String>) -> Reply {
         let is_ours = name == Some(&self.name);
         let unknown = || Reply::Error("ERR No such master with that name".into());
@@ -178,7 +208,7 @@ impl Session {
             "PING" => words.get(1).map_or(Reply::Status("PONG"), text),
             "HELLO" => self.hello(&upper(1)),
             "ROLE" => Reply::List(vec![text("sentinel"), Reply::List(vec![text(&topology.name)])]),
-            "INFO" => text("# Server\r\nredis_version:7.0.0\r\nredis_mode:sentinel\r\n"),
+            "INFO" => text(topology.info(&words[1..])),
             "SENTINEL" => topology.answer(&upper(1), words.get(2)),
             "SUBSCRIBE" | "PSUBSCRIBE" | "UNSUBSCRIBE" | "PUNSUBSCRIBE" => {
                 return self.subscribe(&command, &words[1..]);
@@ -317,5 +347,20 @@ mod tests {
             ask(session, true, "CLIENT ID"),
             ask(&mut Session::new(None), true, "CLIENT ID")
         );
+    }
+
+    #[test]
+    fn info_has_the_section_that_monitors_read() {
+        let session = &mut Session::new(None);
+        for command in ["INFO", "INFO all", "info Sentinel"] {
+            let reply = ask(session, true, command);
+            assert!(reply.contains("# Sentinel sentinel_masters:1 "), "{reply}");
+            assert!(
+                reply.contains("master0:name=m,status=ok,address=a:1,slaves=0,sentinels=3"),
+                "{reply}"
+            );
+        }
+        assert!(ask(session, false, "INFO").contains("status=odown"));
+        assert!(!ask(session, true, "INFO server").contains("# Sentinel"));
     }
 }

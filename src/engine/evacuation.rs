@@ -275,6 +275,12 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
     }
     let failed = view.last_primary.as_ref().filter(|last| place(last) == terms.leave);
     let Some(primary) = view.primary.as_ref().or(failed) else {
+        // A Redis Cluster never has one primary.
+        if !view.nodes.is_empty()
+            && view.nodes.iter().all(|node| region(&node.place) != terms.leave)
+        {
+            return Considered::Stays(format!("it has no node in {}", terms.leave));
+        }
         return Considered::Cannot(format!("the cluster has no primary: {}", view.why));
     };
     if place(primary) != terms.leave {
@@ -609,5 +615,17 @@ mod tests {
             matches!(divert(&view, &"n1".into(), &terms).unwrap(), Considered::Stays(_))
         };
         assert!(is_done(Some("far")) && !is_done(None));
+    }
+
+    #[test]
+    fn a_cluster_without_a_primary_fails_only_the_evacuation_of_its_own_region() {
+        let world = crate::engine::tests::World::steady(crate::model::topology::Strategy::Manual);
+        let view = ClusterView { primary: None, last_primary: None, ..world.engine.view().clone() };
+        let terms = run(FleetKind::RegionEvacuation, 0, 1, 1).plan.terms;
+        assert!(matches!(consider(&view, &terms), Considered::Stays(_)));
+        assert!(matches!(
+            consider(&view, &Terms { leave: "r".into(), ..terms }),
+            Considered::Cannot(_)
+        ));
     }
 }

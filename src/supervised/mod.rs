@@ -103,7 +103,10 @@ impl Client {
                 patroni::Patroni::new(http::Http::new(supervisor)?),
                 logins.map(servers),
             ),
-            Tool::RedisCluster => Api::RedisCluster(redis_cluster::RedisCluster::new(supervisor)?),
+            Tool::RedisCluster => {
+                let declared = names.iter().map(|(address, _)| address.clone());
+                Api::RedisCluster(redis_cluster::RedisCluster::new(supervisor)?.knowing(declared))
+            }
             Tool::Etcd => Api::Etcd(etcd::Etcd::new(http::Http::new(supervisor)?)),
             Tool::Sentinel => Api::Sentinel(sentinel::Sentinels::new(supervisor)?),
         };

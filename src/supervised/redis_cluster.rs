@@ -182,6 +182,12 @@ impl RedisCluster {
         Ok(Self { configured: endpoints, discovered: Discovered::default(), login })
     }
 
+    /// Has the first poll ask these nodes too, in case the configured ones are down.
+    pub(super) fn knowing(self, addresses: impl Iterator<Item = String>) -> Self {
+        self.discovered.set(addresses);
+        self
+    }
+
     async fn ask(&self, address: String) -> Result<(String, Answer), String> {
         let commands: [&[&str]; 3] = [&["CLUSTER", "NODES"], &["CLUSTER", "INFO"], &["INFO"]];
         let asked =

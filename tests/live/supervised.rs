@@ -216,7 +216,8 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     let console = Terminal::start(80, 24, &format!("{PROGRAM} attach redis-cluster {first}"));
     console.wait("Applications can write");
     console.wait("<1 KiB");
-    let plane = Cluster::watching(&attach(&["redis-cluster", &first, "--print-config"]).1);
+    let file = attach(&["redis-cluster", &first, "--print-config"]).1;
+    let plane = Cluster::watching(&file);
 
     // The first shard has the only node that the console was given.
     let (_, shard) = view.supervisor.unwrap().facts.remove(1);
@@ -227,6 +228,11 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     console.wait("Applications cannot write");
     console.wait("10923 of 16384");
     plane.until_in("watched", "an incident", |view| view.incidents.open().is_some());
+    // A plane that starts now has only the file.
+    let declared = quorate::config::cluster::parse("cluster.yaml".as_ref(), &file).unwrap();
+    let client =
+        quorate::supervised::Client::new(declared.supervisor.as_ref().unwrap(), Some(&declared));
+    assert_eq!(plane.runtime.block_on(client.unwrap().observe()).unwrap().servers.len(), 6);
     console.keys(&["v"]);
     console.wait("s!");
 

@@ -1,4 +1,4 @@
-//! What 0.6.0 and 0.12.0 stored and printed, after a revision, a change of settings, a job and a switchover.
+//! What 0.6.0, 0.12.0 and 0.13.0 stored and printed, after a revision, a change of settings, a job and a switchover.
 
 use quorate::control::Saved;
 use quorate::model::revision::Revision;
@@ -7,8 +7,8 @@ use quorate::model::seal::Seal;
 
 use super::*;
 
-fn samples() -> [tempfile::TempDir; 2] {
-    ["tests/formats/e70c99ba", "tests/formats/ded384fd"].map(unpacked)
+fn samples() -> [tempfile::TempDir; 3] {
+    ["tests/formats/e70c99ba", "tests/formats/ded384fd", "tests/formats/2f1a715b"].map(unpacked)
 }
 
 #[test]
@@ -58,11 +58,18 @@ fn exports_keep_their_seals_and_the_status_its_keys() {
         assert!(verified.contains("sealed by the control plane of lab"), "{verified}");
         quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
         let mut status: Value = serde_json::from_str(&read(&files, "json/status.json")).unwrap();
-        // The command line adds this key to the view.
+        // The command line adds these keys to the view.
         status.as_object_mut().unwrap().remove("writes").unwrap();
+        status.as_object_mut().unwrap().remove("next");
         assert_round_trip::<ClusterView>(&status.to_string());
         assert_round_trip::<Vec<RunbookRun>>(&read(&files, "json/runbook-status.json"));
     }
+}
+
+#[test]
+fn an_incidents_recording_replays() {
+    let files = unpacked("tests/formats/2f1a715b");
+    quorate(files.path(), &["replay", "plane/state/incidents/inc-1.journal"]);
 }
 
 /// A flag that has become a hidden alias is no longer in the help, so it is tried.
@@ -96,7 +103,11 @@ fn every_metric_is_still_documented() {
         .map(|files| read(&files, "metrics-plane.txt") + &read(&files, "metrics-agents.txt"));
     let page = read(&unpacked("tests/formats/0de2d45"), "metrics.txt") + &later.concat();
     let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    let missing: Vec<_> = names.filter(|name| !manual.contains(name)).collect();
+    let is_listed = |name: &str| match name.strip_prefix("quorate_vital_") {
+        Some(vital) => manual.contains(&format!("`{vital}`")),
+        None => manual.contains(name),
+    };
+    let missing: Vec<_> = names.filter(|name| !is_listed(name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
 

@@ -10,6 +10,7 @@ use super::evidence::node::NodeEvidence;
 use super::evidence::observers;
 use super::handlers::Evidence;
 use super::{Decision, Engine, Input};
+use crate::model::observation::NodeReport;
 use crate::model::view::Phase;
 use crate::model::{ClusterId, Member, NodeId, Span, Timestamp, WallTime};
 
@@ -44,8 +45,10 @@ impl Evidence<'_> {
         // A primary that has stepped down is replaced in the same decision.
         let has_stepped_down = self.is_released()
             || self.durable.holder.as_ref().and_then(report).is_some_and(|r| r.holding.is_none());
+        let is_frozen = |report: &NodeReport| report.resource.strain.frozen_volume().is_some();
         self.durable.run.is_none()
             && (has_stepped_down
+                || self.durable.holder.as_ref().and_then(report).is_some_and(is_frozen)
                 || !matches!(self.durable.phase, Phase::Steady | Phase::Stabilising))
     }
 }

@@ -5,12 +5,20 @@
 
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::Automation;
-use crate::engine::rules;
+use crate::engine::{Engine, rules};
 use crate::model::command::{Command, Order};
 use crate::model::outlook::Then;
 use crate::model::{NodeId, Span};
 
 const RESEND: Span = Span::secs(5);
+
+impl Engine {
+    /// Whether the primary was just told to end its lease, so that a failover is about to follow.
+    pub(crate) fn is_ending_lease(&self) -> bool {
+        let ended = self.triggers.ended_lease_at.filter(|at| *at > self.last_primary.epoch_since);
+        ended.is_some_and(|at| self.now.since(at) < RESEND + self.cluster.lease)
+    }
+}
 
 impl Automation<'_> {
     pub(super) fn leave_frozen_volume(&mut self, decision: &mut DecisionBuilder, primary: &NodeId) {
@@ -74,6 +82,8 @@ mod tests {
             world.pass(100);
         }
         assert!(matches!(world.orders()[..], [] | ["end"]), "{:?}", world.orders());
+        assert_eq!(world.engine.is_ending_lease(), !world.orders().is_empty());
+        assert!(world.engine.is_about_to_fail_over() || world.orders().is_empty());
         !world.orders().is_empty()
     }
 
@@ -100,6 +110,10 @@ mod tests {
         let order = PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "a snapshot".into() };
         held.input(Input::Person { who: "ann".into(), order });
         assert!(!is_ended(held, |_| {}));
+
+        let mut without_a_place = automatic();
+        without_a_place.input(Input::Fleet("other clusters are failing over".into()));
+        assert!(!is_ended(without_a_place, |_| {}));
 
         assert!(!is_ended(automatic(), |all| {
             all[0].holding.as_mut().unwrap().doubt.why = Some("a poll is late".into());

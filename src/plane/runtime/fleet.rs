@@ -23,6 +23,7 @@ impl Member {
 
 fn is_failing_over(engine: &Engine) -> bool {
     engine.snapshot().run.as_ref().is_some_and(|run| counts_as_failover(run.plan.kind))
+        || engine.is_ending_lease()
 }
 
 /// A restore may take hours, and a switchover is no sign of a common failure.

@@ -258,22 +258,44 @@ impl Survey {
             }
         }
         let serials = self.change.serials();
-        for user in self.users.users().filter(|user| {
-            self.users.approval_key(user).is_some() && self.is_shut_out(user, &serials)
-        }) {
-            say!("\nThe approval key of {user} still counts. Remove it from allowlist.yaml.");
+        let is_user = |name: &str| {
+            self.issued.iter().any(|entry| entry.name == name && entry.usage == Usage::User)
+        };
+        for user in
+            self.users.users().filter(|user| is_user(user) && self.is_shut_out(user, &serials))
+        {
+            say!(
+                "\nA certificate that another copy of the authority has issued to {user} stays valid."
+            );
+            match self.users.approval_key(user) {
+                Some(_) => say!(
+                    "The approval key of {user} still counts. Remove {user} from allowlist.yaml."
+                ),
+                None => say!("To be sure, remove {user} from allowlist.yaml."),
+            }
         }
         for Entry { serial, host, .. } in &self.left {
             match host {
                 Some(host) => say!(
-                    "\nThe plane on {host} still has the valid certificate {serial}. Remove that \
-                     plane, and repeat this command."
+                    "\nThe plane on {host} still has the valid certificate {serial}. Once that plane is \
+                     moved or replaced, revoke it by that serial number."
                 ),
                 None => say!(
                     "\nThe certificate {serial} of a plane stays valid, and its host is unknown. No \
                      running plane uses it, so you can revoke it by that serial number."
                 ),
             }
+        }
+        let of_hosts = self.issued.iter().filter(|entry| serials.contains(&entry.serial));
+        let of_hosts = of_hosts
+            .filter(|entry| !entry.is_replaced && !self.leader.revoked.contains(&entry.serial));
+        let hosts =
+            BTreeSet::from_iter(of_hosts.chain(&self.left).filter_map(|entry| entry.host.as_ref()));
+        for host in hosts.iter().filter(|_| self.leader.has_member) {
+            say!(
+                "\nThe etcd certificate on {host} cannot be revoked. To replace etcd's authority, see \
+                 \"The etcd members\" in docs/operate/planes.md."
+            );
         }
         if !other_clusters.is_empty() {
             say!(

@@ -271,13 +271,16 @@ impl Incidents {
             let directory = record.data["found"]["saved_in"].as_str();
             open.saved_wal.extend(directory.map(|directory| (node.into(), directory.into())));
         }
-        // A PostgreSQL primary resumes by itself only with all of its WAL.
+        // A PostgreSQL primary resumes by itself only with all of its WAL, or after a late poll.
         let has_resumed =
             self.watch.primary.as_ref().is_some_and(|last| last.as_str() == record.actor)
                 && now.view.engine == crate::model::DatabaseKind::Postgres
                 && now.view.supervisor.is_none();
         if record.rule == rules::ROLE_TAKEN && !has_resumed {
             let why = format!("{} became primary without a plan of this plane", record.actor);
+            open.add_loss(LossAccount::unknown(why));
+        } else if record.rule == rules::ROLE_TAKEN && had_late_poll(now.view) {
+            let why = format!("{} stopped while its settings were unknown", record.actor);
             open.add_loss(LossAccount::unknown(why));
         }
         let by_node = now.view.nodes.iter().any(|node| node.node.as_str() == record.actor);
@@ -461,6 +464,12 @@ impl Event {
     }
 }
 
+/// Whether the voters have the warning of a late poll, which a primary keeps when it resumes.
+fn had_late_poll(view: &ClusterView) -> bool {
+    let votes = view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.vote));
+    votes.flat_map(|vote| &vote.history).any(|epoch| epoch.doubt.late_in_boot.is_some())
+}
+
 impl Incident {
     /// Notes that an operator has responded. The first one becomes the commander.
     pub(super) fn respond(&mut self, who: &str, wall: WallTime) {
@@ -566,5 +575,31 @@ impl Incident {
             (Some(bounded @ AtMost { .. }), _) => bounded,
             (_, loss) => loss,
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resume_after_a_late_poll_leaves_the_loss_unknown() {
+        let world =
+            crate::engine::tests::World::steady(crate::model::topology::Strategy::Automatic);
+        let loss = |late_in_boot: Option<&str>| {
+            let mut view = world.engine.view().clone();
+            let report = view.nodes[1].report.as_mut().unwrap();
+            report.vote.history[0].doubt.late_in_boot = late_in_boot.map(Into::into);
+            let now =
+                Observation { view: &view, wall: view.made, stabilise: Span::ZERO, drill: None };
+            let mut incidents = Incidents::default();
+            incidents.watch.primary = Some("n1".into());
+            incidents.begin(now, "n1 has stopped".into());
+            let resumed = serde_json::json!({"cluster": "c", "at": 0, "wall": 0, "epoch": 3, "rule": rules::ROLE_TAKEN,
+                "actor": "n1", "kind": "role", "text": "", "data": null});
+            incidents.read(now, &serde_json::from_value(resumed).unwrap());
+            incidents.open().unwrap().loss.as_ref().map(LossAccount::short)
+        };
+        assert_eq!([loss(None), loss(Some("boot"))], [None, Some("unknown".into())]);
     }
 }

@@ -207,9 +207,10 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = driver.log_ends();
     driver.upstream.probes = driver.start_peer_probes();
-    // Outlives the goal: a change of the synchronous set is a new goal, and must not cancel a
-    // checkpoint that an operator is waiting for.
+    // These outlive the goal: a change of the synchronous set is a new goal, and must not cancel a
+    // checkpoint or a test write that an operator is waiting for.
     let mut checkpointing: Option<Checkpointing> = None;
+    let mut proving: Option<Proving> = None;
     loop {
         let (id, goal) = port.goal.borrow_and_update().clone();
         if id == 0 {
@@ -221,7 +222,7 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
         tokio::select! {
             biased;
             changed = port.goal.changed() => if changed.is_err() { return },
-            () = driver.pursue(id, &goal, &mut port.asked, &mut checkpointing) => {}
+            () = driver.pursue(id, &goal, &mut port.asked, &mut checkpointing, &mut proving) => {}
         }
     }
 }
@@ -241,8 +242,8 @@ impl Driver {
         goal: &Goal,
         asked: &mut Asked,
         checkpointing: &mut Option<Checkpointing>,
+        proving: &mut Option<Proving>,
     ) {
-        let mut proving: Option<Proving> = None;
         // Set while a standby keeps exiting soon after each start.
         let mut short_lived: Option<Setback> = None;
         self.resource.failure.clear();
@@ -341,10 +342,10 @@ impl Driver {
                             let write = async move {
                                 writes.prove(&config, os::now()).await.map_err(|e| e.to_string())
                             };
-                            proving = Some(Proving::begin(&mut self.facts, epoch, asked, write));
+                            *proving = Some(Proving::begin(&mut self.facts, epoch, asked, write));
                         }
                     }
-                    message = Proving::end(&mut proving) => {
+                    message = Proving::end(proving) => {
                         if let Some(proof) = proving.take() {
                             if let Err(why) = &message {
                                 self.note(format!("the test write failed: {why}"));

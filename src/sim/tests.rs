@@ -93,6 +93,8 @@ fn scenarios_end_as_their_files_say() {
         .map(|(n, _)| *n)
         // The simulator has no routes.
         .filter(|n| ![crate::engine::rules::NOT_ROUTED, crate::engine::rules::DIVERTS].contains(n))
+        // Nor does it probe volumes.
+        .filter(|n| *n != crate::engine::rules::VOLUME_FROZEN)
         .filter(|n| *n < 600 || *n == crate::engine::rules::RESTORED);
     let never: Vec<u16> = rules.filter(|n| !fired.contains(n)).collect();
     assert!(never.is_empty(), "no scenario shows the rules {never:?}");

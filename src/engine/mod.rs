@@ -371,6 +371,7 @@ impl Engine {
                 omits_stale_quorum: true,
                 decides_as_0_13: true,
                 decides_as_0_14: true,
+                decides_as_0_15: true,
                 doubts_unheard_primary: true,
                 late_observers_abstain: true,
                 ..PlaneState::default()

@@ -51,6 +51,9 @@ pub(super) struct PlaneState {
     /// The same for 0.14.0.
     #[serde(default)]
     pub(super) decides_as_0_14: bool,
+    /// The same for 0.15.0.
+    #[serde(default)]
+    pub(super) decides_as_0_15: bool,
     /// Whether a primary that has never reported, but that others see, may be serving. It is false only in
     /// earlier checkpoints, where that was an outage.
     #[serde(default)]

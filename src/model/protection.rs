@@ -11,8 +11,10 @@ pub(crate) const FALLBACK_PROTOCOL: u32 = 1;
 pub(crate) const ESTIMATE_PROTOCOL: u32 = 2;
 /// The first with major upgrades.
 pub(crate) const UPGRADE_PROTOCOL: u32 = 3;
+/// From this version on, a primary puts its old data back after an aborted upgrade.
+pub(crate) const REVERT_PROTOCOL: u32 = 4;
 /// The version that this agent supports.
-pub(crate) const PROTOCOL: u32 = UPGRADE_PROTOCOL;
+pub(crate) const PROTOCOL: u32 = REVERT_PROTOCOL;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
 pub(crate) fn stall_limit(lease: Span) -> Span {

@@ -109,7 +109,7 @@ pub(crate) enum Stage {
     Stopping,
     /// Another node knows of the clean stop. If it is a voting standby, it has the shutdown checkpoint.
     Detached,
-    /// The primary runs `pg_upgrade`, and never starts its old data again.
+    /// The primary runs `pg_upgrade`. It starts its old data again only after an abort.
     Converting,
     /// The primary's new data is on disk, and it has voted to commit.
     Converted,

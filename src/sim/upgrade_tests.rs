@@ -214,6 +214,16 @@ fn a_failed_or_dismissed_upgrade_is_rolled_back_and_can_be_repeated() {
 }
 
 #[test]
+fn the_primary_resumes_on_its_old_data_after_an_abort_without_a_standby() {
+    let mut world = begun(&[2, 0], true).at_stage(Stage::Converting);
+    world.inject(&Fault::PowerOff(node("n2")));
+    let plan = world.durable().run.as_ref().unwrap().digest.clone();
+    world.operator_requests(PersonOrder::Dismiss { plan, reason: "the standby is lost".into() });
+    world.reach("the old primary", |world| world.hosts[0].accepts_writes());
+    assert_eq!(world.recovers("a lost standby"), SYSTEM);
+}
+
+#[test]
 fn voters_refuse_the_old_data_after_a_commit() {
     let mut world = begun(&[3], false).at_step(StepKind::Promote);
     world.inject(&Fault::PowerOff(node("n1")));

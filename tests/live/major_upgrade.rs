@@ -196,7 +196,7 @@ fn a_standby_returns_to_the_old_version_if_the_host_is_lost_during_pg_upgrade() 
     load.reach(200);
     cluster.lab().heal("node-1").unwrap();
     cluster.ends_on("17", load);
-    assert!(!cluster.old_data("node-1").unwrap().join("global/pg_control").exists());
+    assert_eq!(cluster.old_data("node-1"), None);
 }
 
 #[test]
@@ -238,14 +238,13 @@ fn a_host_that_is_lost_after_the_commit_resumes_on_the_new_version() {
 }
 
 #[test]
-fn a_primary_whose_data_is_barred_reports_none() {
+fn a_primary_has_its_old_data_back_after_pg_upgrade_has_failed() {
     let (mut cluster, load, mut command) = upgrading();
     NODES[1..].iter().for_each(|node| _ = cluster.lab().freeze(node, What::Agent, true).unwrap());
     std::fs::remove_file(cluster.dir("node-1").join("state/upgrade/hba")).unwrap();
     assert_eq!(command.wait().unwrap().code(), Some(5));
-    cluster.until("no data", 30, |view| {
-        view.nodes[0].report.as_ref().is_some_and(|own| own.data.system.is_none())
-    });
+    cluster.until_sql("node-1", VERSION, "17");
+    assert_eq!(cluster.old_data("node-1"), None);
     NODES[1..].iter().for_each(|node| _ = cluster.lab().freeze(node, What::Agent, false).unwrap());
     cluster.ends_on("17", load);
 }

@@ -36,8 +36,8 @@ pub(crate) enum Job {
     Install { system: u64 },
     /// Make room for a standby's clone.
     SetAside,
-    /// Make room for the former primary's clone.
-    Discard,
+    /// Put the former primary's old data back.
+    Revert,
     /// Collect statistics.
     Finish,
     /// Remove what `Check` has prepared.
@@ -380,7 +380,7 @@ impl Machine {
             (Stage::Replacing, _) if !self.has_stopped() => return None,
             (Stage::Replacing, _) if !is_primary => Job::SetAside,
             (Stage::Replacing, Some(Choice::Commit { system })) => Job::Install { system: *system },
-            (Stage::Replacing, _) => Job::Discard,
+            (Stage::Replacing, _) => Job::Revert,
             (Stage::Finishing, _) if is_promoted => Job::Finish,
             (Stage::Done, _) if !own.is_committed() => Job::Clean,
             (Stage::Done, _) if is_promoted => Job::Stanza,
@@ -410,7 +410,7 @@ impl Machine {
                     own.stage = Stage::Finishing;
                     machine.upgrading.takes_over = true;
                 }
-                (Job::SetAside | Job::Discard, Ok(_)) | (Job::Finish, _) => own.stage = Stage::Done,
+                (Job::SetAside | Job::Revert, Ok(_)) | (Job::Finish, _) => own.stage = Stage::Done,
                 (Job::Clean | Job::Stanza, _) | (_, Err(_)) => {}
             }
             machine.store_upgrade(own, output);

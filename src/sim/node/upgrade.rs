@@ -41,7 +41,7 @@ impl World {
                 here.durable_log = here.db.end;
             }
             Job::Install { .. } if !here.db.has_data => result = Err("the new data is gone".into()),
-            Job::Discard => here.aside = None,
+            Job::Revert if let Some(old) = here.aside.take() => here.db = *old,
             _ => {}
         }
         if !here.db.running {

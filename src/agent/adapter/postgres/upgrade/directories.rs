@@ -131,19 +131,56 @@ impl Site<'_> {
         Ok(())
     }
 
-    /// After an abort, keeps what `pg_upgrade` may have touched from ever starting, as it does itself.
-    pub(super) fn bar_old_data(&self) -> Result {
+    /// Undoes `pg_upgrade`. Its old data is usable as long as the new server has not been opened, even if
+    /// their files are linked (the manual of `pg_upgrade`, "Reverting to old cluster").
+    pub(super) fn revert(&self) -> Result {
         let old = self.old();
-        if !old.join("PG_VERSION").exists() {
-            return Ok(());
+        versions(&old, self.to).try_for_each(|path| remove(&path))?;
+        let barred = old.join("global/pg_control.old");
+        if barred.exists() && !barred.with_extension("").exists() {
+            fs::rename(&barred, barred.with_extension(""))?;
+            flush(&old.join("global"))?;
         }
-        self.set_aside()?;
-        let control = old.join("global/pg_control");
-        if control.exists() {
-            fs::rename(&control, control.with_extension("old"))?;
+        self.put_back(&old)
+    }
+
+    /// Moves a database that was set aside into the data directory, where it starts as a standby.
+    pub(super) fn put_back(&self, old: &Path) -> Result {
+        let data_dir = &self.postgres.data_dir;
+        let kept_wal = old.join("pg_wal").read_link().ok();
+        if old.join("PG_VERSION").exists() {
+            files::signal_standby(data_dir)?;
+            match &kept_wal {
+                None => move_entry("pg_wal", old, data_dir)?,
+                Some(kept) => {
+                    let wal = data_dir.join("pg_wal");
+                    for path in Vec::from_iter(children(kept)) {
+                        move_entry(name_of(&path), kept, &wal)?;
+                    }
+                    flush(&wal)?;
+                }
+            }
+            if old.join("pg_tblspc").exists() {
+                remove(&data_dir.join("pg_tblspc"))?;
+            }
+            SERVERS.into_iter().try_for_each(|name| move_entry(name, old, data_dir))?;
+            let has_wal_left = kept_wal
+                .as_deref()
+                .map_or(old.join("pg_wal").exists(), |kept| children(kept).next().is_some());
+            if has_wal_left || SERVERS.iter().any(|name| old.join(name).exists()) {
+                let data_dir = data_dir.display();
+                return Err(format!("{data_dir} holds other data than {}", old.display()).into());
+            }
+            flush(data_dir)?;
+            move_entry("PG_VERSION", old, data_dir)?;
+            flush(data_dir)?;
         }
-        flush(&old.join("global"))?;
-        Ok(versions(&old, self.to).try_for_each(|path| remove(&path))?)
+        // Only copies of the configuration are left.
+        if entries().all(|name| !old.join(name).exists()) {
+            kept_wal.inspect(|kept| _ = fs::remove_dir(kept));
+            remove(old)?;
+        }
+        Ok(())
     }
 }
 

@@ -61,7 +61,6 @@ impl<'a> Site<'a> {
 
     async fn convert(&self, upgrade: &UpgradeState) -> Result<Option<u64>> {
         let data_dir = &self.postgres.data_dir;
-        // After a failure up to the move, this node needs no clone.
         if !is_shut_down(data_dir) || system_identifier(data_dir) != Some(upgrade.terms.system) {
             return Err("the data has changed since the server stopped".into());
         }
@@ -126,9 +125,9 @@ impl<'a> Site<'a> {
                 }
                 debian::relocate(self.postgres, self.to)?;
             }
-            Job::Discard => {
+            Job::Revert => {
                 self.clean().await?;
-                self.bar_old_data()?;
+                self.revert()?;
             }
             Job::Finish => {
                 let mut analysis = std::pin::pin!(self.analyze());

@@ -28,8 +28,13 @@ const INITDB_OPTIONS: &str = "SELECT unnest(ARRAY['--encoding=' || pg_encoding_t
 const OWNER: &str = "SELECT rolname FROM pg_roles WHERE oid = 10";
 
 /// The servers of `pg_upgrade` run with the user's settings, which extensions may need, and then these.
-const ISOLATED: [(&str, &str); 16] = [
+const ISOLATED: [(&str, &str); 20] = [
     ("archive_mode", "off"),
+    // After an abort, the old data is rewound or resumes, and its WAL is archived then.
+    ("wal_keep_size", "1TB"),
+    ("wal_log_hints", "on"),
+    ("full_page_writes", "on"),
+    ("fsync", "on"),
     ("synchronous_standby_names", ""),
     ("default_transaction_read_only", "off"),
     ("statement_timeout", "0"),
@@ -76,7 +81,9 @@ impl Site<'_> {
                 .arg(&self.new);
         });
         created.await?;
-        self.isolate(&self.new, self.to)
+        self.isolate(&self.new, self.to)?;
+        // The restore of a large schema writes much WAL, which nothing needs.
+        Ok(fs::write(self.new.join("postgresql.auto.conf"), "wal_keep_size = 0\n")?)
     }
 
     /// Replaces the configuration in a directory that only `pg_upgrade` will start.
@@ -91,7 +98,9 @@ impl Site<'_> {
         ];
         let paths = paths.iter().map(|(name, path)| (*name, path.as_str()));
         let newer = (major >= 17).then_some((settings::WAITED_FOR, ""));
-        let lines = paths.chain(ISOLATED).chain(newer).map(|(name, value)| (name, Some(value)));
+        let older = (major < 15).then_some(("stats_temp_directory", "pg_stat_tmp"));
+        let lines = paths.chain(ISOLATED).chain(newer).chain(older);
+        let lines = lines.map(|(name, value)| (name, Some(value)));
         // Any of them may be a link to the user's file.
         for name in ["postgresql.conf", "postgresql.auto.conf", STANDBY_SIGNAL] {
             remove(&directory.join(name))?;

@@ -224,6 +224,21 @@ fn the_primary_resumes_on_its_old_data_after_an_abort_without_a_standby() {
 }
 
 #[test]
+fn a_primary_that_has_not_voted_follows_a_vote_to_abort() {
+    let mut world = begun(&[3], true).at_stage(Stage::Converting);
+    world.reach("pg_upgrade", |world| world.hosts[0].aside.is_some());
+    let slow = world.now + Span::secs(20);
+    world.hosts[0].agent.as_mut().unwrap().upgrade_job.as_mut().unwrap().1 = slow;
+    world.inject(&Fault::PowerOff(node("n3")));
+    world.inject(&Fault::Cut(node("n2"), node("n1"), true));
+    world.pass(13);
+    assert!(world.hosts[1].record.upgrade.as_ref().unwrap().vote.is_some());
+    world.inject(&Fault::Heal);
+    world.reach("writes", |world| world.writer().is_some());
+    assert_eq!(world.recovers("a split vote"), SYSTEM);
+}
+
+#[test]
 fn voters_refuse_the_old_data_after_a_commit() {
     let mut world = begun(&[3], false).at_step(StepKind::Promote);
     world.inject(&Fault::PowerOff(node("n1")));

@@ -230,6 +230,7 @@ impl Machine {
         let missing = self.not_at(own, Stage::Detached);
         let why = match own.stage {
             Stage::Converted => return,
+            _ if let Some(why) = self.peers_abort_vote() => why,
             _ if !self.upgrading.has_accepted => format!("the agent of {me} has restarted"),
             Stage::Checking | Stage::Ready if !serves => format!("{me} is no longer primary"),
             Stage::Checking | Stage::Ready if waited > READY_MAX => {
@@ -251,6 +252,14 @@ impl Machine {
             _ => return,
         };
         object(own, why);
+    }
+
+    /// The reason of another node's vote to abort. A later vote to commit could leave both without a majority.
+    fn peers_abort_vote(&self) -> Option<String> {
+        self.upgrading.peers.iter().find_map(|(peer, (state, _))| match &state.vote {
+            Some(Choice::Abort { why }) => Some(format!("{} voted to abort: {why}", peer.node)),
+            _ => None,
+        })
     }
 
     fn follow_upgrade(&self, own: &mut UpgradeState, since: Timestamp) {

@@ -152,6 +152,9 @@ pub struct UpgradeState {
     pub(crate) decision: Option<Choice>,
     /// What has failed since the decision.
     pub(crate) problem: Option<String>,
+    /// The primary's own measurement, from its stop until commits complete again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) outage: Option<Span>,
 }
 
 impl UpgradeState {

@@ -239,6 +239,21 @@ fn a_primary_that_has_not_voted_follows_a_vote_to_abort() {
 }
 
 #[test]
+fn a_restarted_plane_records_the_outage_that_clients_saw() {
+    for is_alone in [false, true] {
+        let mut world = begun(&[3], is_alone);
+        world.oracle.watch(world.now);
+        world = world.at_step(StepKind::Upgrade);
+        world.inject(&Fault::KillPlane(0));
+        world.pass(30);
+        world.recovers("no plane");
+        let seen = world.oracle.longest_gap(world.now).as_millis();
+        let recorded = world.last_run().unwrap().rto.unwrap().as_millis();
+        assert!(seen > 1_000 && recorded.abs_diff(seen) < 500, "{recorded} for {seen} ms");
+    }
+}
+
+#[test]
 fn voters_refuse_the_old_data_after_a_commit() {
     let mut world = begun(&[3], false).at_step(StepKind::Promote);
     world.inject(&Fault::PowerOff(node("n1")));

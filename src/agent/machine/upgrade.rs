@@ -59,6 +59,8 @@ pub(super) struct Upgrading {
     has_accepted: bool,
     /// This node claims an epoch as soon as its server runs.
     takes_over: bool,
+    /// When this primary was told to stop, until its outage is measured.
+    stopped_at: Option<Timestamp>,
 }
 
 impl Machine {
@@ -115,6 +117,7 @@ impl Machine {
             vote: None,
             decision: None,
             problem: None,
+            outage: None,
         };
         self.store_upgrade(state, output);
         Ok(())
@@ -130,6 +133,7 @@ impl Machine {
             (UpgradeStep::Stop, LeaseState::Holding { stopping, .. }) if is_ready => {
                 *stopping = Some((plan.clone(), self.now + PLANNED_STOP_MAX));
                 own.stage = Stage::Stopping;
+                self.upgrading.stopped_at = Some(self.now);
                 Self::persist(output, Some(self.voter.begin_hand_over(own.epoch)));
                 self.set_goal(Goal::Stopped(Manner::Graceful), output);
             }
@@ -201,6 +205,20 @@ impl Machine {
             self.broadcast(&PeerMessage::Hello, output);
         }
         self.take_over_after_upgrade(output);
+        self.measure_upgrade_outage(output);
+    }
+
+    /// The agents resume without the plane, which may therefore miss the end of the outage.
+    fn measure_upgrade_outage(&mut self, output: &mut Output) {
+        let Some(stopped_at) = self.upgrading.stopped_at else { return };
+        let commits = matches!(self.lease_state, LeaseState::Holding { promoted: Some(_), .. })
+            && self.resource.writable
+            && (self.resource.backed || self.is_alone_after_upgrade());
+        if let Some(own) = self.committed_upgrade().filter(|_| commits) {
+            let own = UpgradeState { outage: Some(self.now.since(stopped_at)), ..own.clone() };
+            self.upgrading.stopped_at = None;
+            self.store_upgrade(own, output);
+        }
     }
 
     fn known_decision(&self, own: &UpgradeState) -> Option<Choice> {

@@ -120,10 +120,12 @@ impl Procedure for MajorUpgrade {
         !is_early(run)
     }
 
-    fn acting_time(&self, _: &Planner<'_>, run: &Run) -> Span {
+    fn acting_time(&self, planner: &Planner<'_>, run: &Run) -> Span {
         let after = run.steps.iter().skip_while(|step| step.kind != StepKind::Checkpoint).skip(1);
         let outage = after.take_while(|step| step.kind != StepKind::Analyze);
-        Span(outage.filter_map(|step| step.took).map(|took| took.0).sum())
+        let seen = Span(outage.filter_map(|step| step.took).map(|took| took.0).sum());
+        // The steps omit the time in which no plane was running.
+        seen.max(progress::primarys_outage(planner, run).unwrap_or(Span::ZERO))
     }
 
     fn verify(&self, planner: &Planner<'_>, run: &Run) -> Result<Verification, String> {

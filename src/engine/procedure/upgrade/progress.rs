@@ -42,6 +42,10 @@ pub(super) fn why_aborted<'a>(planner: &Planner<'a>, run: &Run) -> Option<&'a St
     }
 }
 
+pub(super) fn primarys_outage(planner: &Planner<'_>, run: &Run) -> Option<Span> {
+    state(planner, &run.plan.to.node, &run.digest)?.outage
+}
+
 /// The node that is primary in a later epoch than the plan's.
 pub(super) fn resumed<'a>(planner: &Planner<'a>, run: &Run) -> Option<&'a NodeReport> {
     let node = planner.evidence().primary().filter(|it| planner.evidence().has_fresh_report(it))?;

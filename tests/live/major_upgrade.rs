@@ -81,7 +81,9 @@ fn upgrades_alone(from: u32, to: u32) {
         .for_each(|node| cluster.until_sql(node, "SELECT count(*) FROM pg_tablespace", "3"));
     cluster.steady_at("node-1");
     let schema = "CREATE EXTENSION hstore; CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app; \
-        GRANT ALL ON TABLESPACE fast TO app; SET ROLE app; CREATE TABLE tags AS SELECT 'a=>1'::hstore AS h";
+        GRANT ALL ON TABLESPACE fast TO app; SET ROLE app; CREATE TABLE tags AS SELECT 'a=>1'::hstore AS h; \
+        CREATE TABLE \"Parts\" (i int) PARTITION BY RANGE (i); CREATE TABLE part PARTITION OF \"Parts\" DEFAULT; \
+        INSERT INTO part VALUES (1)";
     cluster.ok("node-1", schema);
     let fill = ["pgbench", "-U", "app", "-iq", "-s", &scale, "--tablespace=fast", "postgres"];
     cluster.client_program(from, "node-1", &fill);
@@ -94,8 +96,8 @@ fn upgrades_alone(from: u32, to: u32) {
     println!("{}", cluster.runs(&[&["upgrade", "--to", &major], &options[..]].concat()));
     cluster.ends_on(&major, load);
     let kept = "SELECT concat_ws(' ', h -> 'a', current_setting('work_mem'), current_setting('data_checksums'), \
-        (SELECT count(*) FROM pg_stats WHERE tablename = 'pgbench_accounts')) FROM tags";
-    assert_eq!(cluster.sql_as("node-1", "app", &[kept]).unwrap(), "1 9MB on 4");
+        (SELECT count(*) FROM pg_stats WHERE tablename IN ('pgbench_accounts', 'Parts'))) FROM tags";
+    assert_eq!(cluster.sql_as("node-1", "app", &[kept]).unwrap(), "1 9MB on 5");
     assert_eq!(NODES.map(|node| cluster.old_data(node).is_some()), [false, true, true]);
     let check = ["pg_amcheck", "--install-missing", "--heapallindexed", "postgres"];
     cluster.client_program(to, "node-1", &check);

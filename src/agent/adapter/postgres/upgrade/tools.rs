@@ -170,7 +170,35 @@ impl Site<'_> {
         let done = command.output().await?;
         let why = String::from_utf8_lossy(&done.stderr);
         let hint = "Hint: run vacuumdb --all --analyze-only";
-        if done.status.success() { Ok(()) } else { Err(format!("{}. {hint}", why.trim()).into()) }
+        if !done.status.success() {
+            return Err(format!("{}. {hint}", why.trim()).into());
+        }
+        self.analyze_partitioned_tables()
+            .await
+            .map_err(|why| format!("{why}. Hint: run ANALYZE on each partitioned table").into())
+    }
+
+    /// Both `vacuumdb` and autovacuum leave these out.
+    async fn analyze_partitioned_tables(&self) -> Result {
+        let only = if self.to >= 18 { "ONLY " } else { "" };
+        // Without ONLY, a root's ANALYZE includes the partitioned tables below it.
+        let tables = format!(
+            "SELECT format('ANALYZE {only}%s', oid::regclass) FROM pg_class WHERE relkind = 'p' \
+             AND relpersistence <> 't' AND ({} OR NOT relispartition) \
+             AND NOT EXISTS (SELECT FROM pg_statistic WHERE starelid = pg_class.oid)",
+            self.to >= 18
+        );
+        for database in Session::connect(self.postgres).await?.databases().await? {
+            let session = Session::connect_to(self.postgres, &database).await?;
+            let statements = session.values(&tables).await?;
+            let unlimited =
+                "SET synchronous_commit = local; SET statement_timeout = 0; SET lock_timeout = 0";
+            session.execute(unlimited).await?;
+            for statement in statements {
+                session.execute_unbounded(&statement).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Ends what an interrupted job has left running, and removes the new directory.

@@ -12,6 +12,7 @@ use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
 use super::submission::{self, Submission};
 use crate::engine::PersonOrder;
+use crate::model::backup::Backup;
 use crate::model::backup::{BackupReport, BackupTask};
 use crate::model::plan::Proposal;
 use crate::model::restore::RestoreRequest;
@@ -208,19 +209,30 @@ async fn list(common: &Common) -> Result<Outcome> {
         .await
         .ok()
         .and_then(|view| view.backup);
+    let repository = status.as_ref().and_then(|status| status.repository.as_ref());
+    let is_old = |backup: &Backup| repository.is_some_and(|all| all.precedes_upgrade(backup));
     if Format::or_default(common.output) == Format::Json {
-        output::json(&json!({"backups": backups, "status": status}));
+        let marked = backups.iter().map(|backup| {
+            let mut fields = json!(backup);
+            fields["before_upgrade"] = is_old(backup).into();
+            fields
+        });
+        output::json(&json!({"backups": Vec::from_iter(marked), "status": status}));
         return Ok(Outcome::Done);
     }
     say!("{:<34} {:<5} {:<21} SIZE", "LABEL", "TYPE", "COMPLETED");
     for backup in &backups {
         say!(
-            "{:<34} {:<5} {:<21} {}",
+            "{:<34} {:<5} {:<21} {}{}",
             output::text(&backup.label),
             output::text(&backup.kind),
             backup.ended.seconds(),
-            number::bytes(backup.bytes)
+            number::bytes(backup.bytes),
+            if is_old(backup) { " *" } else { "" }
         );
+    }
+    if backups.iter().any(is_old) {
+        say!("\n* from before a major upgrade; `quorate restore` cannot use it");
     }
     let row = applications::backup(&status.unwrap_or_default(), os::wall());
     say!("\n{}: {}", row.state, output::text(&row.details));

@@ -48,6 +48,17 @@ pub struct Backup {
     pub bytes: u64,
 }
 
+impl Repository {
+    /// Whether a backup is of the database that a major upgrade has replaced.
+    pub(crate) fn precedes_upgrade(&self, backup: &Backup) -> bool {
+        match self.oldest {
+            Some(oldest) => backup.ended + super::Span::secs(1) < oldest,
+            // A first backup may be newer than this reading.
+            None => self.count > 0 && self.newest.is_none(),
+        }
+    }
+}
+
 /// What a repository holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repository {
@@ -61,7 +72,7 @@ pub struct Repository {
     pub has_wal_time: bool,
     /// The timeline of the newest archived WAL.
     pub timeline: Option<u32>,
-    /// The end of the first backup. Earlier times than `recoverable` may restore, if their WAL is there.
+    /// The end of the first backup since the last upgrade. Earlier times than `recoverable` may restore, if their WAL is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest: Option<WallTime>,
     /// The archive lacks WAL after the start of the newest backup.

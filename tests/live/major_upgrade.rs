@@ -156,6 +156,10 @@ fn the_check_lists_every_obstacle_and_the_upgrade_then_ends_with_a_backup() {
     cluster.ends_on("15", load);
     cluster.until_sql("node-1", "SELECT failed_count FROM pg_stat_archiver", "0");
     cluster.runs(&["backup", "verify"]);
+    let listed = cluster.runs(&["backup", "list", "--output=table"]);
+    let marks = listed.lines().filter(|line| line.contains(" full ")).map(|it| it.ends_with('*'));
+    let marks = Vec::from_iter(marks);
+    assert_eq!((marks.first(), marks.last()), (Some(&true), Some(&false)), "{listed}");
     cluster.runs(&["audit", "verify"]);
 }
 

@@ -406,7 +406,12 @@ impl Catalog {
             recoverable: newest.and_then(range),
             has_wal_time: archived.is_some() || gap.is_some(),
             timeline: newest_timeline(&self.segments),
-            oldest: self.stanza.backup.first().map(Entry::usable_from),
+            oldest: self
+                .stanza
+                .backup
+                .iter()
+                .find(|entry| self.stanza.is_current(entry.database))
+                .map(Entry::usable_from),
             has_gap: gap.is_some(),
             fault: gap.or(newest.and_then(Entry::damage)).or(self.stanza.unreadable()).or(skipped),
         }

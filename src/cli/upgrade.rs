@@ -100,6 +100,9 @@ async fn survey(arguments: &Arguments) -> Result<(Upgrade, Vec<Obstacle>)> {
         } else {
             rates.push(found.size.clone_rate());
         }
+        for what in &found.unchecked {
+            eprintln!("quorate: not checked on {node}: {}", output::text(what));
+        }
         obstacles.extend(found.obstacles.into_iter().map(|why| (Some(node.clone()), why)));
     }
     wanted.size.clone_max_mb_s = rates.into_iter().max();

@@ -83,6 +83,9 @@ impl Size {
 #[non_exhaustive]
 pub struct Survey {
     pub(crate) obstacles: Vec<String>,
+    /// What the check had to leave out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unchecked: Vec<String>,
     /// The version of the node's data; 0 if it has none.
     pub(crate) major: u32,
     pub(crate) size: Size,

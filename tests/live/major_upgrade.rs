@@ -148,6 +148,15 @@ fn the_check_lists_every_obstacle_and_the_upgrade_then_ends_with_a_backup() {
     assert_eq!(cluster.steady().epoch, before.epoch);
 
     cluster.ok("node-1", "DROP TABLE odd");
+    cluster.ok("node-1", "CREATE VIEW backing_up AS SELECT pg_is_in_backup()");
+    let hba = cluster.dir("node-2").join("data/pg_hba.conf");
+    let rules = std::fs::read_to_string(&hba).unwrap();
+    std::fs::write(&hba, format!("{rules}host all all 10.0.0.0/8 unheard\n")).unwrap();
+    let view =
+        "node-1: PostgreSQL 15 rejects CREATE VIEW \"public\".\"backing_up\" in database postgres";
+    refuses(&cluster, "15", &[view, "node-2: PostgreSQL 15 would not start", "pg_hba.conf"]);
+    std::fs::write(&hba, rules).unwrap();
+    cluster.ok("node-1", "DROP VIEW backing_up");
     cluster.runs(&["backup", "verify"]);
     let load = cluster.load();
     let printed = cluster.runs(&["upgrade", "--to=15", "--confirm=node-1", "--output=table"]);

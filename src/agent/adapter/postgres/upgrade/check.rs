@@ -43,7 +43,7 @@ pub(in crate::agent) async fn survey(config: &AgentConfig, to: u32) -> Survey {
 }
 
 impl Site<'_> {
-    /// Leaves a new, empty cluster in `self.new`.
+    /// Leaves a new cluster in `self.new`, which is empty if this is a plan's check.
     pub(super) async fn survey(&self) -> Survey {
         let mut found = Survey::default();
         let last = self.look(&mut found).await.err().map(|why| why.to_string());
@@ -72,8 +72,9 @@ impl Site<'_> {
         self.measure(&session, found).await?;
 
         let new = self.programs(self.to)?;
-        if let Some(name) =
-            ["pg_upgrade", "vacuumdb", "pg_config"].iter().find(|it| !new.path(it).exists())
+        if let Some(name) = ["pg_upgrade", "pg_dumpall", "vacuumdb", "pg_config"]
+            .iter()
+            .find(|it| !new.path(it).exists())
         {
             return Err(format!("{} is not installed", new.path(name).display()).into());
         }
@@ -90,10 +91,19 @@ impl Site<'_> {
                 .obstacles
                 .extend(self.try_backup_tool(&new).await.err().map(|why| why.to_string()));
         }
+        if can_start {
+            found
+                .obstacles
+                .extend(self.rehearse_start(&new).await.err().map(|why| why.to_string()));
+        }
         if can_start && is_in_production(data_dir) {
             let mut command = self.pg_upgrade(found.major, data_dir)?;
             command.arg("--check").arg(format!("--old-port={}", self.postgres.port));
             self.run_pg_upgrade(command).await?;
+            // A plan needs the empty cluster, and suspends failover while it checks.
+            if !self.is_of_plan && !self.rehearse_schema(&new).await? {
+                found.unchecked.push("part of the schema, whose restore took too long".into());
+            }
         }
         Ok(())
     }

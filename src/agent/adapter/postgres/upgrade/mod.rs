@@ -1,9 +1,10 @@
-//! The work of a major upgrade on one host. `check` finds the obstacles, `tools` runs PostgreSQL's
-//! programs, `directories` moves the data, and `debian` the paths that contain a version.
+//! The work of a major upgrade on one host. `check` and `rehearsal` find the obstacles, `tools` runs
+//! PostgreSQL's programs, `directories` moves the data, and `debian` the paths that contain a version.
 
 pub(in crate::agent) mod check;
 pub(super) mod debian;
 mod directories;
+mod rehearsal;
 mod tools;
 
 use std::path::PathBuf;
@@ -28,6 +29,7 @@ struct Site<'a> {
     config: &'a AgentConfig,
     postgres: &'a PostgresConfig,
     to: u32,
+    is_of_plan: bool,
     /// The name under which the old data is kept.
     old_name: String,
     /// The directory that `initdb` creates.
@@ -45,6 +47,7 @@ impl<'a> Site<'a> {
             config,
             postgres,
             to,
+            is_of_plan: plan.is_some(),
             old_name: format!("before-upgrade-{}", plan.unwrap_or_default()),
             new: aside(&postgres.data_dir, purpose),
             work: config.state_dir.join(purpose),

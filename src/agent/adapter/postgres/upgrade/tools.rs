@@ -57,6 +57,10 @@ pub(super) fn shown(text: &str) -> String {
     shortened(&visible(&without_secrets(text)), 1_000)
 }
 
+fn jobs() -> String {
+    format!("--jobs={}", std::thread::available_parallelism().map_or(1, |cores| cores.get().min(4)))
+}
+
 impl Site<'_> {
     pub(super) async fn initdb(&self, session: &Session, new: &Programs) -> Result {
         let mut options = session.values(INITDB_OPTIONS).await?;
@@ -116,23 +120,29 @@ impl Site<'_> {
     }
 
     /// A client program that logs in as `user`.
-    fn client(&self, program: &str, user: &str) -> Result<Command> {
+    pub(super) fn client(&self, program: &str, user: &str) -> Result<Command> {
         let mut command = self.programs(self.to)?.command(program);
         command.args(["--username", user]).env("PGAPPNAME", "quorate");
         command.env_remove("PGHOST").env_remove("PGHOSTADDR").env_remove("PGSERVICE");
         command
             .envs(passfile::password(self.postgres, user).map(|password| ("PGPASSWORD", password)));
-        let jobs = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(4));
-        command.arg(format!("--jobs={jobs}"));
         Ok(command)
     }
 
+    /// The role that `initdb` has created.
+    pub(super) fn owner(&self) -> Result<String> {
+        Ok(fs::read_to_string(self.work.join("owner"))?)
+    }
+
+    /// Only a socket's name, but it must differ from the running server's.
+    pub(super) fn scratch_port(&self) -> u16 {
+        self.postgres.port ^ 1
+    }
+
     pub(super) fn pg_upgrade(&self, from: u32, old: &Path) -> Result<Command> {
-        let mut command =
-            self.client("pg_upgrade", &fs::read_to_string(self.work.join("owner"))?)?;
-        command.current_dir(&self.work).arg("--link");
-        // Only a socket's name, but it must differ from the running server's.
-        command.arg(format!("--new-port={}", self.postgres.port ^ 1));
+        let mut command = self.client("pg_upgrade", &self.owner()?)?;
+        command.current_dir(&self.work).arg("--link").arg(jobs());
+        command.arg(format!("--new-port={}", self.scratch_port()));
         command.arg("--old-bindir").arg(self.programs(from)?.path(""));
         command.arg("--old-datadir").arg(old).arg("--new-datadir").arg(&self.new);
         Ok(command)
@@ -159,7 +169,7 @@ impl Site<'_> {
     pub(super) async fn analyze(&self) -> Result {
         let postgres = self.postgres;
         let mut command = self.client("vacuumdb", &postgres.user)?;
-        command.args(["--all", "--analyze-in-stages", "--no-password", "--quiet"]);
+        command.args(["--all", "--analyze-in-stages", "--no-password", "--quiet"]).arg(jobs());
         // Version 18 carries most statistics over, and the first stage would make them worse.
         command.args((self.to >= 18).then_some("--missing-stats-only"));
         command.arg("--host").arg(&postgres.socket_dir).arg(format!("--port={}", postgres.port));

@@ -21,6 +21,9 @@ const UNSUPPORTED: &str = "SELECT format('the logical slot %s would be lost. Hin
     SELECT 'archiving fails, and the WAL that waits would be lost' FROM pg_stat_archiver WHERE NOT pg_is_in_recovery() \
     AND last_failed_time > coalesce(last_archived_time, '-infinity') \
     AND EXISTS (SELECT FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready')";
+/// The ways in which the server archives its WAL, as `NAME=VALUE`.
+const ARCHIVING: &str = "SELECT concat(name, '=', setting) FROM pg_settings \
+    WHERE name IN ('archive_command', 'archive_library') AND current_setting('archive_mode') <> 'off'";
 /// The settings of roles, databases and functions. `pg_upgrade --check` does not look at them.
 const STORED_SETTINGS: &str = "SELECT split_part(s, '=', 1) FROM pg_db_role_setting, unnest(setconfig) s \
     UNION SELECT split_part(s, '=', 1) FROM pg_proc, unnest(proconfig) s";
@@ -40,6 +43,20 @@ pub(in crate::agent) async fn survey(config: &AgentConfig, to: u32) -> Survey {
     // Each obstacle has quoted its log.
     let _ = std::fs::remove_dir_all(&site.work);
     found
+}
+
+/// The obstacle if an owner's own archiving would take the new cluster's WAL. Its history files would
+/// misdirect the recovery of every earlier backup, and pgBackRest or Barman would refuse it.
+fn shared_archive(setting: &str) -> Option<String> {
+    let (name, value) = setting.split_once('=')?;
+    let archives_nothing = ["", "true", "/bin/true", "/usr/bin/true", ":", "exit 0", "cd ."];
+    if archives_nothing.contains(&value.trim()) || value.contains("PG_VERSION") {
+        return None;
+    }
+    Some(format!(
+        "{name} would send the new version's WAL to the old version's archive. Hint: set it to '' \
+         until the upgrade has ended, and then to a new archive (docs/operate/major-upgrade.md)"
+    ))
 }
 
 impl Site<'_> {
@@ -69,6 +86,10 @@ impl Site<'_> {
         ));
         let session = Session::connect(self.postgres).await?;
         found.obstacles.extend(session.values(UNSUPPORTED).await?);
+        if self.config.cluster.backup.is_none() {
+            let settings = session.values(ARCHIVING).await?;
+            found.obstacles.extend(settings.iter().find_map(|setting| shared_archive(setting)));
+        }
         self.measure(&session, found).await?;
 
         let new = self.programs(self.to)?;
@@ -210,5 +231,24 @@ impl Site<'_> {
         let Err(why) = tried.await else { return Ok(()) };
         let version = new.run(&program, |command| _ = command.arg("version")).await?;
         Err(format!("{} cannot back up PostgreSQL {}: {why}", version.trim(), self.to).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_that_both_versions_would_share_is_an_obstacle() {
+        for (setting, is_shared) in [
+            ("archive_command=test ! -f /a/%f && cp %p /a/%f", true),
+            ("archive_command=pgbackrest --stanza=s archive-push %p", true),
+            ("archive_library=basic_archive", true),
+            ("archive_command=cp %p /a/$(cat PG_VERSION)/%f", false),
+            ("archive_command=/bin/true", false),
+            ("archive_library=", false),
+        ] {
+            assert_eq!(shared_archive(setting).is_some(), is_shared, "{setting}");
+        }
     }
 }

@@ -53,6 +53,7 @@ mod tests {
             vote: None,
             decision: None,
             problem: None,
+            outage: None,
         };
         let set = VoterSet { version, members: voters.iter().map(|n| all[*n].clone()).collect() };
         let votes = votes.iter().map(|(n, vote)| (&all[*n], vote)).collect();

@@ -134,8 +134,9 @@ pub(super) async fn validate(
         return Ok(Default::default());
     }
     let allowed = config.allowed_settings().map_err(|problem| problem.to_string())?;
-    cluster_wide::validate(postgres(config)?, changes, (&allowed, &needed::of(&config.cluster)))
-        .await
+    let stored = Saved::load(&config.state_dir).unwrap_or_default().committed.values;
+    let needed = needed::of(&config.cluster);
+    cluster_wide::validate(postgres(config)?, changes, (&allowed, &needed), &stored).await
 }
 
 /// May wait for the disk.

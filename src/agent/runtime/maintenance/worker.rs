@@ -155,12 +155,15 @@ impl Worker {
         postgres(&self.config).map_or(Ok(()), |postgres| cluster_wide::write(postgres, values))
     }
 
-    /// A value may have been set before the agent began to manage its setting.
-    fn without_managed(&self, mut values: Changes) -> Changes {
+    /// A value may have been set before the agent began to manage its setting, or on a later version.
+    async fn applicable(&self, mut values: Changes) -> Changes {
         for needed in needed::of(&self.config.cluster).iter().filter(|needed| needed.is_managed()) {
             values.remove(needed.name);
         }
-        values
+        match postgres(&self.config) {
+            Ok(postgres) => cluster_wide::accepted(postgres, values).await,
+            Err(_) => values,
+        }
     }
 
     fn undo(&mut self) -> Done {
@@ -309,7 +312,11 @@ impl Worker {
             // A clone, a restore or ALTER SYSTEM may have replaced the values.
             let values = self.saved.committed.values.iter().filter(|(_, value)| value.is_some());
             let values = values.map(|(name, value)| (name.clone(), value.clone())).collect();
-            return self.serving().map_or(Ok(()), |_| self.write(&self.without_managed(values)));
+            if self.serving().is_none() {
+                return Ok(());
+            }
+            let values = self.applicable(values).await;
+            return self.write(&values);
         };
         let setback =
             self.agent.shown.borrow().report.as_ref().and_then(|own| own.resource.setback.clone());
@@ -386,7 +393,7 @@ impl Worker {
                 changes.retain(|name, value| {
                     written[name] != *value && own.values.get(name) != Some(value)
                 });
-                let changes = self.without_managed(changes);
+                let changes = self.applicable(changes).await;
                 validate(&self.config, &changes).await?;
                 self.unreadable = None;
                 self.begin(None, changes, next)

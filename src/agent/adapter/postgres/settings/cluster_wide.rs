@@ -106,11 +106,12 @@ pub(in crate::agent) struct Needs {
     pub(in crate::agent) lowering: Vec<String>,
 }
 
-/// Nothing is changed.
+/// Checks changes to the cluster's `stored` settings against this server. Nothing is changed.
 pub(in crate::agent) async fn validate(
     config: &PostgresConfig,
     changes: &Changes,
     (allowed, needed): (&[String], &[Needed]),
+    stored: &Changes,
 ) -> Result<Needs, String> {
     const KNOWN: &str = "SELECT context, vartype = 'string', setting, coalesce((SELECT f.setting FROM pg_file_settings f \
         WHERE lower(f.name) = $1 AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1), \
@@ -123,6 +124,7 @@ pub(in crate::agent) async fn validate(
         .map_err(|error| error.to_string())?;
     let mut needs = Needs::default();
     let mut enforced = vec![];
+    let is_stored = |name| stored.contains_key(name);
     for (name, value) in changes {
         let rows = session.query(KNOWN, &[name]).await.map_err(|error| error.to_string())?;
         let setting = rows.first().map(|row| Known {
@@ -131,6 +133,10 @@ pub(in crate::agent) async fn validate(
             running: row.get(2),
             fallback: row.get(3),
         });
+        // It may have been set on a later version.
+        if setting.is_none() && value.is_none() && !name.contains('.') && is_stored(name) {
+            continue;
+        }
         let setting = setting.unwrap_or_default();
         check_name(name, &setting, programs.major, allowed)?;
         // The server's own parser checks the value and the files, without starting.
@@ -169,6 +175,40 @@ pub(in crate::agent) async fn validate(
     crate::agent::adapter::postgres::monitor::libraries::check_installed(&session, changes).await?;
     startup_check::check((&programs, config), &session, (changes, &enforced)).await?;
     Ok(needs)
+}
+
+/// Whether this version has the setting, and takes the value if there is one. Only a refusal by its parser
+/// counts against it.
+pub(in crate::agent) async fn accepts(
+    programs: &Programs,
+    name: &str,
+    value: Option<&str>,
+) -> bool {
+    // An extension's setting is checked when its library is loaded.
+    if name.contains('.') {
+        return true;
+    }
+    let asked = programs.run("postgres", |command| {
+        command.args(["-C", name, "--config_file=/dev/null", "--data_directory=/nonexistent"]);
+        command.args(value.iter().flat_map(|value| ["-c".into(), format!("{name}={value}")]));
+    });
+    let refusals = ["unrecognized configuration", "invalid value", "outside the valid range"];
+    !asked.await.is_err_and(|why| refusals.iter().any(|words| why.to_string().contains(words)))
+}
+
+/// The values that the local data's version accepts. After going back from an upgrade, the cluster's
+/// settings may have others.
+pub(in crate::agent) async fn accepted(config: &PostgresConfig, mut values: Changes) -> Changes {
+    let written = written(config, &values);
+    let missing = values.clone().into_iter().filter(|(name, value)| written[name] != *value);
+    for (name, value) in Vec::from_iter(missing).into_iter().filter(|(_, value)| value.is_some()) {
+        if let Ok(programs) = Programs::of(config)
+            && !accepts(&programs, &name, value.as_deref()).await
+        {
+            values.remove(&name);
+        }
+    }
+    values
 }
 
 /// A server does not start with more prepared transactions than its limit. Only a primary lists them.

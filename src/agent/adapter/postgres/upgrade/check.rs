@@ -8,6 +8,7 @@ use super::{Result, Site, debian, directories};
 use crate::agent::adapter::postgres::monitor::libraries::Search;
 use crate::agent::adapter::postgres::rebuild::destinations::{self, SPACES};
 use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::settings::cluster_wide;
 use crate::agent::adapter::postgres::{Programs, files, is_in_production, users_value};
 use crate::config::{AgentConfig, real};
 use crate::model::upgrade::Survey;
@@ -191,16 +192,8 @@ impl Site<'_> {
                 }
             }
         }
-        for name in settings.iter().filter(|name| !name.contains('.')) {
-            let asked = new.run("postgres", |command| {
-                command.args([
-                    "-C",
-                    name,
-                    "--config_file=/dev/null",
-                    "--data_directory=/nonexistent",
-                ]);
-            });
-            if asked.await.is_err_and(|why| why.to_string().contains("unrecognized")) {
+        for name in &settings {
+            if !cluster_wide::accepts(new, name, None).await {
                 missing
                     .insert(format!("setting {name}, which a role, a database or a function has"));
             }

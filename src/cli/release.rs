@@ -120,7 +120,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// The uid that owns the data directory, if it is not the current user.
-fn another_owner(data_dir: &Path) -> Option<u32> {
+pub(super) fn another_owner(data_dir: &Path) -> Option<u32> {
     use std::os::unix::fs::MetadataExt as _;
     let owner = std::fs::metadata(data_dir).ok()?.uid();
     (owner != rustix::process::geteuid().as_raw()).then_some(owner)

@@ -32,6 +32,14 @@ impl Cluster {
         all.find(|path| path.to_str().unwrap().contains("data.before-upgrade-"))
     }
 
+    /// Runs a subcommand of `upgrade` as the owner of a node's data.
+    fn upgrade_on_host(&self, node: &str, command: &str) -> String {
+        let (printed, code) =
+            self.on_host(node, &format!("upgrade {command}"), &["--confirm", node]);
+        assert_eq!(code, Some(0), "{printed}");
+        printed
+    }
+
     /// Returns once `pg_upgrade` has started its first server.
     fn begin_upgrade(&mut self, to: &str) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -99,6 +107,8 @@ fn upgrades_alone(from: u32, to: u32) {
         (SELECT count(*) FROM pg_stats WHERE tablename IN ('pgbench_accounts', 'Parts'))) FROM tags";
     assert_eq!(cluster.sql_as("node-1", "app", &[kept]).unwrap(), "1 9MB on 5");
     assert_eq!(NODES.map(|node| cluster.old_data(node).is_some()), [false, true, true]);
+    assert!(cluster.upgrade_on_host("node-2", "finish").contains(&format!("/PG_{from}_")));
+    assert_eq!(cluster.old_data("node-2"), None);
     let check = ["pg_amcheck", "--install-missing", "--heapallindexed", "postgres"];
     cluster.client_program(to, "node-1", &check);
     let primary = cluster.switch_over(&[]).primary.unwrap();
@@ -269,21 +279,38 @@ fn a_primary_has_its_old_data_back_after_pg_upgrade_has_failed() {
 fn two_operators_go_back_after_the_commit_and_lose_only_the_newer_commits() {
     let mut cluster = Cluster::start(between(17, 18));
     cluster.steady_at("node-1");
+    cluster.lab().kill("node-2", What::Host).unwrap();
+    let wal = cluster.dir("node-2").join("wal");
+    std::fs::rename(cluster.dir("node-2").join("data/pg_wal"), &wal).unwrap();
+    std::os::unix::fs::symlink(&wal, cluster.dir("node-2").join("data/pg_wal")).unwrap();
+    cluster.lab().heal("node-2").unwrap();
     cluster.ok("node-1", "CREATE TABLE e AS SELECT 'before' AS w");
+    cluster.until_sql("node-2", "SELECT count(*) FROM e", "1");
+    cluster.steady_at("node-1");
     cluster.runs(&["upgrade", "--to=18", "--backup-elsewhere", "--confirm=node-1"]);
     cluster.steady();
     cluster.ok("node-1", "INSERT INTO e VALUES ('after')");
+    cluster.runs(&["settings", "set", "log_lock_failures=on", "--confirm=node-1"]);
     cluster.invariants.as_ref().unwrap().data_is_copied();
     for node in NODES {
         cluster.lab().kill(node, What::Host).unwrap();
-        std::fs::rename(cluster.dir(node).join("data"), cluster.dir(node).join("newer")).unwrap();
     }
-    std::fs::rename(cluster.old_data("node-2").unwrap(), cluster.dir("node-2").join("data"))
-        .unwrap();
+    let (refusal, code) = cluster.on_host("node-1", "upgrade undo --to=17 --confirm=node-1", &[]);
+    assert!(code == Some(3) && refusal.contains("would be empty"), "{refusal}");
+    for node in NODES {
+        let printed = cluster.upgrade_on_host(node, "undo --to=17 --old-data-on=node-2");
+        assert!(printed.contains("removed log_lock_failures"), "{printed}");
+    }
+    for major in ["18", "17", "17"] {
+        cluster.upgrade_on_host("node-2", &format!("undo --to={major}"));
+        let found = std::fs::read_to_string(cluster.dir("node-2").join("data/PG_VERSION"));
+        assert_eq!(found.unwrap().trim(), major);
+    }
     NODES[1..].iter().for_each(|node| cluster.lab().heal(node).unwrap());
     cluster.until("the refusal of the old data", 60, |view| {
-        view.nodes[1].report.as_ref().is_some_and(|own| own.data_fault.is_some())
-            && view.nodes[2].report.as_ref().is_some_and(|own| own.data.system.is_none())
+        view.nodes[1..]
+            .iter()
+            .all(|node| node.report.as_ref().is_some_and(|own| own.data_fault.is_some()))
             && view.nodes[0].verdict == Verdict::Failed
     });
     cluster.sign_history("node-2", "the application fails on 18");
@@ -301,5 +328,12 @@ fn two_operators_go_back_after_the_commit_and_lose_only_the_newer_commits() {
             "before17",
         );
     }
+    cluster.steady();
+    cluster.runs(&["settings", "reset", "log_lock_failures", "--confirm=node-2"]);
+    for node in NODES {
+        assert!(cluster.upgrade_on_host(node, "finish").contains("data.after-upgrade"));
+        assert!(!cluster.dir(node).join("data.after-upgrade").exists());
+    }
+    assert_eq!(wal.join(".quorate").read_dir().unwrap().count(), 0);
     cluster.steady();
 }

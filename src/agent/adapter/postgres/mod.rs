@@ -30,7 +30,7 @@ mod secrets;
 pub mod session;
 pub mod settings;
 pub mod sql;
-pub(in crate::agent) mod upgrade;
+pub(crate) mod upgrade;
 pub(in crate::agent) mod vitals;
 
 // Paths of earlier releases.

@@ -20,11 +20,11 @@ pub(super) fn entries() -> impl DoubleEndedIterator<Item = &'static str> {
     ["PG_VERSION"].into_iter().chain(SERVERS)
 }
 
-fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(super) fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn name_of(path: &Path) -> &str {
+pub(super) fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 

@@ -1,7 +1,9 @@
 //! The work of a major upgrade on one host. `check` and `rehearsal` find the obstacles, `tools` runs
-//! PostgreSQL's programs, `directories` moves the data, and `debian` the paths that contain a version.
+//! PostgreSQL's programs, `directories` moves the data, `copies` handles what
+//! that has set aside, and `debian` the paths that contain a version.
 
 pub(in crate::agent) mod check;
+pub(crate) mod copies;
 pub(super) mod debian;
 mod directories;
 mod rehearsal;

@@ -1,5 +1,7 @@
 //! `quorate upgrade`.
 
+mod host;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -19,10 +21,13 @@ use crate::wire::inspection::Agents;
 use crate::wire::{CallReply, CallRequest, Client};
 
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(super) struct Arguments {
+    #[command(subcommand)]
+    on_host: Option<host::Command>,
     /// Major version of PostgreSQL to upgrade to. It must be installed on every database host.
-    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(14..=18))]
-    to: u32,
+    #[arg(long, required = true, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(14..=18))]
+    to: Option<u32>,
     /// List the obstacles on every host, and change nothing.
     #[arg(long, conflicts_with = "confirm")]
     check: bool,
@@ -40,6 +45,9 @@ pub(super) struct Arguments {
 type Obstacle = (Option<NodeId>, String);
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    if let Some(command) = &arguments.on_host {
+        return host::run(command);
+    }
     let (wanted, obstacles) = super::runtime()?.block_on(survey(arguments))?;
     if obstacles.is_empty() && !arguments.check {
         let proposal = Proposal { upgrade: Some(Box::new(wanted)), ..Proposal::default() };
@@ -79,7 +87,7 @@ async fn survey(arguments: &Arguments) -> Result<(Upgrade, Vec<Obstacle>)> {
     let plane = IdentityArguments::client(&identity)?;
     let view = IdentityArguments::view(&plane).await?;
     let mut wanted = Upgrade {
-        to: arguments.to,
+        to: arguments.to.unwrap_or_default(),
         continues_alone: arguments.continue_alone,
         has_backup_elsewhere: arguments.backup_elsewhere,
         ..Upgrade::default()

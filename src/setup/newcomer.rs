@@ -9,6 +9,7 @@ use super::edit::{edited, push};
 use super::pki::{CERTIFICATE_DAYS, Kind, Pki};
 use super::planes::{self, NodePlane};
 use super::{FileSet, SetupError, bundle, files};
+use crate::config::agent::{PostgresConfig, with_version};
 use crate::config::sources::Texts;
 use crate::config::{self, AgentConfig, read_text};
 use crate::model::revision::FILES;
@@ -107,6 +108,8 @@ impl Newcomer {
         if !own.join("agent.yaml").exists() {
             let text = read_text(&like.join("agent.yaml"))?;
             let text = if self.drops_database() { without_database(&text) } else { text };
+            let postgres = local.and_then(|local| local.postgres.as_ref());
+            let text = postgres.map_or(text.clone(), |local| with_moved_paths(&text, local));
             let renamed = text.lines().map(|line| match line.starts_with("node_id:") {
                 true => format!("node_id: {}\n", quoted(&self.name)),
                 false => format!("{line}\n"),
@@ -233,6 +236,22 @@ impl Newcomer {
     }
 }
 
+/// An `agent.yaml` with the paths to which a major upgrade has moved this host's directories.
+fn with_moved_paths(text: &str, local: &PostgresConfig) -> String {
+    let version = |file: &Path| file.ancestors().nth(2)?.file_name()?.to_str()?.parse::<u32>().ok();
+    let (Some(named), Some(file)) = (&local.config_file, local.current_config_file()) else {
+        return text.into();
+    };
+    let Some(major) = version(&file).filter(|_| file != *named) else { return text.into() };
+    // Data on a volume of its own stays where it is.
+    let data = with_version(&local.data_dir, major).filter(|_| local.data_dir.is_symlink());
+    let programs = local.bin_dir.as_ref().and_then(|own| Some((own, with_version(own, major)?)));
+    let moves = [Some((named, file)), data.map(|data| (&local.data_dir, data)), programs];
+    moves.into_iter().flatten().fold(text.into(), |text, (old, new)| {
+        text.replace(&*old.to_string_lossy(), &new.to_string_lossy())
+    })
+}
+
 /// An `agent.yaml` for a witness.
 fn without_database(text: &str) -> String {
     let mut is_kept = true;
@@ -264,4 +283,35 @@ fn current_files(local: &AgentConfig, directory: &Path) -> Vec<(PathBuf, String)
         );
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_enrolled_after_an_upgrade_gets_the_paths_that_have_moved() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        let yaml = |data: u32, rest: u32| {
+            let root = root.display();
+            format!(
+                "data_dir: {root}/lib/{data}/main\nconfig_file: {root}/etc/{rest}/main/postgresql.conf\n\
+                 bin_dir: /usr/lib/postgresql/{rest}/bin\n"
+            )
+        };
+        let local = PostgresConfig {
+            data_dir: root.join("lib/15/main"),
+            config_file: Some(root.join("etc/15/main/postgresql.conf")),
+            bin_dir: Some("/usr/lib/postgresql/15/bin".into()),
+            ..config::agent::PostgresConfig::sample()
+        };
+        assert_eq!(with_moved_paths(&yaml(15, 15), &local), yaml(15, 15));
+        std::fs::create_dir_all(root.join("etc/17/main")).unwrap();
+        std::fs::write(root.join("etc/17/main").join(config::agent::MOVED_MARKER), "").unwrap();
+        assert_eq!(with_moved_paths(&yaml(15, 15), &local), yaml(15, 17));
+        std::fs::create_dir_all(root.join("lib/15")).unwrap();
+        std::os::unix::fs::symlink(root.join("lib/17/main"), &local.data_dir).unwrap();
+        assert_eq!(with_moved_paths(&yaml(15, 15), &local), yaml(17, 17));
+    }
 }

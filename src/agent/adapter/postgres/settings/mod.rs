@@ -486,23 +486,7 @@ mod tests {
     use crate::model::Member;
 
     pub(super) fn config() -> PostgresConfig {
-        PostgresConfig {
-            bin_dir: None,
-            data_dir: "/d".into(),
-            socket_dir: "/s".into(),
-            config_file: None,
-            log_file: None,
-            port: 5433,
-            user: "postgres".into(),
-            database: "postgres".into(),
-            replication_passfile: None,
-            replication_options: None,
-            replication_user: None,
-            manage_pg_hba: false,
-            initdb_args: vec![],
-            forks_max_mb: 0,
-            clone_max_mb_s: None,
-        }
+        PostgresConfig::sample()
     }
 
     #[test]

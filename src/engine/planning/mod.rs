@@ -12,6 +12,7 @@ pub mod candidates;
 mod companion;
 pub(super) mod constraints;
 mod defects;
+pub(super) mod footprint;
 mod former_primary;
 mod frozen_volume;
 pub(super) mod loss;

@@ -77,7 +77,15 @@ impl Planner<'_> {
                 why: "a rollout needs a cluster with engine: service".into(),
             }));
         }
-        self.evidence().procedure_for(what).draft(self, request)
+        let procedure = self.evidence().procedure_for(what);
+        let plan = procedure.draft(self, request)?;
+        if !self.plane.decides_as_0_15 {
+            return Ok(plan);
+        }
+        match self.obstacle(&procedure.footprint(self, &plan)) {
+            Some(why) => Err(NoPlan::new(Refusal::Maintenance { why })),
+            None => Ok(plan),
+        }
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) mod upgrade;
 
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Evidence, Planner, Runner};
+use crate::engine::planning::footprint::Footprint;
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::{RuleId, Run};
 use crate::model::loss::LossAccount;
@@ -29,6 +30,12 @@ const NO_LEASE: &str = "the new primary no longer reports that it holds the leas
 pub(super) trait Procedure {
     /// The plan that would be made now.
     fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan>;
+
+    /// Which servers the plan stops, whose data it discards or clones, and where it sends the clients.
+    fn footprint(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint;
+
+    /// The same if the plan is aborted at the last possible moment.
+    fn footprint_of_abort(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint;
 
     /// The plan in one line.
     fn summary(&self, plan: &Plan) -> String;

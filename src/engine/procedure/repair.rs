@@ -1,11 +1,12 @@
 //! A repair that destroys something on one node: dropping a slot, or rebuilding a standby. It is approved as
 //! any plan is, and reaches the agent through the stages of a change of settings.
 
-use super::maintenance::{RollingChange, STEP_MAX, would_block_commits};
+use super::maintenance::{RollingChange, STEP_MAX};
 use super::{Ending, Procedure, StepStatus, Verification};
 use crate::engine::Run;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::model::maintenance::{Maintenance, Repair, Task};
 use crate::model::observation::ResourceState;
@@ -16,8 +17,23 @@ use crate::model::{Member, Span, Timestamp};
 
 pub(super) struct NodeRepair;
 
+fn footprint(planner: &Planner<'_>, Repair { node, task }: &Repair) -> Footprint {
+    if *task != Task::Rebuild {
+        return Footprint::none();
+    }
+    let is_in_place = planner.cluster.backup.as_ref().is_some_and(|it| it.rebuilds_standbys);
+    Footprint {
+        stops: vec![vec![node.clone()]],
+        discards: Vec::from_iter(is_in_place.then(|| node.clone())),
+        clones: vec![node.clone()],
+        is_in_place,
+        destination: Destination::Unchanged,
+    }
+}
+
 /// The primary, if the repair may begin now. The agent checks its own part again.
-fn admit(planner: &Planner<'_>, Repair { node, task }: &Repair) -> Result<Member, String> {
+fn admit(planner: &Planner<'_>, repair: &Repair) -> Result<Member, String> {
+    let Repair { node, task } = repair;
     let primary = planner
         .evidence()
         .fresh_reports()
@@ -28,10 +44,6 @@ fn admit(planner: &Planner<'_>, Repair { node, task }: &Repair) -> Result<Member
     let serving =
         own.resource.serving.as_ref().ok_or_else(|| format!("{node} has no PostgreSQL"))?;
     let source = &primary.member.node;
-    let forbidden = planner.cluster.node(node).and_then(|declared| {
-        let rules = &planner.policy.constraints.residency;
-        rules.refusal_of_copy(&planner.cluster.data_classes, &declared.region, planner.wall)
-    });
     let obstacle = match task {
         Task::DropSlot(name) => match serving.slots.iter().find(|slot| slot.name == *name) {
             // Reports leave out the standbys' slots.
@@ -44,21 +56,7 @@ fn admit(planner: &Planner<'_>, Repair { node, task }: &Repair) -> Result<Member
         Task::Rebuild if node == source => {
             Some(format!("{node} is the primary; switch over first"))
         }
-        Task::Rebuild if forbidden.is_some() => forbidden,
-        Task::Rebuild if primary.resource.corruption.is_some() => {
-            Some(format!("the primary {source} is damaged, so a copy of it would be too"))
-        }
-        Task::Rebuild
-            if primary.resource.writes.as_ref().is_none_or(|writes| {
-                writes.completed.is_none() || writes.failing_for().is_some()
-            }) =>
-        {
-            Some(format!("the primary {source} is not known to complete writes"))
-        }
-        Task::Rebuild if would_block_commits(planner, node) => Some(format!(
-            "commits would wait without {node}, because too few other standbys stream"
-        )),
-        Task::Rebuild => None,
+        Task::Rebuild => planner.obstacle(&footprint(planner, repair)),
     };
     obstacle.map_or(Ok(primary.member.clone()), Err)
 }
@@ -106,6 +104,14 @@ impl Procedure for NodeRepair {
                 format!("the consumer of slot {name} loses its position, and has to start over"),
                 "none: a dropped slot cannot be restored",
             ),
+            Task::Rebuild
+                if planner.plane.decides_as_0_15 && footprint(planner, &repair).is_in_place =>
+            {
+                (
+                    format!("{node} stops at once, and its data is overwritten from the backups"),
+                    "none: the node has no data until a copy is complete",
+                )
+            }
             Task::Rebuild => (
                 format!(
                     "the data of {node} is replaced once the copy is complete; its sessions are closed then"
@@ -124,6 +130,14 @@ impl Procedure for NodeRepair {
             })),
             ..in_place(planner, request, &primary, PlanKind::Settings, constraints)
         })
+    }
+
+    fn footprint(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint {
+        plan.repair().map_or_else(Footprint::none, |repair| footprint(planner, repair))
+    }
+
+    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        Footprint::none()
     }
 
     fn summary(&self, plan: &Plan) -> String {

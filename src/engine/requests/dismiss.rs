@@ -33,10 +33,15 @@ impl<'a> Admission<'a> {
         let Some(run) = self.durable.run.as_ref().filter(|r| r.digest == *plan) else {
             return Err(Refusal::NoSuchPlan { plan: plan.clone() }.into());
         };
-        if let Some(begun) =
-            self.evidence().procedure(&run.plan).irreversible_action(&self.planner(), run)
-        {
+        let planner = self.planner();
+        let procedure = self.evidence().procedure(&run.plan);
+        if let Some(begun) = procedure.irreversible_action(&planner, run) {
             return Err(Refusal::TooLate { plan: plan.clone(), begun }.into());
+        }
+        if run.due().is_some_and(|due| !due.precedes_fence() && !due.follows_promotion())
+            && let Some(why) = planner.last_copy(&procedure.footprint_of_abort(&planner, &run.plan))
+        {
+            return Err(Refusal::Maintenance { why }.into());
         }
         if run.approvals.is_empty() && self.evidence().automation_off().is_none() {
             return Err(Refusal::WouldBeginAgain.into());

@@ -11,6 +11,7 @@ use crate::engine::Run;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::execution::run::step_id;
 use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::model::command::{Command, Order};
 use crate::model::plan::{Plan, StepKind};
@@ -43,6 +44,15 @@ fn is_routing(run: &Run) -> bool {
 impl Procedure for ClientDiversion {
     fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         plan::draft(planner, request)
+    }
+
+    fn footprint(&self, _: &Planner<'_>, plan: &Plan) -> Footprint {
+        let peer = plan.diversion.as_ref().and_then(|diversion| diversion.to.as_ref());
+        Footprint::sending_clients_to(Destination::Cluster(peer.unwrap_or(&plan.cluster).clone()))
+    }
+
+    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        Footprint::none()
     }
 
     fn summary(&self, plan: &Plan) -> String {

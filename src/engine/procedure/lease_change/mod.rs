@@ -11,6 +11,7 @@ pub(crate) use plan::commits_would_wait;
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification};
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::{Fallen, Run, remember, rules};
 use crate::model::command::Order;
@@ -25,6 +26,19 @@ pub(super) struct LeaseChange;
 impl Procedure for LeaseChange {
     fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         plan::draft(planner, request)
+    }
+
+    fn footprint(&self, _: &Planner<'_>, plan: &Plan) -> Footprint {
+        let source = plan.demoted().filter(|_| plan.kind.is_planned());
+        Footprint {
+            stops: Vec::from_iter(source.map(|node| vec![node.clone()])),
+            ..Footprint::sending_clients_to(Destination::Node(plan.to.node.clone()))
+        }
+    }
+
+    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        // A former primary that has stopped resumes on its own data.
+        Footprint::none()
     }
 
     fn summary(&self, plan: &Plan) -> String {

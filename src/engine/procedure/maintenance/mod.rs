@@ -12,6 +12,7 @@ use super::lease_change::LeaseChange;
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change, source_change};
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::{Run, rules};
 use crate::model::plan::{Plan, PlanKind, StepKind};
@@ -21,7 +22,6 @@ use crate::model::{Span, Timestamp};
 
 pub(super) use plan::STEP_MAX;
 pub(in crate::engine) use progress::undo_trials;
-pub(super) use progress::would_block_commits;
 
 pub(super) struct RollingChange;
 
@@ -39,6 +39,18 @@ fn without_late_steps(run: &Run) -> Run {
 impl Procedure for RollingChange {
     fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         plan::draft(planner, request)
+    }
+
+    fn footprint(&self, _: &Planner<'_>, plan: &Plan) -> Footprint {
+        let destination = match switches(plan) {
+            true => Destination::Node(plan.to.node.clone()),
+            false => Destination::Unchanged,
+        };
+        plan::footprint(&plan.maintenance.clone().unwrap_or_default(), destination)
+    }
+
+    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        Footprint::none()
     }
 
     fn summary(&self, plan: &Plan) -> String {

@@ -1,8 +1,9 @@
 //! The plan of a rolling restart or a change of settings.
 
 use super::lowering;
-use super::progress::{report, would_block_commits};
+use super::progress::report;
 use crate::engine::handlers::Planner;
+use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::engine::procedure::Procedure as _;
 use crate::engine::procedure::lease_change::LeaseChange;
@@ -129,16 +130,12 @@ fn complete(
             wanted.changes.contains_key(name) && wanted.restarts.contains(&primary.node)
         });
     }
-    if let Some(node) = wanted
-        .restarts
-        .iter()
-        .find(|node| **node != primary.node && would_block_commits(planner, node))
-    {
-        return Err(format!(
-            "commits would wait while {node} restarts, because too few other standbys stream"
-        ));
-    }
-    Ok((primary, wanted))
+    planner.obstacle(&footprint(&wanted, Destination::Unchanged)).map_or(Ok((primary, wanted)), Err)
+}
+
+pub(super) fn footprint(wanted: &Maintenance, destination: Destination) -> Footprint {
+    let stops = wanted.restarts.iter().map(|node| vec![node.clone()]).collect();
+    Footprint { stops, ..Footprint::sending_clients_to(destination) }
 }
 
 pub(super) fn step(kind: StepKind, node: &NodeId, wanted: &Maintenance) -> Step {

@@ -36,37 +36,6 @@ fn stage(planner: &Planner<'_>, run: &Run, node: &NodeId) -> Option<Stage> {
         .map(|(_, stage)| *stage)
 }
 
-fn streams(planner: &Planner<'_>, node: &NodeId) -> bool {
-    let fresh = |node: &NodeId| {
-        planner.evidence().report(node).filter(|_| planner.evidence().has_fresh_report(node))
-    };
-    let upstream = fresh(node).and_then(|own| fresh(own.resource.receiving_from.as_ref()?));
-    // Only a primary lists its standbys.
-    upstream.is_some_and(|upstream| {
-        planner.cluster.is_non_voting(node)
-            || upstream
-                .resource
-                .standbys
-                .iter()
-                .any(|standby| standby.node == *node && standby.streams())
-    })
-}
-
-pub(in crate::engine::procedure) fn would_block_commits(
-    planner: &Planner<'_>,
-    node: &NodeId,
-) -> bool {
-    let Some(lease) = planner.evidence().fresh_reports().find_map(|report| report.holding.as_ref())
-    else {
-        return true;
-    };
-    let remains = |other: &&NodeId| *other != node && streams(planner, other);
-    let left =
-        planner.cluster.voting_data_nodes().map(|other| &other.node_id).filter(remains).count();
-    lease.sync.members.iter().map(|member| &member.node).filter(remains).count() < lease.sync.k
-        && !planner.cluster.protection.allows_fallback_to(left)
-}
-
 fn participants(run: &Run) -> Vec<&NodeId> {
     run.plan.maintenance.iter().flat_map(|wanted| &wanted.nodes).collect()
 }
@@ -117,7 +86,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &mut Run, kind: StepKind) 
                 .any(|one| one.node == *node && one.eligible)
         };
         stage(planner, run, node) >= Some(wanted)
-            && (!restarts || streams(planner, node) && (*node != run.plan.to.node || is_eligible()))
+            && (!restarts || planner.streams(node) && (*node != run.plan.to.node || is_eligible()))
     };
     let (waiting, all) =
         (joined(nodes.iter().filter(|node| !is_ready(node)), ", "), joined(&nodes, ", "));
@@ -154,7 +123,7 @@ pub(super) fn send_commands(
         // A value that locks clients out is found before the primary has it.
         Stage::Written if nodes.len() > 1 => nodes.retain(|node| Some(*node) != run.plan.demoted()),
         _ if kind == StepKind::Restart || wanted == Stage::Lowered => {
-            nodes.retain(|node| !would_block_commits(planner, node))
+            nodes.retain(|node| !planner.would_block_commits(node))
         }
         _ => {}
     }

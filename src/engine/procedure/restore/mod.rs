@@ -6,6 +6,7 @@ mod progress;
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification, epoch_change};
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::{Run, rules};
 use crate::model::backup::BackupTask;
@@ -22,6 +23,21 @@ pub(super) struct PointInTimeRestore;
 impl Procedure for PointInTimeRestore {
     fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         plan::draft_restore(planner, request).map_err(|why| NoPlan::new(Refusal::Restore { why }))
+    }
+
+    fn footprint(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint {
+        let all = Vec::from_iter(planner.cluster.data_nodes().map(|node| node.node_id.clone()));
+        Footprint {
+            stops: vec![all.clone()],
+            clones: all.iter().filter(|node| **node != plan.to.node).cloned().collect(),
+            discards: all,
+            is_in_place: false,
+            destination: Destination::Node(plan.to.node.clone()),
+        }
+    }
+
+    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        Footprint::none()
     }
 
     fn summary(&self, plan: &Plan) -> String {

@@ -7,6 +7,7 @@ use super::lease_change::LeaseChange;
 use super::{Ending, Procedure, StepStatus, Verification};
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::footprint::Footprint;
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::{Effect, Run, rules};
 use crate::model::plan::{Plan, StepKind};
@@ -20,6 +21,14 @@ pub(super) struct SupervisedSwitchover(pub(super) Tool);
 impl Procedure for SupervisedSwitchover {
     fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         plan::draft_supervised(planner, request, self.0)
+    }
+
+    fn footprint(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint {
+        LeaseChange.footprint(planner, plan)
+    }
+
+    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        Footprint::none()
     }
 
     fn summary(&self, plan: &Plan) -> String {

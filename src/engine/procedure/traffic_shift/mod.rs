@@ -14,6 +14,7 @@ mod progress;
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change, source_change};
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
+use crate::engine::planning::footprint::Footprint;
 use crate::engine::planning::plans::{NoPlan, PlanRequest};
 use crate::engine::{Run, rules};
 use crate::model::plan::{Plan, PlanKind, StepKind};
@@ -26,6 +27,15 @@ pub(super) struct TrafficShift;
 impl Procedure for TrafficShift {
     fn draft(&self, planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
         plan::draft_shares(planner, request)
+    }
+
+    fn footprint(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        // Every node serves already, and the signed shares say how much each gets.
+        Footprint::none()
+    }
+
+    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
+        Footprint::none()
     }
 
     fn summary(&self, plan: &Plan) -> String {

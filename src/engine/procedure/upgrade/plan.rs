@@ -1,6 +1,7 @@
 //! The plan of a major upgrade, and what the plane refuses one for.
 
 use crate::engine::handlers::Planner;
+use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest, choose, in_place};
 use crate::model::backup::{BackupTask, TaskReport};
 use crate::model::loss::LossAccount;
@@ -51,6 +52,9 @@ pub(super) fn obstacles(planner: &Planner<'_>, wanted: &Upgrade) -> Vec<String> 
     if let Err(none) = successor(planner, primary) {
         found.push(format!("an abort needs a standby that can take over: {}", none.why));
     }
+    if planner.plane.decides_as_0_15 {
+        found.extend(planner.obstacle(&footprint(planner, &primary.member.node)));
+    }
     if let Some(why) = primary.holding.as_ref().and_then(|lease| lease.doubt.why.as_ref()) {
         found.push(format!("the primary has a durability warning: {why}"));
     }
@@ -59,6 +63,18 @@ pub(super) fn obstacles(planner: &Planner<'_>, wanted: &Upgrade) -> Vec<String> 
     found
         .extend(undeclared.map(|voter| format!("the voter {} is not in cluster.yaml", voter.node)));
     found
+}
+
+pub(super) fn footprint(planner: &Planner<'_>, primary: &NodeId) -> Footprint {
+    let all = Vec::from_iter(planner.cluster.data_nodes().map(|node| node.node_id.clone()));
+    let standbys = Vec::from_iter(all.iter().filter(|node| *node != primary).cloned());
+    Footprint {
+        stops: vec![all],
+        discards: standbys.clone(),
+        clones: standbys,
+        is_in_place: false,
+        destination: Destination::Node(primary.clone()),
+    }
 }
 
 fn of_node(planner: &Planner<'_>, node: &NodeId) -> Option<String> {

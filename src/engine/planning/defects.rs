@@ -1,9 +1,10 @@
 //! The known defects of a standby. They rule no candidate out, but a sounder one of equal assessed loss
 //! comes first. What is unknown is no defect.
 
+use super::footprint::Footprint;
 use crate::engine::handlers::Ranking;
 use crate::model::NodeId;
-use crate::model::plan::Candidate;
+use crate::model::plan::{Candidate, Plan, PlanKind};
 
 /// The lesser is the better successor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,27 +42,79 @@ impl Ranking<'_> {
         missing
     }
 
+    /// Why the policy waits with a change that no failure forces. It leaves an unhealthy primary for any
+    /// node but a damaged one, and fails back only to one that is no worse.
+    pub(super) fn worse_destination(&self, plan: &Plan, footprint: &Footprint) -> Option<String> {
+        let (from, to) = plan.demoted().zip(footprint.new_primary())?;
+        let is_corrupt = |node| self.defects(None, node).is_corrupt;
+        let is_worse = match plan.kind {
+            PlanKind::Failback => self.is_worse(to, from),
+            PlanKind::Switchover => is_corrupt(to) && !is_corrupt(from),
+            _ => false,
+        };
+        (is_worse && plan.is_by_policy()).then(|| self.known_defects(from, to).join("; "))
+    }
+
+    /// Whether an automatic failback to this node would wait.
+    pub(super) fn is_worse(&self, to: &NodeId, from: &NodeId) -> bool {
+        self.defects(Some(from), to) > self.defects(Some(to), from)
+    }
+
+    /// Everything that is known to keep `to` from serving as `from` does, one line each.
+    pub(super) fn known_defects(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
+        let mut lines = self.data_and_settings(from, to);
+        lines.extend(self.collation_warning(to));
+        lines.extend(self.limits().successor_lacks(from, to));
+        lines.extend(self.redis_warnings(to));
+        lines
+    }
+
+    fn data_and_settings(&self, from: &NodeId, node: &NodeId) -> Vec<String> {
+        let damage = self.evidence().report(node).and_then(|own| own.resource.corruption.as_ref());
+        let damage = damage.map(|what| format!("{node} is damaged: {what}"));
+        let missing = self.missing_settings(Some(from), node).join("; ");
+        damage
+            .into_iter()
+            .chain((!missing.is_empty()).then(|| format!("{node} lacks {missing}")))
+            .collect()
+    }
+
+    /// An index on text that was built with another sort order misses rows.
+    pub(crate) fn collation_warning(&self, to: &NodeId) -> Option<String> {
+        let serving = self.evidence().report(to)?.resource.serving.as_ref()?;
+        let differ = Some(&serving.collations).filter(|c| !c.is_empty())?;
+        Some(format!(
+            "{to} has different collations than the host where the indexes were built: {differ}; \
+             run REINDEX there before relying on them"
+        ))
+    }
+
+    fn redis_warnings(&self, to: &NodeId) -> Vec<String> {
+        let warning = |node| {
+            format!(
+                "{node} runs an older Redis than {to}, and may not follow it until it is upgraded"
+            )
+        };
+        self.older_redis_nodes(to).into_iter().map(warning).collect()
+    }
+
     /// For a plan: the defects that its other warnings leave out, of its target and of the standbys that it
     /// passes over.
     pub(crate) fn defect_warnings(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
         let mut lines = vec![];
         let standbys = self.cluster.voting_data_nodes().map(|node| &node.node_id);
         for node in standbys.filter(|node| *node != from && self.plane.decides_as_0_13) {
-            let Some(own) = self.evidence().report(node).map(|own| &own.resource) else { continue };
-            lines.extend(own.corruption.as_ref().map(|what| format!("{node} is damaged: {what}")));
-            let missing = self.missing_settings(Some(from), node).join("; ");
-            lines.extend((!missing.is_empty()).then(|| format!("{node} lacks {missing}")));
+            if self.evidence().report(node).is_none() {
+                continue;
+            }
+            lines.extend(self.data_and_settings(from, node));
             if node != to {
                 let differs = self.defects(Some(from), node).sorts_differently;
                 lines.extend(differs.then(|| format!("{node} has other collation versions")));
                 lines.extend(self.limits().successor_lacks(from, node));
             }
         }
-        lines.extend(self.older_redis_nodes(to).into_iter().map(|node| {
-            format!(
-                "{node} runs an older Redis than {to}, and may not follow it until it is upgraded"
-            )
-        }));
+        lines.extend(self.redis_warnings(to));
         lines
     }
 

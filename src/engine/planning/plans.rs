@@ -82,7 +82,11 @@ impl Planner<'_> {
         if !self.plane.decides_as_0_15 {
             return Ok(plan);
         }
-        match self.obstacle(&procedure.footprint(self, &plan)) {
+        let footprint = procedure.footprint(self, &plan);
+        match self
+            .obstacle(&footprint)
+            .or_else(|| self.ranking().worse_destination(&plan, &footprint))
+        {
             Some(why) => Err(NoPlan::new(Refusal::Maintenance { why })),
             None => Ok(plan),
         }

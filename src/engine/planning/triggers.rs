@@ -45,6 +45,7 @@ impl Engine {
         self.ranking()
             .preferred()
             .filter(|home| *home != primary && self.ranking().failback_check(home).is_ok())
+            .filter(|home| !self.ranking().is_worse(home, &primary))
     }
 }
 

@@ -228,17 +228,6 @@ fn replay_warning(planner: &Planner<'_>, to: &NodeId) -> Option<String> {
     }
 }
 
-/// Warns of a collation mismatch: an index on text that was built with another sort order
-/// misses rows.
-fn collation_warning(planner: &Planner<'_>, to: &NodeId) -> Option<String> {
-    let serving = planner.nodes[to].report.as_ref()?.resource.serving.as_ref()?;
-    let differ = Some(&serving.collations).filter(|c| !c.is_empty())?;
-    Some(format!(
-        "{to} has different collations than the host where the indexes were built: {differ}; \
-         run REINDEX there before relying on them"
-    ))
-}
-
 fn blast_radius(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, to: &NodeId) -> Vec<String> {
     let sessions = planner.nodes[from].report.as_ref().map(|r| r.resource.sessions);
     let mut words = vec![match (kind.is_planned(), sessions) {
@@ -271,7 +260,7 @@ fn blast_radius(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, to: &NodeI
     words.extend(planner.limits().successor_lacks(from, to));
     words.extend(replay_warning(planner, to));
     words.extend(planner.ranking().slot_warnings(from, to));
-    words.extend(collation_warning(planner, to));
+    words.extend(planner.ranking().collation_warning(to));
     words.extend(planner.ranking().defect_warnings(from, to));
     let place =
         |node: &NodeId| planner.cluster.node(node).map_or(String::new(), |n| n.region.clone());

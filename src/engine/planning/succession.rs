@@ -5,6 +5,7 @@ use crate::engine::Engine;
 use crate::engine::handlers::Limits;
 use crate::model::NodeId;
 use crate::model::drift::Difference;
+use crate::model::route::{Method, Route};
 
 /// The most rules or users that are named.
 const NAMED_MAX: usize = 3;
@@ -19,6 +20,10 @@ impl Difference {
 impl Engine {
     pub(crate) fn differences(&self) -> &[Difference] {
         &self.plane.differences
+    }
+
+    pub(crate) fn missing_pooler(&self, node: &NodeId) -> Option<String> {
+        self.limits().missing_pooler(node)
     }
 
     pub(crate) fn successor_lacks(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
@@ -43,6 +48,24 @@ impl Limits<'_> {
                  (hint: give {to} write access to the repository)"
             )
         });
-        access.into_iter().chain(archive).collect()
+        access.into_iter().chain(archive).chain(self.missing_pooler(to)).collect()
+    }
+
+    /// Clients reach a pooler through an address that follows the primary, if most nodes have that pooler.
+    fn missing_pooler(&self, node: &NodeId) -> Option<String> {
+        let routes = || self.cluster.routes.iter().filter(|_| self.plane.decides_as_0_15);
+        let address =
+            routes().find(|route| matches!(route.method, Method::VirtualIp(_) | Method::Dns(_)))?;
+        let candidates = Vec::from_iter(self.cluster.voting_data_nodes().map(|it| &it.node_id));
+        let lacks = |route: &&Route| {
+            let having = candidates.iter().filter(|other| route.nodes.contains(other)).count();
+            route.pooler().is_some() && !route.nodes.contains(node) && 2 * having > candidates.len()
+        };
+        let pooler = routes().find(lacks).filter(|_| candidates.contains(&node))?;
+        Some(format!(
+            "{node} has no PgBouncer; as primary it gets route {}, and refuses the pooler's clients \
+             (hint: install PgBouncer there, and add {node} to the nodes of route {})",
+            address.name, pooler.name
+        ))
     }
 }

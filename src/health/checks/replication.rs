@@ -169,6 +169,12 @@ fn locked_out(case: &Case<'_>) -> Option<Finding> {
     Some(found.remedied(format!("add on {primary} what {former} has, and reload")))
 }
 
+fn primary_without_pooler(case: &Case<'_>) -> Option<Finding> {
+    let primary = case.view.primary.as_ref()?;
+    let text = case.engine?.missing_pooler(primary)?;
+    Some(Code::PrimaryDiffers.about(primary).quoting(&text).because(&text))
+}
+
 /// Whether the loss of the primary's host would need an operator despite `accept_estimated_loss`.
 fn beyond_estimate(case: &Case<'_>) -> Option<Finding> {
     let mut losses = case.view.losses.iter();
@@ -218,6 +224,7 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
         });
     }
     locked_out(case)
+        .or_else(|| primary_without_pooler(case))
         .into_iter()
         .chain(beyond_estimate(case))
         .for_each(|finding| answers.add(Part::Successors, finding));

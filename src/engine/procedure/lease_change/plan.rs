@@ -87,6 +87,13 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         }));
     }
     let mut blast_radius = blast_radius(planner, kind, &from.node, &chosen);
+    let lowered = what.maintenance.iter().flat_map(|wanted| wanted.lowered());
+    if planner.plane.decides_as_0_15 && lowered.into_iter().any(|name| name == "max_connections") {
+        blast_radius[0] = format!(
+            "client sessions on {} are closed; {chosen} admits as many as the new limit allows",
+            from.node
+        );
+    }
     if let Some(why) =
         commits_would_wait(planner, &from.node, &chosen).filter(|_| kind.is_planned())
     {

@@ -77,7 +77,13 @@ pub(super) fn interruption(
             || planner.evidence().has_fresh_report(&primary);
         return Some(match resumed(planner, run) {
             Some(new) => {
-                Failed(say(format!("{why}; {} serves PostgreSQL {from}", new.member.node)))
+                let streaming = new.resource.standbys.iter().filter(|standby| standby.streams());
+                let needed = new.holding.as_ref().map_or(0, |lease| lease.sync.k);
+                let wait = match planner.plane.decides_as_0_15 && streaming.count() < needed {
+                    true => ", but commits wait until a standby streams",
+                    false => "",
+                };
+                Failed(say(format!("{why}; {} serves PostgreSQL {from}{wait}", new.member.node)))
             }
             None if kind.precedes_fence() || !has_taker || waited > RETURN_MAX => Failed(say(why)),
             None => Running(say(format!("returning to PostgreSQL {from}: {why}"))),

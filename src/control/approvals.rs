@@ -80,7 +80,7 @@ impl Approvals {
 }
 
 impl Controller {
-    fn audit(
+    pub(super) fn audit(
         &self,
         transaction: &mut Transaction,
         rule: RuleId,
@@ -344,6 +344,7 @@ impl Controller {
             let executed = Remark { by: who.clone(), at: transaction.wall, text: reason };
             self.approvals.reviews.push(Review { plan: plan.clone(), summary, executed });
         }
+        self.record_costs(transaction, &who);
         self.end_request(transaction, Ending::Executed, &who, &signature.reason);
         self.feed(transaction, Input::Authorized { plan, demoted, requested_by, signatures });
     }

@@ -26,6 +26,10 @@ impl Controller {
         self.health.facts = Some(facts);
     }
 
+    pub(super) fn is_run_by_plane(&self) -> bool {
+        self.health.facts.is_some()
+    }
+
     pub(crate) fn show_vitals(&mut self, node: NodeId, at: WallTime, vitals: Vitals) {
         self.health.trends.note(node, at, vitals);
     }

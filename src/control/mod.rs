@@ -15,6 +15,7 @@ mod approvals;
 mod approvals_view;
 mod commands;
 mod configuration;
+mod costs;
 mod evacuation;
 mod health;
 mod incidents;
@@ -174,6 +175,7 @@ pub struct Controller {
     pub(crate) drift: Option<String>,
     schedule: schedule::Schedule,
     health: health::Health,
+    figures: costs::LiveFigures,
 }
 
 /// One call's work. However many inputs it feeds to the engine, it is stored as one batch.
@@ -231,6 +233,7 @@ impl Controller {
             drift: None,
             schedule: schedule::Schedule { jobs, entries },
             health: Default::default(),
+            figures: Default::default(),
         };
         controller.track_request(&mut transaction);
         (controller, transaction.decision)
@@ -471,6 +474,9 @@ impl Controller {
             *measured = None;
         }
         view.evacuation = self.evacuation.as_ref().map(|evacuation| evacuation.part.clone());
+        if let Some(assessment) = &mut view.assessment {
+            assessment.costs = self.costs();
+        }
         view.failback_ready = self.engine.failback_ready();
         view
     }

@@ -93,6 +93,7 @@ rules! {
     BREAK_GLASS = 606, "An operator executed a failover without approvers, which opens a review.";
     REVIEW_CLOSED = 607, "An approver closed a break-glass review.";
     RELAYED = 608, "A user or a service submitted a signature that another user had made.";
+    WARNED = 609, "An operator executed a plan whose assessment had warnings. The record lists them.";
     RUNBOOK_STARTED = 701, "An operator started a runbook. The record holds its text and parameters.";
     RUNBOOK_STEP_DONE = 702, "A runbook step was completed.";
     RUNBOOK_STEP_FAILED = 703, "A runbook step failed.";

@@ -15,7 +15,7 @@ use crate::model::topology::{Detection, Strategy};
 use crate::model::view::{Outcome, Verdict};
 use crate::model::{Lsn, Position, SyncSet};
 
-const CLUSTER: &str = "
+pub(super) const CLUSTER: &str = "
 cluster_id: c
 name: C
 regions: [r]

@@ -106,6 +106,7 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
             degraded_since,
             failing_since: checks::failing_since(&case),
             vitals: case.current_vitals(),
+            costs: None,
             unknown,
         },
     )

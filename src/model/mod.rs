@@ -16,6 +16,7 @@ pub(crate) mod client_errors;
 pub mod command;
 pub(crate) mod conf;
 pub mod constraints;
+pub(crate) mod cost;
 pub mod data;
 pub mod database;
 pub mod drift;

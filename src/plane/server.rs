@@ -205,6 +205,12 @@ async fn receive(
             }
             continue;
         }
+        if envelope.kind == wire::WORKLOAD {
+            if let Ok(reply) = wire::open(wire::WORKLOAD, &envelope) {
+                cluster.inbox.add_workload(node.clone(), reply);
+            }
+            continue;
+        }
         if envelope.kind == wire::READS {
             let reads = wire::open(wire::READS, &envelope);
             let request = reads.map_or_else(unreadable, |reads| Inward::Reads(node.clone(), reads));
@@ -226,6 +232,29 @@ async fn receive(
         cluster.requests.send(request).await.ok()?;
     }
     None
+}
+
+/// The requests for a node's workload. An older agent would end its stream at one, so it gets none.
+fn workload_requests(
+    cluster: &Cluster,
+    node: NodeId,
+    can_answer: bool,
+) -> impl tokio_stream::Stream<Item = Envelope> + use<> {
+    let inbox = Arc::clone(&cluster.inbox);
+    let changes = inbox.workload_requests.subscribe();
+    let requests = futures_util::stream::unfold(changes, |mut changes| async {
+        changes.changed().await.ok()?;
+        let request = changes.borrow_and_update().clone();
+        Some((request, changes))
+    });
+    requests.filter_map(move |request| {
+        let request = request?;
+        if !can_answer {
+            inbox.add_workload(node.clone(), (request.plan, Err("its agent is too old".into())));
+            return None;
+        }
+        Some(wire::seal(wire::WORKLOAD, &request))
+    })
 }
 
 #[tonic::async_trait]
@@ -276,14 +305,19 @@ impl Attach for Service {
         if let Some(level) = level.and_then(|level| level.to_str().ok()?.parse().ok()) {
             cluster.requests.send(Inward::Intervenes(node.clone(), level)).await.map_err(ending)?;
         }
+        let can_answer = request.metadata().contains_key(wire::READS_WORKLOAD);
+        let workloads = workload_requests(&cluster, node.clone(), can_answer);
         let (reading, has_ended) = oneshot::channel::<()>();
         tokio::spawn(async move {
             receive(&cluster, node, request.into_inner(), down, allowed).await;
             drop(reading);
         });
-        let stream =
-            futures_util::StreamExt::take_until(ReceiverStream::new(down_stream), has_ended)
-                .map(|command| Ok(wire::seal("to-agent", &command)));
+        // The stream ends with the commands, when the main loop has dropped their sender.
+        let commands = ReceiverStream::new(down_stream)
+            .map(|command| Some(wire::seal("to-agent", &command)))
+            .chain(tokio_stream::once(None));
+        let all = commands.merge(workloads.map(Some)).map_while(|envelope| envelope.map(Ok));
+        let stream = futures_util::StreamExt::take_until(all, has_ended);
         let mut response =
             Response::new(Box::pin(self.host.while_leading(stream)) as Self::AttachStream);
         response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));

@@ -20,6 +20,7 @@ pub mod approval;
 pub(crate) mod cards;
 pub mod channels;
 pub mod check;
+pub(crate) mod costs;
 pub mod drill;
 pub(crate) mod events;
 pub mod headline;

@@ -104,6 +104,10 @@ pub(crate) const VITALS: &str = "vitals";
 pub(crate) const RECORDS_READS: &str = "quorate-records-reads";
 pub(crate) const READS: &str = "reads";
 
+/// The metadata key with which an agent announces that it answers envelopes of the kind [`WORKLOAD`].
+pub(crate) const READS_WORKLOAD: &str = "quorate-reads-workload";
+pub(crate) const WORKLOAD: &str = "workload";
+
 /// The metadata key with the id of the cluster that a request is for.
 const CLUSTER: &str = "quorate-cluster";
 

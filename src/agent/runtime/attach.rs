@@ -115,6 +115,7 @@ async fn session(
     let mut request = client.request(ReceiverStream::new(up_stream));
     request.metadata_mut().insert(wire::STORES_HEADS, MetadataValue::from_static("1"));
     request.metadata_mut().insert(wire::INTERVENES, MetadataValue::from(Remedy::NEWEST_LEVEL));
+    request.metadata_mut().insert(wire::READS_WORKLOAD, MetadataValue::from_static("1"));
     leader::add_token(request.metadata_mut(), obeyed.token);
     let (announced, mut down, _) = stub.attach(request).await?.into_parts();
     // Every command on this stream is that plane's, and the agent has no other stream.
@@ -132,6 +133,7 @@ async fn session(
     if announced.contains_key(wire::RECORDS_READS) {
         tasks.spawn(reads.report(up.clone()));
     }
+    let workload = super::workload::Reader::new(up.clone());
     let mut applied = reloader.applied();
     applied.mark_changed();
     tracing::info!("connected to the control plane at {}", client.address());
@@ -159,6 +161,12 @@ async fn session(
             }
             message = down.next() => {
                 let Some(envelope) = message.transpose()? else { return Ok(()) };
+                if envelope.kind == wire::WORKLOAD {
+                    if let Ok(request) = wire::open(wire::WORKLOAD, &envelope) {
+                        workload.ask(request, reloader.config());
+                    }
+                    continue;
+                }
                 let command = match wire::open("to-agent", &envelope) {
                     Ok(ToAgent::Command(command)) => command,
                     Ok(ToAgent::Revision(number)) => {

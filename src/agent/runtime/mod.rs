@@ -33,6 +33,7 @@ mod upgrade;
 mod vitals;
 mod volumes;
 pub mod voter_store;
+mod workload;
 
 pub use super::start_error::StartError;
 // The path of earlier releases.

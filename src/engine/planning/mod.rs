@@ -11,6 +11,9 @@
 pub mod candidates;
 mod companion;
 pub(super) mod constraints;
+pub(crate) mod costs;
+#[cfg(test)]
+mod costs_tests;
 mod defects;
 pub(super) mod footprint;
 mod former_primary;

@@ -234,6 +234,9 @@ pub struct Assessment {
     /// The current vitals of each node that has sent them lately.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) vitals: BTreeMap<NodeId, super::vitals::Vitals>,
+    /// What the pending plan would cost now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) costs: Option<super::cost::Costs>,
     /// The subjects that gave no fresh evidence; `None` stands for all of a part's.
     #[serde(skip)]
     pub(crate) unknown: Vec<(Part, Option<String>)>,

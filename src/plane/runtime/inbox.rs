@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 use crate::engine::evidence::node::may_change_decision;
+use crate::model::cost::{WorkloadReply, WorkloadRequest};
 use crate::model::observation::NodeReport;
 use crate::model::vitals::Vitals;
 use crate::model::{NodeId, Span, Timestamp, WallTime};
@@ -46,6 +47,7 @@ pub(super) struct Unread {
     /// Oldest first.
     pub(super) reports: Vec<Arrival>,
     pub(super) vitals: BTreeMap<NodeId, (WallTime, Vitals)>,
+    pub(super) workloads: BTreeMap<NodeId, WorkloadReply>,
 }
 
 #[derive(Default)]
@@ -62,6 +64,8 @@ pub(in crate::plane) struct Inbox {
     state: Mutex<State>,
     pub(super) routine: Notify,
     pub(super) urgent: Notify,
+    /// Each change is sent to every connected agent.
+    pub(in crate::plane) workload_requests: tokio::sync::watch::Sender<Option<WorkloadRequest>>,
 }
 
 impl Inbox {
@@ -121,6 +125,10 @@ impl Inbox {
 
     pub(in crate::plane) fn add_vitals(&self, node: NodeId, vitals: Vitals) {
         self.lock().unread.vitals.insert(node, (os::wall(), vitals));
+    }
+
+    pub(in crate::plane) fn add_workload(&self, node: NodeId, reply: WorkloadReply) {
+        self.lock().unread.workloads.insert(node, reply);
     }
 
     /// Everything that has arrived until the returned time.

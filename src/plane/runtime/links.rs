@@ -1,5 +1,7 @@
 //! The main loop's part in links: it joins the views of their clusters.
 
+use std::collections::BTreeMap;
+
 use super::Plane;
 use super::reload::document;
 use crate::config::drift;
@@ -21,8 +23,11 @@ impl Plane {
         let own = views.iter().find(|view| view.cluster == engine.cluster().cluster_id);
         let loss = own.and_then(|own| lasting_loss(own));
         let compare = |link: &Link| {
-            let own = &own?.for_peers;
-            let peer = &views.iter().find(|view| view.cluster == link.peer)?.for_peers;
+            let facts = |id: &crate::model::ClusterId| {
+                views.iter().find(|view| view.cluster == *id).map(|it| &it.for_peers)
+            };
+            let own = facts(&link.own)?;
+            let peer = facts(&link.peer)?;
             let users = Vec::from_iter(own.users.iter().chain(&peer.users).map(String::as_str));
             let found =
                 drift::of_link(link, &users, own.settings.as_ref()?, peer.settings.as_ref()?);
@@ -30,10 +35,18 @@ impl Plane {
         };
         self.observed.link_differences =
             engine.cluster().links.iter().filter_map(compare).collect();
+        let mut lacks = BTreeMap::<_, Vec<_>>::new();
+        for link in engine.cluster().active_active() {
+            let reversed = Link { own: link.peer.clone(), peer: link.own.clone(), ..link.clone() };
+            for (link, found) in [link, &reversed].into_iter().filter_map(compare) {
+                lacks.entry(link.own).or_default().extend(found);
+            }
+        }
         let links = assess(engine.cluster(), engine.policy(), &views);
         let peers = news(engine.cluster(), &links, &views, engine.peers());
         let is_new = peers != engine.peers().cloned().unwrap_or_default();
         self.controller.links = links;
+        self.controller.show_lacks(lacks);
         if is_new {
             self.input(Input::Peers(peers));
         }

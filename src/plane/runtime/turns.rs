@@ -228,6 +228,9 @@ impl Plane {
             self.take(request);
         }
         self.check_store()?;
+        if let Some(request) = self.controller.workload_request(self.now()) {
+            self.turns.inbox.workload_requests.send_replace(Some(request));
+        }
         let mut flow = ControlFlow::Continue(());
         if priority == Priority::Routine || self.now().since(self.tick_at()) > TICK_DELAY_MAX {
             flow = self.do_routine_work();
@@ -247,6 +250,9 @@ impl Plane {
         unread.reports.into_iter().for_each(|arrival| self.read_report(arrival));
         for (node, (at, vitals)) in unread.vitals {
             self.controller.show_vitals(node, at, vitals);
+        }
+        for (node, reply) in unread.workloads {
+            self.controller.show_workload(node, now, reply);
         }
         let engine = self.controller.engine();
         let is_late = self.turns.lateness.is_late(now) || engine.is_after_stall(now);

@@ -32,6 +32,7 @@ pub mod settings;
 pub mod sql;
 pub(crate) mod upgrade;
 pub(in crate::agent) mod vitals;
+pub(crate) mod workload;
 
 // Paths of earlier releases.
 #[doc(hidden)]

@@ -1,0 +1,134 @@
+//! Reads what a stop of the server would cost: its running work and its unlogged tables.
+
+use std::time::Duration;
+
+use super::session::{Row, Session};
+use super::sql::LookError;
+use crate::config::agent::PostgresConfig;
+use crate::model::Span;
+use crate::model::cost::{LONG_WORK, Unlogged, Work, WorkKind, Workload};
+
+/// The most sessions or tables that are listed.
+const LISTED_MAX: usize = 3;
+
+const TOTALS: &str = "SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' \
+        AND NOT (application_name = 'quorate' AND client_addr IS NULL)) AS sessions, \
+    current_setting('max_connections')::bigint AS most, \
+    current_setting('superuser_reserved_connections')::bigint \
+        + coalesce(current_setting('reserved_connections', true), '0')::bigint AS reserved, \
+    pg_is_in_recovery() AS recovers";
+/// `kind` is an index into `KINDS`.
+const WORK: &str = "SELECT *, count(*) OVER () AS total FROM (SELECT a.pid, \
+        coalesce(usename::text, '') AS role, coalesce(a.datname::text, '') AS database, \
+        CASE WHEN i.command LIKE '%CONCURRENTLY' THEN 0 WHEN i.pid IS NOT NULL THEN 1 \
+            WHEN b.pid IS NOT NULL OR application_name LIKE 'pgBackRest [backup]%' THEN 2 \
+            WHEN application_name IN ('pg_dump', 'pg_dumpall', 'pg_restore') THEN 3 \
+            WHEN state = 'active' THEN 4 ELSE 5 END AS kind, \
+        (extract(epoch FROM clock_timestamp() - coalesce(least(xact_start, CASE state WHEN 'active' \
+            THEN query_start END), backend_start)) * 1e3)::bigint AS age, \
+        coalesce(100 * blocks_done / nullif(blocks_total, 0), 100 * tuples_done / nullif(tuples_total, 0), \
+            100 * backup_streamed / nullif(backup_total, 0)) AS percent, \
+        xact_start IS NOT NULL AS is_open \
+    FROM pg_stat_activity a LEFT JOIN pg_stat_progress_create_index i USING (pid) \
+    LEFT JOIN pg_stat_progress_basebackup b USING (pid) \
+    WHERE (backend_type = 'client backend' OR b.pid IS NOT NULL) \
+        AND NOT (application_name = 'quorate' AND client_addr IS NULL)) s \
+    WHERE kind < 4 OR is_open AND age >= $1 ORDER BY least(kind, 4), age DESC LIMIT $2";
+const KINDS: [WorkKind; 6] = [
+    WorkKind::ConcurrentIndexBuild,
+    WorkKind::IndexBuild,
+    WorkKind::Backup,
+    WorkKind::Dump,
+    WorkKind::Statement,
+    WorkKind::Transaction,
+];
+/// Of a table that is locked, only the first file can be measured.
+const UNLOGGED: &str = "WITH tables AS MATERIALIZED (SELECT oid, \
+        (pg_stat_file(pg_relation_filepath(oid), true)).size AS first_file \
+        FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r') \
+    SELECT oid::regclass::text AS name, CASE WHEN oid IN (SELECT relation FROM pg_locks \
+        WHERE mode = 'AccessExclusiveLock') THEN first_file ELSE pg_table_size(oid) END AS bytes, \
+        count(*) OVER () AS total FROM tables WHERE first_file > 0 ORDER BY 2 DESC, 1 LIMIT $1";
+const DATABASES: &str = "SELECT datname FROM pg_database WHERE datname <> 'template0' ORDER BY 1";
+const SIZE: &str =
+    "SELECT pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global') AS bytes";
+/// Nothing here may queue behind a client's lock.
+const BOUNDED: &str = "SET statement_timeout = '2s'; SET lock_timeout = '200ms'; SET jit = off";
+
+fn number(row: &Row, column: &str) -> Option<u64> {
+    row.get::<_, Option<i64>>(column).map(|number| number.max(0).unsigned_abs())
+}
+
+/// The sessions and their work, and whether the server is a primary.
+pub(in crate::agent) async fn sessions(
+    config: &PostgresConfig,
+) -> Result<(Workload, bool), LookError> {
+    let session = Session::connect(config).await?;
+    session.execute(BOUNDED).await?;
+    let totals = session.query_one(TOTALS, &[]).await?;
+    let limits = [LONG_WORK.as_millis() as i64, LISTED_MAX as i64];
+    let rows = session.query(WORK, &[&limits[0], &limits[1]]).await?;
+    let work = |row: &Row| Work {
+        kind: KINDS[row.get::<_, i32>("kind").clamp(0, 5) as usize],
+        pid: row.get("pid"),
+        user: row.get("role"),
+        database: row.get("database"),
+        age: Span::millis(number(row, "age").unwrap_or(0)),
+        percent: number(row, "percent"),
+    };
+    let [sessions, max_connections, reserved] =
+        ["sessions", "most", "reserved"].map(|column| number(&totals, column).unwrap_or(0));
+    let workload = Workload {
+        sessions,
+        max_connections,
+        reserved,
+        work: rows.iter().map(work).collect(),
+        work_count: rows.first().and_then(|row| number(row, "total")).unwrap_or(0),
+        ..Workload::default()
+    };
+    Ok((workload, !totals.get::<_, bool>("recovers")))
+}
+
+pub(in crate::agent) async fn size(config: &PostgresConfig) -> Option<u64> {
+    let session = Session::connect(config).await.ok()?;
+    session.execute(BOUNDED).await.ok()?;
+    number(&session.query_one(SIZE, &[]).await.ok()?, "bytes")
+}
+
+/// The unlogged tables of as many databases as can be read within `limit`.
+pub(crate) async fn unlogged(config: &PostgresConfig, limit: Duration) -> Unlogged {
+    let mut found = Unlogged::default();
+    let read_all = async {
+        let databases = Session::connect(config).await?.values(DATABASES).await?;
+        for database in databases {
+            match unlogged_in(config, &database).await {
+                Ok(rows) => {
+                    found.count += rows.first().and_then(|row| number(row, "total")).unwrap_or(0);
+                    let table = |row: &Row| {
+                        (row.get("name"), database.clone(), number(row, "bytes").unwrap_or(0))
+                    };
+                    found.largest.extend(rows.iter().map(table));
+                }
+                Err(_) if let Some(first) = &mut found.problem => {
+                    *first = format!("{}, and others", first.trim_end_matches(", and others"));
+                }
+                Err(error) => found.problem = Some(format!("database {database}: {error}")),
+            }
+        }
+        Ok::<_, LookError>(())
+    };
+    match tokio::time::timeout(limit, read_all).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => found.problem = Some(error.to_string()),
+        Err(_) => found.problem = Some("not every database was read in time".into()),
+    }
+    found.largest.sort_by_key(|(.., bytes)| std::cmp::Reverse(*bytes));
+    found.largest.truncate(LISTED_MAX);
+    found
+}
+
+async fn unlogged_in(config: &PostgresConfig, database: &str) -> Result<Vec<Row>, LookError> {
+    let session = Session::connect_to(config, database).await?;
+    session.execute(BOUNDED).await?;
+    session.query(UNLOGGED, &[&(LISTED_MAX as i64)]).await
+}

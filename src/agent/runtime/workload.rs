@@ -1,0 +1,96 @@
+//! Answers the plane's requests for this server's workload, which it makes while a plan is pending.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use crate::agent::adapter::postgres::{activity, workload};
+use crate::config::AgentConfig;
+use crate::config::agent::PostgresConfig;
+use crate::model::cost::{Unlogged, Workload, WorkloadReply, WorkloadRequest};
+use crate::os;
+use crate::wire::{self, proto::Envelope};
+
+/// The limit for each part of a reading.
+const PART_MAX: Duration = Duration::from_secs(2);
+/// Unlogged tables and the size take at most one part in this many of the time that a plan is pending.
+const REST_FACTOR: u32 = 30;
+
+type Requests = watch::Receiver<Option<(WorkloadRequest, Arc<AgentConfig>)>>;
+
+/// The handle on a thread that starts with the first request, and ends with the plane's stream.
+pub(super) struct Reader {
+    requests: watch::Sender<Option<(WorkloadRequest, Arc<AgentConfig>)>>,
+    plane: mpsc::Sender<Envelope>,
+}
+
+impl Reader {
+    pub(super) fn new(plane: mpsc::Sender<Envelope>) -> Self {
+        Self { requests: watch::Sender::new(None), plane }
+    }
+
+    /// Replaces a request that has not been begun.
+    pub(super) fn ask(&self, request: WorkloadRequest, config: Arc<AgentConfig>) {
+        if self.requests.is_closed() {
+            let requests = self.requests.subscribe();
+            let plane = self.plane.clone();
+            // Without an answer, the plan says what was not checked.
+            let _ = os::on_own_thread("workload", move || answer(requests, plane));
+        }
+        self.requests.send_replace(Some((request, config)));
+    }
+}
+
+/// The part of a reading that grows with the number of databases and files.
+struct Tables {
+    request: WorkloadRequest,
+    until: Instant,
+    unlogged: Unlogged,
+    bytes: Option<u64>,
+}
+
+async fn answer(mut requests: Requests, plane: mpsc::Sender<Envelope>) {
+    let mut tables = None;
+    while requests.changed().await.is_ok() {
+        let Some((request, config)) = requests.borrow_and_update().clone() else { continue };
+        let Some(postgres) = config.postgres.as_ref().filter(|_| config.resource.has_postgres())
+        else {
+            continue;
+        };
+        let reading = read(postgres, &request, &mut tables).await;
+        let reply: WorkloadReply = (request.plan, reading);
+        if plane.send(wire::seal(wire::WORKLOAD, &reply)).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn read(
+    postgres: &PostgresConfig,
+    request: &WorkloadRequest,
+    last: &mut Option<Tables>,
+) -> Result<Workload, String> {
+    let sessions = timeout(PART_MAX, workload::sessions(postgres)).await;
+    let sessions = sessions.map_err(|_| "PostgreSQL did not answer in time")?;
+    let (found, is_primary) = sessions.map_err(activity::failure)?;
+    if !is_primary {
+        return Ok(found);
+    }
+    let began = Instant::now();
+    let tables = match last.take().filter(|last| last.request == *request && began < last.until) {
+        Some(tables) => tables,
+        None => {
+            let unlogged = workload::unlogged(postgres, PART_MAX).await;
+            let mut bytes = None;
+            if request.has_size {
+                bytes = timeout(PART_MAX, workload::size(postgres)).await.ok().flatten();
+            }
+            let until = began + began.elapsed() * REST_FACTOR;
+            Tables { request: request.clone(), until, unlogged, bytes }
+        }
+    };
+    let Tables { unlogged, bytes, .. } = last.insert(tables);
+    Ok(Workload { unlogged: unlogged.clone(), bytes: *bytes, ..found })
+}

@@ -1,0 +1,156 @@
+//! What a pending plan would cost if it ran now. None of it is signed, and none of it refuses a plan.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterId, Digest, NodeId, Span};
+
+/// A transaction or statement counts as long from this age.
+pub(crate) const LONG_WORK: Span = Span::secs(10);
+
+/// The plane's request for a node's [`Workload`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WorkloadRequest {
+    pub(crate) plan: Digest,
+    /// The size is costly to measure, and only a clone needs it.
+    pub(crate) has_size: bool,
+}
+
+/// An agent's reading of its PostgreSQL server. It has no query text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Workload {
+    /// Client sessions, without quorate's own.
+    pub(crate) sessions: u64,
+    pub(crate) max_connections: u64,
+    /// The connections that ordinary roles may not use.
+    pub(crate) reserved: u64,
+    /// The work that is most costly to repeat comes first.
+    pub(crate) work: Vec<Work>,
+    /// How much there is, including what `work` omits.
+    pub(crate) work_count: u64,
+    /// Only a primary lists them.
+    pub(crate) unlogged: Unlogged,
+    /// The bytes in the data directory, without WAL and tablespaces.
+    pub(crate) bytes: Option<u64>,
+}
+
+pub(crate) type WorkloadReply = (Digest, Result<Workload, String>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Work {
+    pub(crate) kind: WorkKind,
+    pub(crate) pid: i32,
+    pub(crate) user: String,
+    pub(crate) database: String,
+    pub(crate) age: Span,
+    /// Of an index build's current phase, or of a base backup.
+    pub(crate) percent: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum WorkKind {
+    ConcurrentIndexBuild,
+    IndexBuild,
+    Backup,
+    Dump,
+    Statement,
+    #[serde(other)]
+    Transaction,
+}
+
+/// The unlogged tables that have data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Unlogged {
+    /// The largest, each with its database and its bytes.
+    pub(crate) largest: Vec<(String, String, u64)>,
+    pub(crate) count: u64,
+    /// Why some databases could not be read.
+    pub(crate) problem: Option<String>,
+}
+
+/// One answer of a plan's assessment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cost {
+    Work {
+        node: NodeId,
+        work: Work,
+    },
+    MoreWork {
+        node: NodeId,
+        count: u64,
+    },
+    Readers {
+        node: NodeId,
+        sessions: u64,
+    },
+    Emptied(Unlogged),
+    Defect(String),
+    Connections {
+        node: NodeId,
+        limit: u64,
+        open: u64,
+    },
+    /// The only node that has sound data meanwhile, if any.
+    Copies {
+        only: Option<NodeId>,
+    },
+    /// Commits wait until these nodes stream; for good if there are none.
+    CommitsWait {
+        until: Vec<NodeId>,
+    },
+    CloneRefused {
+        node: NodeId,
+        why: String,
+    },
+    CloneTooLarge {
+        node: NodeId,
+        needed: u64,
+        free: u64,
+    },
+    NotChecked {
+        gap: Gap,
+        why: String,
+    },
+    AfterAbort(Box<Cost>),
+}
+
+/// A question for which there is no evidence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Gap {
+    /// Its running work and, on a primary, its unlogged tables.
+    Server(NodeId),
+    Unlogged,
+    Connections(NodeId),
+    Space(NodeId),
+    Peer(ClusterId),
+}
+
+/// The assessment as it is shown and audited.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Costs {
+    pub(crate) plan: Digest,
+    pub(crate) warnings: Vec<Warning>,
+    /// Some agents have been asked, and may still answer.
+    #[serde(default)]
+    pub(crate) is_reading: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Warning {
+    /// `work`, `emptied`, `destination`, `meanwhile`, `abort` or `not_checked`.
+    pub(crate) topic: String,
+    pub(crate) text: String,
+}
+
+impl super::view::ClusterView {
+    /// The assessment of this plan, if it is the pending one.
+    pub(crate) fn costs(&self, plan: &Digest) -> Option<&Costs> {
+        self.assessment.as_ref()?.costs.as_ref().filter(|costs| costs.plan == *plan)
+    }
+
+    pub(crate) fn warnings(&self, plan: &Digest) -> &[Warning] {
+        self.costs(plan).map_or(&[], |costs| &costs.warnings)
+    }
+}

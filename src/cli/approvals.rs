@@ -11,6 +11,7 @@ use super::output::{self, Format, say};
 use crate::access::Verdict;
 use crate::model::NotDone;
 use crate::model::approval::{ApprovalRequest, ApprovalsView};
+use crate::model::cost::Warning;
 use crate::model::outlook::Rehearsed;
 use crate::model::plan::Plan;
 use crate::os;
@@ -52,16 +53,27 @@ pub(super) struct Listing {
     pub(super) approvals: ApprovalsView,
     pub(super) plan: Option<Box<Plan>>,
     simulation: Option<Rehearsed>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<Warning>,
 }
 
 impl Listing {
     pub(super) async fn fetch(client: &Client) -> Result<Self> {
         match IdentityArguments::call(client, CallRequest::Approvals).await? {
             CallReply::Approvals { approvals, plan, simulation } => {
-                Ok(Self { approvals: *approvals, plan, simulation })
+                Ok(Self { approvals: *approvals, plan, simulation, warnings: vec![] })
             }
             other => Err(eyre!("unexpected answer: {other:?}")),
         }
+    }
+
+    /// The same with what the pending plan would cost now.
+    pub(super) async fn assessed(client: &Client) -> Result<Self> {
+        let mut listing = Self::fetch(client).await?;
+        if let Some(plan) = &listing.plan {
+            listing.warnings = super::submission::warnings(client, plan).await;
+        }
+        Ok(listing)
     }
 
     fn print_request(&self) {
@@ -85,6 +97,9 @@ impl Listing {
         for (label, text) in approval::card(request, plan, self.simulation.as_ref(), os::wall()) {
             say!("{label:<12}{text}");
         }
+        for warning in &self.warnings {
+            say!("{:<12}{}", "warning", output::text(&warning.text));
+        }
         for (at, change) in approval::changes(request).iter().enumerate() {
             say!("{:<12}{change}", if at == 0 { "since then" } else { "" });
         }
@@ -104,7 +119,7 @@ impl Listing {
 pub(super) fn list(arguments: &ListArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let listing = super::runtime()?
-        .block_on(async { Listing::fetch(&IdentityArguments::client(&identity)?).await })?;
+        .block_on(async { Listing::assessed(&IdentityArguments::client(&identity)?).await })?;
     if Format::or_default(arguments.output) == Format::Json {
         output::json(&listing);
         return Ok(Outcome::Done);
@@ -181,7 +196,7 @@ fn send(
     let identity = arguments.list.person.identity()?;
     super::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
-        let before = Listing::fetch(&client).await?;
+        let before = Listing::assessed(&client).await?;
         let request = match make(&before)? {
             Ok(request) => request,
             Err(refusal) => return Ok(refused(&refusal)),
@@ -193,7 +208,7 @@ fn send(
             Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
             Err(outcome) => return Ok(outcome),
         };
-        let listing = Listing::fetch(&client).await?;
+        let listing = Listing::assessed(&client).await?;
         let what = before.approvals.noun_for(&plan);
         match (Format::or_default(arguments.list.output), request) {
             (Format::Json, _) => output::json(&listing),

@@ -12,7 +12,8 @@ use super::identity::IdentityArguments;
 use super::output::{self, Format, Output, say};
 use super::plan_output::{PlanFile, PlanSource, present, present_pending, read, show};
 use super::submission::{
-    CONFIRMED, Confirmation, Move, confirm_and_run, missing_approvals, move_role, propose,
+    CONFIRMED, Confirmation, Move, confirm_and_run, missing_approvals, move_role, propose, warn,
+    warnings,
 };
 use super::{Outcome, simulate};
 use crate::engine::PersonOrder;
@@ -216,7 +217,8 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
         return Ok(match warm.propose(PersonOrder::Propose(wanted.clone())) {
             Ok(plan) => {
                 let drawn = PlanSource { files: arguments.files.with(&arguments.person)?, wanted };
-                let written = PlanFile { digest: plan.digest(), plan, drawn: Some(drawn) };
+                let written =
+                    PlanFile { digest: plan.digest(), plan, drawn: Some(drawn), warnings: vec![] };
                 present(&written, destination.as_ref())?;
                 Outcome::Done
             }
@@ -228,19 +230,23 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
     }
     let identity = arguments.person.identity()?;
     let client_identity = identity.clone();
-    let (reply, missing) = super::runtime()?.block_on(async {
+    let (reply, missing, warnings) = super::runtime()?.block_on(async {
         let client = IdentityArguments::client(&client_identity)?;
         let reply = propose(&client, wanted).await?;
         let missing = match &reply {
             Ok((_, digest)) => missing_approvals(&client, digest, &identity.name).await,
             Err(_) => None,
         };
-        Ok::<_, color_eyre::Report>((reply, missing))
+        let warnings = match &reply {
+            Ok((plan, _)) => warnings(&client, plan).await,
+            Err(_) => vec![],
+        };
+        Ok::<_, color_eyre::Report>((reply, missing, warnings))
     })?;
     match reply {
         Ok((plan, digest)) => {
             present_pending(
-                &PlanFile { digest, plan, drawn: None },
+                &PlanFile { digest, plan, drawn: None, warnings },
                 destination.as_ref(),
                 missing.as_deref(),
             )?;
@@ -307,10 +313,13 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
             );
             return Ok(Outcome::Refused);
         };
+        let shown = warnings(&client, &plan).await;
+        shown.iter().for_each(warn);
         let confirmation = Confirmation {
             demoted: arguments.confirm.clone(),
             reason: arguments.reason.clone(),
             break_glass: arguments.break_glass,
+            shown,
         };
         confirm_and_run(&client, &identity, &plan, confirmation, arguments.output).await
     })
@@ -349,7 +358,7 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
             &serde_json::json!({"simulated": true, "digest": digest, "plan": plan, "outcome": outcome}),
         ),
         Format::Table => {
-            show(&plan, &digest);
+            show(&plan, &digest, &[]);
             say!("\nsimulated run, timed from the confirmation:");
             simulate::print_course(&outcome);
         }
@@ -362,17 +371,23 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
 fn dry_run(arguments: &ExecuteArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let request = CallRequest::DryRun { plan: arguments.plan.clone() };
-    let reply = super::runtime()?.block_on(async {
-        IdentityArguments::call(&IdentityArguments::client(&identity)?, request).await
+    let (reply, warnings) = super::runtime()?.block_on(async {
+        let client = IdentityArguments::client(&identity)?;
+        let reply = IdentityArguments::call(&client, request).await?;
+        let warnings = match &reply {
+            CallReply::Plan { plan, .. } => warnings(&client, plan).await,
+            _ => vec![],
+        };
+        Ok::<_, color_eyre::Report>((reply, warnings))
     })?;
     match reply {
         CallReply::Plan { plan, digest } => {
             match Format::or_default(arguments.output) {
                 Format::Json => output::json(
-                    &serde_json::json!({"would_execute": true, "digest": digest, "plan": plan}),
+                    &serde_json::json!({"would_execute": true, "digest": digest, "plan": plan, "warnings": warnings}),
                 ),
                 Format::Table => {
-                    show(&plan, &digest);
+                    show(&plan, &digest, &warnings);
                     say!(
                         "\ndry run: the plan is still valid and would be executed now. Nothing \
                          was done"

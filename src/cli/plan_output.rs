@@ -6,6 +6,7 @@ use color_eyre::eyre::eyre;
 use super::files::Files;
 use super::output::{self, Format, Output, say};
 use crate::model::Digest;
+use crate::model::cost::Warning;
 use crate::model::plan::{Plan, PlanKind, Proposal};
 use crate::model::view::{self, RunView};
 
@@ -32,6 +33,9 @@ pub(super) struct PlanFile {
     /// Set if the plan was created on a simulated cluster, so that no plane knows it.
     #[serde(default, rename = "drawn_from", skip_serializing_if = "Option::is_none")]
     pub(super) drawn: Option<PlanSource>,
+    /// What the plan would have cost when it was printed. The digest does not cover it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// The files and the request from which a simulated plan was created.
@@ -47,6 +51,7 @@ pub(super) fn present(written: &PlanFile, output: Option<&Output>) -> Result<For
         Some(Output::File(path)) => {
             output::PLAN.write(path, written)?;
             say!("plan {} saved to {}", written.digest.short(), path.display());
+            print_warnings(&written.warnings);
             return Ok(Format::Table);
         }
         Some(Output::Shown(format)) => *format,
@@ -54,7 +59,7 @@ pub(super) fn present(written: &PlanFile, output: Option<&Output>) -> Result<For
     };
     match format {
         Format::Json => output::json(written),
-        Format::Table => show(&written.plan, &written.digest),
+        Format::Table => show(&written.plan, &written.digest, &written.warnings),
     }
     Ok(format)
 }
@@ -143,8 +148,12 @@ pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
         .inspect(|problem| say!("warning: {problem}"));
 }
 
+pub(super) fn print_warnings(warnings: &[Warning]) {
+    warnings.iter().for_each(|warning| say!("warning  {}", output::text(&warning.text)));
+}
+
 /// Prints the whole plan.
-pub(super) fn show(plan: &Plan, digest: &Digest) {
+pub(super) fn show(plan: &Plan, digest: &Digest, warnings: &[Warning]) {
     say!(
         "plan {}  {}  epoch {}  requested by {}",
         digest.short(),
@@ -172,6 +181,7 @@ pub(super) fn show(plan: &Plan, digest: &Digest) {
     for text in &plan.blast_radius {
         say!("impact   {text}");
     }
+    print_warnings(warnings);
     say!("rollback {}", plan.way_back);
     for transfer in &plan.transfers {
         say!("transfer {transfer}");

@@ -46,13 +46,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 /// Shows what the digest stands for, and returns it whole, with the time until which to sign it.
 async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Digest, WallTime)>> {
-    let listing = Listing::fetch(&IdentityArguments::client(identity)?).await;
-    if let Ok(Listing { approvals, plan: Some(plan), .. }) = &listing
+    let listing = Listing::assessed(&IdentityArguments::client(identity)?).await;
+    if let Ok(Listing { approvals, plan: Some(plan), warnings, .. }) = &listing
         && let Some(request) = &approvals.request
         && plan.digest().as_str().starts_with(prefix)
     {
         for (label, text) in approval::card(request, plan, None, os::wall()) {
             eprintln!("{label:<12}{}", output::text(&text.to_string()));
+        }
+        for warning in warnings {
+            eprintln!("{:<12}{}", "warning", output::text(&warning.text));
         }
         return Ok(Some((plan.digest(), request.expires + PAST_DEADLINE)));
     }

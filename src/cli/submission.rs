@@ -15,6 +15,7 @@ use super::plan_output::{PlanFile, present_pending, print_new_steps, print_resul
 use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::model::approval::break_glass_digest;
+use crate::model::cost::Warning;
 use crate::model::plan::{Plan, Proposal};
 use crate::model::record::RecordKind;
 use crate::model::text::counted;
@@ -27,6 +28,9 @@ use crate::wire::node_changes::GOOD_FOR_MS;
 
 /// How long to wait for a role change to finish before reporting its outcome as unknown.
 pub(super) const PATIENCE: Duration = Duration::from_secs(180);
+
+/// How long to wait for a plan's live figures.
+const WARNINGS_MAX: Duration = Duration::from_secs(5);
 
 /// The reason of an execution whose operator gave none.
 pub(super) const CONFIRMED: &str = "confirmed on the command line";
@@ -61,9 +65,10 @@ pub(super) fn submit(arguments: &Submission, proposal: Proposal) -> Result<Outco
                 Err(refused) => return Ok(refused),
             };
         let missing = missing_approvals(&client, &digest, &identity.name).await;
+        let warnings = warnings(&client, &plan).await;
         if missing.is_some() || confirm.is_none() && !std::io::stdin().is_terminal() {
             present_pending(
-                &PlanFile { digest, plan, drawn: None },
+                &PlanFile { digest, plan, drawn: None, warnings },
                 output.map(Output::Shown).as_ref(),
                 missing.as_deref(),
             )?;
@@ -72,14 +77,12 @@ pub(super) fn submit(arguments: &Submission, proposal: Proposal) -> Result<Outco
                 None => Outcome::Done,
             });
         }
-        if Format::or_default(*output) == Format::Table {
-            show(&plan, &digest);
-            say!("");
-        }
+        announce(&plan, &warnings, *output);
         let confirmation = Confirmation {
             demoted: confirm.clone(),
             reason: Some(reason.clone()),
             break_glass: false,
+            shown: warnings,
         };
         let ended = confirm_and_run(&client, &identity, &plan, confirmation, *output).await;
         if matches!(ended, Ok(Outcome::Refused) | Err(_)) {
@@ -128,12 +131,11 @@ pub(super) async fn move_role(
         Ok(made) => made,
         Err(refused) => return Ok(refused),
     };
-    if Format::or_default(output) == Format::Table {
-        show(&plan, &digest);
-        say!("");
-    }
+    let shown = warnings(client, &plan).await;
+    announce(&plan, &shown, output);
     let misnamed = confirm.is_some() && confirm.as_deref() != plan.demoted().map(NodeId::as_str);
-    let confirmation = Confirmation { demoted: confirm, reason: Some(reason), break_glass: false };
+    let confirmation =
+        Confirmation { demoted: confirm, reason: Some(reason), break_glass: false, shown };
     let ended = confirm_and_run(client, identity, &plan, confirmation, output).await;
     // A plan that only lacks approvals stays for the approvers, and a failover stays for anyone.
     let abandoned = match &ended {
@@ -147,6 +149,36 @@ pub(super) async fn move_role(
         withdraw(client, digest).await;
     }
     ended
+}
+
+/// What the pending plan would cost now. It waits a little for the agents, but not during an outage.
+pub(super) async fn warnings(client: &Client, plan: &Plan) -> Vec<Warning> {
+    let digest = plan.digest();
+    let deadline = Instant::now() + WARNINGS_MAX;
+    loop {
+        let Ok(CallReply::View(view)) = client.call(&CallRequest::View).await else {
+            return vec![];
+        };
+        let is_reading = view.costs(&digest).is_some_and(|costs| costs.is_reading);
+        if !is_reading || plan.kind.follows_failure() || Instant::now() > deadline {
+            return view.warnings(&digest).to_vec();
+        }
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+}
+
+/// Shows a plan that is about to be confirmed. JSON output has only its result.
+fn announce(plan: &Plan, warnings: &[Warning], format: Option<Format>) {
+    if Format::or_default(format) == Format::Table {
+        show(plan, &plan.digest(), warnings);
+        say!("");
+    } else {
+        warnings.iter().for_each(warn);
+    }
+}
+
+pub(super) fn warn(warning: &Warning) {
+    eprintln!("quorate: warning: {}", output::text(&warning.text));
 }
 
 /// Withdraws a plan that this command made, if it is still pending.
@@ -193,6 +225,8 @@ pub(super) struct Confirmation {
     pub(super) demoted: Option<String>,
     pub(super) reason: Option<String>,
     pub(super) break_glass: bool,
+    /// The warnings that the executor has been shown.
+    pub(super) shown: Vec<Warning>,
 }
 
 /// What to do about a plan that still needs approvals; `None` if it needs none, or if the plane is
@@ -217,7 +251,7 @@ pub(super) async fn confirm_and_run(
     client: &Client,
     identity: &Identity,
     plan: &Plan,
-    Confirmation { demoted, mut reason, break_glass }: Confirmation,
+    Confirmation { demoted, mut reason, break_glass, shown }: Confirmation,
     format: Option<Format>,
 ) -> Result<Outcome> {
     let key = approval_key(identity)?;
@@ -233,7 +267,16 @@ pub(super) async fn confirm_and_run(
             if reason.is_none() {
                 reason = Some(prompt("reason for the audit log")?);
             }
-            ask(plan)?
+            let mut typed = ask(plan)?;
+            // The operator may have taken a while. Figures change all the time, but a new topic is news.
+            let now = warnings(client, plan).await;
+            let is_new = |warning: &&Warning| shown.iter().all(|old| old.topic != warning.topic);
+            let news = Vec::from_iter(now.iter().filter(is_new));
+            news.iter().copied().for_each(warn);
+            if !news.is_empty() && !plan.is_emergency() {
+                typed = ask(plan)?;
+            }
+            typed
         }
         None => {
             eprintln!(

@@ -245,6 +245,14 @@ fn of_plan(view: &ClusterView, plan: &Plan) -> Said {
         _ if plan.restore.is_some() => {
             (Ink::Bad, "At risk: the restore discards later commits".into())
         }
+        LossAccount::None { .. }
+            if view
+                .warnings(&plan.digest())
+                .iter()
+                .any(|one| one.topic == super::costs::EMPTIED) =>
+        {
+            (Ink::Warn, format!("At risk: the {kind} empties unlogged tables"))
+        }
         // The target may lack commits until it has fetched them from the other standbys.
         LossAccount::None { .. } => (Ink::Good, format!("Safe: the {kind} loses no commit")),
         loss => {

@@ -319,7 +319,7 @@ fn send(
         };
         match Format::or_default(common.output) {
             Format::Json => output::json(&run),
-            Format::Table => status::print(&run),
+            Format::Table => status::print(&run, &status::warnings(&client, &run).await),
         }
         // The cluster refused the step's own command or plan.
         if let RunbookRequest::Step { at, input: StepInput::Request { .. } } = &request

@@ -6,14 +6,19 @@ use super::super::Outcome;
 use super::super::output::{self, Format, say, text};
 use super::{Common, fetch, find};
 use crate::cli::identity::{IdentityArguments, refused};
+use crate::cli::submission;
+use crate::model::cost::Warning;
 use crate::model::runbook::{Awaits, Progress, RunbookRun};
 use crate::os;
 use crate::presentation::runbook::{details, mark, outcome, waiting_for};
+use crate::wire::Client;
 
 pub(super) fn run(name: Option<&str>, common: &Common) -> Result<Outcome> {
     let identity = common.person.identity()?;
-    let all = super::super::runtime()?
-        .block_on(async { fetch(&IdentityArguments::client(&identity)?).await })?;
+    let runtime = super::super::runtime()?;
+    let client = runtime.block_on(async { IdentityArguments::client(&identity) })?;
+    let all = runtime.block_on(fetch(&client))?;
+    let print = |run| print(run, &runtime.block_on(warnings(&client, run)));
     let run = match name.map(|name| find(&all, name)).transpose() {
         Ok(run) => run,
         Err(refusal) => return Ok(refused(&refusal)),
@@ -33,7 +38,19 @@ pub(super) fn run(name: Option<&str>, common: &Common) -> Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-pub(super) fn print(run: &RunbookRun) {
+/// What the plan of the current step would cost now, if that plan is pending.
+pub(super) async fn warnings(client: &Client, run: &RunbookRun) -> Vec<Warning> {
+    let Some(digest) = run.at().and_then(|(current, _)| current.plan.as_ref()) else {
+        return vec![];
+    };
+    let pending = IdentityArguments::view(client).await.ok().and_then(|view| view.plan);
+    match pending.filter(|plan| plan.digest() == *digest) {
+        Some(plan) => submission::warnings(client, &plan).await,
+        None => vec![],
+    }
+}
+
+pub(super) fn print(run: &RunbookRun, warnings: &[Warning]) {
     say!("Run {} of {} ({}): {}", run.run, run.runbook, text(&run.title), run.state.word());
     say!("Started {}; operators: {}", run.started.seconds(), run.participants.join(", "));
     for (name, value) in &run.params {
@@ -66,6 +83,9 @@ pub(super) fn print(run: &RunbookRun) {
     for (label, message) in details(run, os::wall()) {
         let width = if label.is_empty() { 0 } else { 14 };
         say!("{}", format!("  {label:<width$}{message}").trim_end());
+    }
+    for warning in warnings {
+        say!("  {:<14}{}", "warning", text(&warning.text));
     }
     say!("\nWaiting for {}.", waiting_for(current, os::wall()));
     let on = |verb: &str| format!("quorate runbook {verb} {} {}", run.runbook, step.id);

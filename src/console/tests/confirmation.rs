@@ -34,6 +34,27 @@ fn the_typed_name_and_nothing_else_executes() {
 }
 
 #[test]
+fn warnings_are_shown_and_never_keep_a_plan_from_being_confirmed() {
+    use crate::model::cost::{Costs, Warning};
+    for count in [1, 30] {
+        let mut view = fixtures::ledger_us().assessed().into_owned();
+        let warning = |number| Warning { topic: "emptied".into(), text: format!("cost {number}") };
+        let plan = view.plan.as_ref().unwrap().digest();
+        let warnings = (0..count).map(warning).collect();
+        view.assessment.as_mut().unwrap().costs = Some(Costs { plan, warnings, is_reading: false });
+        let mut m = model((80, 24), &[view]);
+        m.screen = Screen::Cluster;
+        assert_shows(&m, "empties unlogged tables");
+        m.screen = Screen::Plan;
+        assert_shows(&m, "cost 0");
+        open_confirmation(&mut m, 0);
+        assert_shows(&m, if count == 1 { "cost 0" } else { "tables emptied; see the Change" });
+        write(&mut m, 1_000, "pg-iad-1");
+        assert_eq!(press(&mut m, 2_500, KeyCode::Enter).len(), 1, "{}", text(&m));
+    }
+}
+
+#[test]
 fn a_dialog_cannot_be_confirmed_in_its_first_second() {
     let mut m = at_plan();
     open_confirmation(&mut m, 0);

@@ -12,7 +12,7 @@ use super::glyph::Border;
 use super::{overlay, parts, piece};
 use crate::console::input::confirm::{Confirm, Field};
 use crate::model::plan::PlanKind;
-use crate::presentation::{Ink, Said, number, outlook, recovery_options};
+use crate::presentation::{Ink, Said, costs, number, outlook, recovery_options};
 
 pub(crate) fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect, confirm: &Confirm) {
     let environment = model.view().map_or(String::new(), |v| v.environment.clone());
@@ -25,10 +25,14 @@ pub(crate) fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect, confirm: &C
     // The field and the VALID FOR row are always shown. The description is cut if necessary, and
     // then the plan cannot be confirmed.
     let below = field.len() + armed.len() + 1;
-    if lines.len() + below > available {
+    if lines.len() + warnings(model, confirm, width, usize::MAX).len() + below > available {
         lines.retain(|l| l.width() > 0);
         lines.truncate(available.saturating_sub(below));
     }
+    // Warnings get the space that is left, so that they never keep a plan from being confirmed.
+    let spare = available.saturating_sub(below + lines.len());
+    let end = lines.iter().rposition(|line| line.width() > 0).map_or(0, |last| last + 1);
+    lines.splice(end..end, warnings(model, confirm, width, spare));
     lines.extend(field);
     let title = title(confirm, &environment, &name);
     let (border, role) = if confirm.broken.is_some() {
@@ -133,6 +137,22 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         lines.extend(parts::labelled(model, " rollback", Ink::Muted, &sentence, 13, width));
     }
     lines.push(Line::default());
+    lines
+}
+
+/// The warnings in at most `height` lines: all of them, or else a summary.
+fn warnings(model: &Model, confirm: &Confirm, width: usize, height: usize) -> Vec<Line<'static>> {
+    let all = model.view().map_or(&[][..], |view| view.warnings(confirm.digest()));
+    let row = |label, text: String| {
+        parts::labelled(model, label, Ink::Warn, &Said::new().say(Ink::Warn, text), 13, width)
+    };
+    let labels = std::iter::once(" warning").chain(std::iter::repeat(""));
+    let mut lines =
+        Vec::from_iter(labels.zip(all).flat_map(|(label, one)| row(label, one.text.clone())));
+    if lines.len() > height {
+        lines = row(" warning", format!("{}; see the Change screen", costs::summary(all)));
+        lines.truncate(height);
+    }
     lines
 }
 

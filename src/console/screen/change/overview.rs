@@ -246,6 +246,9 @@ pub(super) fn panel(
             .map(|text| ("Since then", text)),
     );
     all.extend(lines(model, rows, width));
+    let warnings = view.warnings(&plan.digest()).iter();
+    let warnings = warnings.map(|warning| ("Warning", Said::new().say(Ink::Warn, &warning.text)));
+    all.extend(lines(model, warnings, width));
     let expires = request
         .map(|one| view.made.until(one.expires))
         .or(view.phase.deadline.filter(|_| run.is_none()));

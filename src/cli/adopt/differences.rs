@@ -2,9 +2,11 @@
 //! and always as a standby.
 
 use std::path::Path;
+use std::time::Duration;
 
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
+use crate::agent::adapter::postgres::workload;
 use crate::agent::adapter::postgres::{
     Programs, ServerEnvironment, settings, users_value, without_secrets,
 };
@@ -12,9 +14,7 @@ use crate::config::agent::PostgresConfig;
 use crate::config::real;
 use crate::os;
 use crate::os::processes;
-
-/// The most tables listed for each database.
-const NAMED_MAX: usize = 5;
+use crate::presentation::costs;
 
 /// Variables set by a login, a service manager, `pg_ctl` or the server itself; `*` marks a prefix.
 /// No command relies on their values.
@@ -125,33 +125,15 @@ fn lacking(had: &[String], given: &[String]) -> Vec<String> {
 
 /// Reports unlogged tables. Recovery empties them, and so does every start by an agent (PostgreSQL,
 /// `reinit.c`).
-pub(in crate::cli) async fn unlogged(
-    postgres: &PostgresConfig,
-) -> Result<Option<String>, LookError> {
-    let mut found = vec![];
-    for database in Session::connect(postgres).await?.databases().await? {
-        match unlogged_in(postgres, &database).await {
-            Ok(names) if names.is_empty() => {}
-            Ok(mut names) => {
-                let more = names.split_off(names.len().min(NAMED_MAX)).len();
-                let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-                found.push(format!("{}{more} (database {database})", names.join(", ")));
-            }
-            Err(error) => found.push(format!("cannot check database {database}: {error}")),
-        }
-    }
-    Ok((!found.is_empty()).then(|| {
+pub(in crate::cli) async fn unlogged(postgres: &PostgresConfig) -> Option<String> {
+    let found = workload::unlogged(postgres, Duration::from_secs(600)).await;
+    let tables = (found.count > 0).then(|| costs::unlogged(&found));
+    let unread = found.problem.map(|why| format!("not checked: {why}"));
+    let listed = Vec::from_iter(tables.into_iter().chain(unread)).join("; ");
+    (!listed.is_empty()).then(|| {
         format!(
             "unlogged tables are emptied by adoption, despite the clean stop, and by every role \
-             change: {}; to keep their rows, use ALTER TABLE … SET LOGGED or dump them",
-            found.join("; ")
+             change: {listed}; to keep their rows, use ALTER TABLE … SET LOGGED or dump them"
         )
-    }))
-}
-
-async fn unlogged_in(postgres: &PostgresConfig, database: &str) -> Result<Vec<String>, LookError> {
-    let asked = "SELECT oid::regclass::text FROM pg_class \
-        WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1";
-    let rows = Session::connect_to(postgres, database).await?.query(asked, &[]).await?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    })
 }

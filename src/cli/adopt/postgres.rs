@@ -69,9 +69,7 @@ pub(super) async fn inspect(
                 |error| vec![format!("cannot check the server's command-line settings: {error}")],
             ));
             if server == "primary" {
-                beware.extend(differences::unlogged(postgres).await.unwrap_or_else(|error| {
-                    Some(format!("any unlogged tables would be emptied; cannot list them: {error}"))
-                }));
+                beware.extend(differences::unlogged(postgres).await);
             }
             streams
         }

@@ -302,7 +302,7 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
             plan.announced
                 .push("restart PostgreSQL once, as the primary; that ends all sessions".into());
             plan.announced.extend(
-                node.act(async || differences::unlogged(&postgres).await)??
+                node.act(async || differences::unlogged(&postgres).await)?
                     .map(|tables| format!("WARNING: {tables}")),
             );
         }

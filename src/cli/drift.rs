@@ -10,6 +10,7 @@ use crate::config::Identity;
 use crate::config::drift::{self, Process};
 use crate::model::ClusterId;
 use crate::model::drift::{Drift, Setting, Settings};
+use crate::model::finding::{Code, Finding};
 use crate::model::notification::Severity;
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -58,7 +59,28 @@ async fn of_cluster(identity: &Identity, unknown: &mut Vec<String>) -> Result<Ve
         nodes.filter(|node| !identity.agents.keys().any(|known| known.as_str() == *node));
     missed.extend(unlisted.map(|node| format!("identity.yaml has no address for {node}")));
     unknown.extend(missed.into_iter().map(|why| format!("{id}: {why}")));
-    Ok(drift::compare(&id, &processes))
+    let mut found = drift::compare(&id, &processes);
+    // A plane that does not answer is among the unknown already.
+    if let Ok(view) = IdentityArguments::view(&IdentityArguments::client(identity)?).await {
+        let differences = view.findings.iter().filter(|finding| finding.is(Code::PeerDiffers));
+        found.extend(differences.map(|finding| of_link(&id, finding)));
+    }
+    Ok(found)
+}
+
+/// What this cluster lacks to serve the clients of a linked one, as the plane has found it.
+fn of_link(cluster: &ClusterId, finding: &Finding) -> Drift {
+    Drift {
+        cluster: cluster.clone(),
+        key: format!("link.{}", finding.subject),
+        node_a: cluster.to_string(),
+        node_b: finding.subject.clone(),
+        region_a: String::new(),
+        region_b: String::new(),
+        value_a: Some(finding.detail.clone()),
+        value_b: Some("differs".into()),
+        severity: finding.severity.min(Severity::Warning),
+    }
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {

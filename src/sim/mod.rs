@@ -31,6 +31,8 @@ mod world;
 pub use {chaos::sharing as sharing_day, chaos::unattended, scenario::requirements as needs};
 
 #[cfg(test)]
+mod dismissal_tests;
+#[cfg(test)]
 mod estimate_tests;
 #[cfg(test)]
 mod operations;

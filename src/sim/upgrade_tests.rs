@@ -24,7 +24,7 @@ const STEPS: [StepKind; 9] = [
     StepKind::Analyze,
 ];
 
-fn terms(continues_alone: bool) -> Upgrade {
+pub(super) fn terms(continues_alone: bool) -> Upgrade {
     Upgrade { from: 15, to: 17, continues_alone, has_backup_elsewhere: true, ..Upgrade::default() }
 }
 
@@ -39,11 +39,11 @@ fn begun(regions: &[usize], continues_alone: bool) -> World {
 }
 
 impl World {
-    fn durable(&self) -> &Snapshot {
+    pub(super) fn durable(&self) -> &Snapshot {
         self.planes[0].engine().unwrap().snapshot()
     }
 
-    fn reach(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+    pub(super) fn reach(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         let end = self.now + Span::secs(120);
         while !holds(self) {
             assert!(
@@ -69,7 +69,7 @@ impl World {
         self
     }
 
-    fn pass(&mut self, seconds: u64) {
+    pub(super) fn pass(&mut self, seconds: u64) {
         self.run_until(self.now + Span::secs(seconds));
     }
 

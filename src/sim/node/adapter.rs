@@ -293,7 +293,7 @@ impl World {
             let Some(source) = upstream.and_then(|u| self.source(host, u)) else {
                 return self.fail(host, "the rebuild source is unreachable");
             };
-            self.rebuild(host, source);
+            self.keeping_last_copy(host, |world| world.rebuild(host, source));
             let took = self.random.span(Span::millis(50), Span::millis(250));
             return self.next_step(host, Task::Starting, took);
         }

@@ -1,7 +1,8 @@
 //! The simulated jobs of a major upgrade.
 
 use super::database::{Database, UPGRADED};
-use crate::agent::machine::upgrade::Job;
+use super::host::Host;
+use crate::agent::machine::upgrade::{Job, Worked};
 use crate::model::Span;
 use crate::sim::world::World;
 
@@ -31,26 +32,33 @@ impl World {
         if self.now < ends.1 {
             return;
         }
-        let mut result = Ok(None);
-        match job {
-            Job::Convert if here.disk.corrupt => result = Err("pg_upgrade failed".into()),
-            Job::Convert => result = Ok(Some(UPGRADED)),
-            Job::Install { system } if let Some(old) = here.aside.take() => {
-                let history = Database::empty().history;
-                here.db = Database { system, history, rebuilt: old.rebuilt + 1, ..*old };
-                here.durable_log = here.db.end;
-            }
-            Job::Install { .. } if !here.db.has_data => result = Err("the new data is gone".into()),
-            Job::Revert if let Some(old) = here.aside.take() => here.db = *old,
-            _ => {}
-        }
-        if !here.db.running {
-            agent.resource.position = None;
-        }
+        let result = self.keeping_last_copy(host, |world| world.hosts[host].complete(job));
         self.observe(host);
         if let Some(agent) = &mut self.hosts[host].agent {
             let output = agent.machine.upgrade_worked(now, job, result);
             self.perform(host, output);
         }
+    }
+}
+
+impl Host {
+    fn complete(&mut self, job: Job) -> Worked {
+        let mut result = Ok(None);
+        match job {
+            Job::Convert if self.disk.corrupt => result = Err("pg_upgrade failed".into()),
+            Job::Convert => result = Ok(Some(UPGRADED)),
+            Job::Install { system } if let Some(old) = self.aside.take() => {
+                let history = Database::empty().history;
+                self.db = Database { system, history, rebuilt: old.rebuilt + 1, ..*old };
+                self.durable_log = self.db.end;
+            }
+            Job::Install { .. } if !self.db.has_data => result = Err("the new data is gone".into()),
+            Job::Revert if let Some(old) = self.aside.take() => self.db = *old,
+            _ => {}
+        }
+        if let Some(agent) = self.agent.as_mut().filter(|_| !self.db.running) {
+            agent.resource.position = None;
+        }
+        result
     }
 }

@@ -22,6 +22,7 @@ mod conformance;
 mod connections;
 mod console;
 mod consumers;
+mod costs;
 mod data;
 mod drills;
 mod duplicate_hosts;

@@ -96,6 +96,7 @@ fn upgrades_alone(from: u32, to: u32) {
     let fill = ["pgbench", "-U", "app", "-iq", "-s", &scale, "--tablespace=fast", "postgres"];
     cluster.client_program(from, "node-1", &fill);
     cluster.ok("node-1", "ALTER SYSTEM SET work_mem = '9MB'");
+    cluster.ok("node-1", "ALTER DATABASE template1 SET default_transaction_read_only = on");
     cluster.steady_at("node-1");
 
     let load = cluster.load();

@@ -135,6 +135,7 @@ pub(super) fn start(
         os::wall(),
     );
     let feed = Feed::new(format!("{}-{}", config.node.node_id, os::now().0), &view);
+    let upgrade_checks = super::upgrade::Checks::new(reloader.config());
     let service = Arc::new(Service {
         reloader: reloader.clone(),
         credentials: credentials.clone(),
@@ -147,7 +148,7 @@ pub(super) fn start(
         watched: Notify::new(),
         recipient: Arc::new(Recipient::new(credentials.clone(), None)),
         refusals: Refusals::default(),
-        upgrade_checks: Default::default(),
+        upgrade_checks,
     });
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(CALLER_SILENT))

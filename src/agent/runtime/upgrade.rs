@@ -92,11 +92,26 @@ async fn work(mut jobs: watch::Receiver<Option<Assignment>>, outcomes: mpsc::Sen
 }
 
 /// The recent checks by their callers' ids, oldest first. Only the last can be running.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Checks(Arc<Mutex<VecDeque<Check>>>);
 type Check = (u64, watch::Receiver<Option<Survey>>);
 
 impl Checks {
+    /// The clean-up after an interrupted check counts as a running one, so that no new check meets it.
+    pub(super) fn new(config: Arc<AgentConfig>) -> Self {
+        let mut all = VecDeque::new();
+        if check::was_interrupted(&config) {
+            let (running, result) = watch::channel(None);
+            all.push_back((0, result));
+            // The next check cleans up too.
+            let _ = os::on_own_thread("upgrade-check", move || async move {
+                check::clean_up(&config).await;
+                drop(running);
+            });
+        }
+        Self(Arc::new(Mutex::new(all)))
+    }
+
     /// Starts the check when no other runs, and returns its result once there is one.
     pub(super) fn poll(&self, config: Arc<AgentConfig>, to: u32, id: u64) -> Option<Survey> {
         let failed = |why: &str| Survey { obstacles: vec![why.into()], ..Survey::default() };

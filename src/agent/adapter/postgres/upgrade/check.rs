@@ -60,6 +60,20 @@ fn shared_archive(setting: &str) -> Option<String> {
     ))
 }
 
+/// Whether the last agent ended during a check.
+pub(in crate::agent) fn was_interrupted(config: &AgentConfig) -> bool {
+    Site::of(config, 0, None).is_ok_and(|site| site.work.exists())
+}
+
+/// Ends the scratch server of such a check, and removes its files.
+pub(in crate::agent) async fn clean_up(config: &AgentConfig) {
+    let Ok(site) = Site::of(config, 0, None) else { return };
+    match site.clean().await {
+        Ok(()) => _ = std::fs::remove_dir_all(&site.work),
+        Err(why) => tracing::warn!("cannot clean up after the check of an upgrade: {why}"),
+    }
+}
+
 impl Site<'_> {
     /// Leaves a new cluster in `self.new`, which is empty if this is a plan's check.
     pub(super) async fn survey(&self) -> Survey {
@@ -147,7 +161,10 @@ impl Site<'_> {
             }
         }
         let taken = directories::versions(&data_dir, self.to);
-        found.extend(taken.map(|path| format!("{} exists already", real(&path).display())));
+        found.extend(taken.map(|path| {
+            let hint = "if you have gone back from an upgrade, run `quorate upgrade finish`";
+            format!("{} exists already. Hint: {hint}", real(&path).display())
+        }));
         found
     }
 

@@ -70,6 +70,8 @@ impl Site<'_> {
             }
             let mut psql = self.client("psql", &owner)?;
             psql.args(["-X", "-w", "--echo-errors", "--set=ON_ERROR_STOP=1", "--output=/dev/null"]);
+            // This overrides what the script sets for a role or a database, as `pg_upgrade` does.
+            psql.env("PGOPTIONS", "-c default_transaction_read_only=off -c statement_timeout=0");
             psql.arg("--host").arg(&self.work).arg(format!("--port={}", self.scratch_port()));
             let restored = psql.arg("--file").arg(&script).arg("template1").output().await?;
             if restored.status.success() {

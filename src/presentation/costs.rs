@@ -110,3 +110,29 @@ pub(crate) fn unlogged(tables: &Unlogged) -> String {
     let more = tables.count.saturating_sub(tables.largest.len() as u64);
     joined(named.chain((more > 0).then(|| format!("and {more} more"))), ", ")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loss_comes_first_and_a_name_stays_on_its_line() {
+        let work = Work {
+            kind: WorkKind::ConcurrentIndexBuild,
+            pid: 7,
+            user: "app".into(),
+            database: "d".into(),
+            age: crate::model::Span::secs(68),
+            percent: Some(22),
+        };
+        let largest = vec![("a\nb".into(), "d".into(), 2 << 20)];
+        let tables = Unlogged { largest, count: 3, problem: None };
+        let all = warnings(&[Cost::Work { node: "n1".into(), work }, Cost::Emptied(tables)]);
+        let [emptied, work] = [0, 1].map(|at| all[at].text.replace('\u{a0}', " "));
+        assert!(emptied.ends_with("b in d (2 MiB), and 2 more") && !emptied.contains('\n'));
+        let expected = "n1 cancels an index build after 1 min, at 22% of a phase (pid 7, app in d); \
+            its index stays invalid";
+        assert_eq!(work, expected);
+        assert_eq!(summary(&all), "tables emptied, work cancelled");
+    }
+}

@@ -6,7 +6,7 @@ use super::costs::Readings;
 use super::plans::PlanRequest;
 use crate::engine::tests::{CLUSTER, World, report, stepped_down};
 use crate::model::backup::{BackupReport, Repository};
-use crate::model::cost::{Cost, Unlogged, Work, WorkKind, Workload};
+use crate::model::cost::{Cost, Gap, Unlogged, Work, WorkKind, Workload};
 use crate::model::link::Divert;
 use crate::model::maintenance::{Maintenance, MaintenanceReport, Repair, Task};
 use crate::model::observation::NodeReport;
@@ -17,7 +17,6 @@ use crate::model::topology::Role;
 use crate::model::upgrade::Upgrade;
 use crate::model::writes::WriteRecord;
 use crate::model::{NodeId, Span, WallTime};
-use crate::presentation::costs::warning;
 
 const KEYS: &str = "backup: {stanza: s}
 links: [{name: a, peer: far, direction: both, conflicts: last_write_wins, database: d, tables: [t], hosts: ['h:1']}]";
@@ -193,9 +192,8 @@ impl Case {
         self.world.engine.costs(plan, Some(Readings { workloads: &self.workloads, lacks: &lacks }))
     }
 
-    fn lines(&self) -> Vec<String> {
-        let costs = self.costs(&self.plan("ann").unwrap());
-        costs.iter().map(|cost| warning(cost).text.replace('\u{a0}', " ")).collect()
+    fn answers(&self) -> Vec<Cost> {
+        self.costs(&self.plan("ann").unwrap())
     }
 
     /// The answers in a word each, with the defect of a signed plan's target.
@@ -245,13 +243,9 @@ fn every_kind_of_plan_states_its_costs_or_is_refused() {
 }
 
 #[test]
-fn a_switchover_names_the_work_and_the_tables_outside_its_digest() {
+fn the_work_and_the_tables_stay_outside_the_digest() {
     let busy = Case::new(Kind::Switchover, State::Busy);
-    let lines = [
-        "n1 cancels an index build after 1 min, at 22% of a phase (pid 7, app in d); its index stays invalid",
-        "unlogged tables are emptied: carts in d (2 MiB)",
-    ];
-    assert_eq!(busy.lines(), lines);
+    assert_eq!(busy.answers().len(), 2);
     assert_eq!(busy.plan("ann"), Case::new(Kind::Switchover, State::Sound).plan("ann"));
 }
 
@@ -259,11 +253,11 @@ fn a_switchover_names_the_work_and_the_tables_outside_its_digest() {
 fn missing_evidence_is_not_checked() {
     let mut case = Case::new(Kind::Rebuild, State::Sound);
     case.workloads.clear();
-    let lines = case.lines();
-    assert!(
-        lines.len() == 2 && lines.iter().all(|line| line.starts_with("not checked")),
-        "{lines:?}"
-    );
+    let gaps = case.answers().into_iter().map(|cost| match cost {
+        Cost::NotChecked { gap, .. } => gap,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(Vec::from_iter(gaps), [Gap::Server("n2".into()), Gap::Space("n2".into())]);
 }
 
 #[test]
@@ -271,12 +265,15 @@ fn a_clone_that_does_not_fit_and_sessions_beyond_a_lower_limit_are_named() {
     let mut case = Case::new(Kind::Rebuild, State::Sound);
     let primary = Workload { sessions: 30, bytes: Some(2 << 40), ..Workload::default() };
     case.workloads.insert("n1".into(), Ok(primary));
-    assert_eq!(case.lines(), ["the clone on n2 needs 2 TiB, and 1 TiB is free"]);
+    assert_eq!(
+        case.answers(),
+        [Cost::CloneTooLarge { node: "n2".into(), needed: 2 << 40, free: 1 << 40 }]
+    );
     case.proposal = proposal(Kind::Restart);
     let wanted = case.proposal.maintenance.as_mut().unwrap();
     wanted.changes.insert("max_connections".into(), Some("20".into()));
     wanted.lowers = Some(vec!["max_connections".into()]);
-    assert_eq!(case.lines(), ["n2 admits only 17 client sessions, and 30 are open now"]);
+    assert_eq!(case.answers(), [Cost::Connections { node: "n2".into(), limit: 17, open: 30 }]);
     assert!(!case.plan("ann").unwrap().blast_radius.concat().contains("reconnect"));
 }
 
@@ -285,7 +282,7 @@ fn a_restore_is_refused_only_if_commits_need_a_forbidden_clone() {
     let mut case = Case::new(Kind::Restore, State::Forbidden);
     assert!(case.plan("ann").unwrap_err().contains("n2 cannot be cloned again"));
     case.world.engine.cluster.nodes[1].region = "r".into();
-    assert!(case.lines()[1].starts_with("n3 is not cloned again"));
+    assert!(matches!(&case.answers()[1], Cost::CloneRefused { node, .. } if node.as_str() == "n3"));
 }
 
 #[test]

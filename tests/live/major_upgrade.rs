@@ -96,13 +96,15 @@ fn upgrades_alone(from: u32, to: u32) {
     let fill = ["pgbench", "-U", "app", "-iq", "-s", &scale, "--tablespace=fast", "postgres"];
     cluster.client_program(from, "node-1", &fill);
     cluster.ok("node-1", "ALTER SYSTEM SET work_mem = '9MB'");
-    cluster.ok("node-1", "ALTER DATABASE template1 SET default_transaction_read_only = on");
     cluster.steady_at("node-1");
 
     let load = cluster.load();
     let major = to.to_string();
+    // The rehearsal must not take a read-only database for an obstacle.
+    cluster.ok("node-1", "ALTER DATABASE template1 SET default_transaction_read_only = on");
     let options = ["--continue-alone", "--backup-elsewhere", "--confirm=node-1", "--output=table"];
     println!("{}", cluster.runs(&[&["upgrade", "--to", &major], &options[..]].concat()));
+    cluster.ok("node-1", "ALTER DATABASE template1 RESET ALL");
     cluster.ends_on(&major, load);
     let kept = "SELECT concat_ws(' ', h -> 'a', current_setting('work_mem'), current_setting('data_checksums'), \
         (SELECT count(*) FROM pg_stats WHERE tablename IN ('pgbench_accounts', 'Parts'))) FROM tags";

@@ -193,7 +193,7 @@ fn preflight_reports_what_a_restart_by_the_agent_would_lose() {
     let lines = output.lines().filter(|line| line.contains("on the server's command line, but"));
     let named: Vec<&str> = lines.filter_map(|line| line.split(' ').nth(1)).collect();
     assert_eq!(named, ["archive_mode", "hba_file", "wal_level"], "{output}");
-    assert!(output.contains("every role change: public.cache (database postgres)"), "{output}");
+    assert!(output.contains("every role change: public.cache in postgres (8"), "{output}");
 }
 
 /// With `--at-next-stop`, the command stops nothing; the operator chooses when to stop the server.

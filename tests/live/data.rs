@@ -666,8 +666,11 @@ fn asynchronous_a_manually_restarted_server_does_not_write_without_a_lease() {
         }
     }
     // A process that was killed before it logged anything need not be reported.
-    // Nor need one that came up in the middle of the agent's own start, and so as a standby.
-    if (manually.0 || !output.is_empty()) && !output.contains("entering standby mode") {
+    // Nor need one that came up in the middle of the agent's own start, and so as a standby, or
+    // that lost the lock file to the agent's server.
+    let met_agents_start = ["entering standby mode", "\"postmaster.pid\" already exists"];
+    if (manually.0 || !output.is_empty()) && !met_agents_start.iter().any(|it| output.contains(it))
+    {
         cluster.until("the finding is reported", 20, |v| {
             let mut reports = v.nodes.iter().filter_map(|n| n.report.as_ref());
             reports.any(|r| r.resource.found.iter().any(|f| f.what.contains("did not start")))

@@ -2,7 +2,7 @@
 from collections import namedtuple
 from dataclasses import dataclass, field
 
-from setups import LEASE_S
+from fixture.layout import LEASE_S
 
 # How long a status may lag behind the clients.
 NOTICED_WITHIN_S = LEASE_S + 10

@@ -6,7 +6,7 @@ import psycopg2
 import redis
 from psycopg2.extensions import POLL_OK, POLL_READ
 
-from installation import CLUSTER
+from fixture.installation import CLUSTER
 
 TIMEOUT_S = 4
 ERRORS = (psycopg2.Error, redis.RedisError, OSError)

@@ -6,10 +6,10 @@ import random
 from dataclasses import replace
 
 from clients import ERRORS, Postgres
-from hosts import comes_true
-from installation import Installation, write
+from fixture.hosts import comes_true
+from fixture.installation import Installation, write
 from rounds import HEALS_WITHIN_S, Round
-from setups import LEASE_S
+from fixture.layout import LEASE_S
 
 LINK = "app"
 TABLE = """CREATE TABLE writes (id int PRIMARY KEY, updated_at timestamptz NOT NULL, updated_in text NOT NULL);

@@ -1,6 +1,6 @@
 """The self-test: each function causes one kind of violation, which its round must then report."""
 from clients import Postgres
-from hosts import comes_true
+from fixture.hosts import comes_true
 
 
 def superuser(round, node):

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import checks
 from clients import Postgres
-from hosts import DISK_SIZE, Host, comes_true, shell
-from installation import Installation
+from fixture.hosts import DISK_SIZE, Host, comes_true, shell
+from fixture.installation import Installation
 from rounds import Round
 
 EXT4_IOC_SHUTDOWN = 0x8004587D

@@ -9,7 +9,7 @@ from datetime import datetime, timezone
 
 import checks
 from clients import ERRORS, Postgres, Redis
-from hosts import comes_true
+from fixture.hosts import comes_true
 
 HEALS_WITHIN_S = 180
 STARVED_FOR_S = 420

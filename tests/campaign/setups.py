@@ -1,37 +1,8 @@
 """The installations that the campaign breaks, and the steps that a seed gives for each."""
 import random
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-LEASE_S = 3
-
-
-@dataclass
-class Setup:
-    # What each host runs. The first is the first primary.
-    hosts: dict
-    # The hosts of each region; empty for one region.
-    regions: dict = field(default_factory=dict)
-    # Further keys of cluster.yaml.
-    keys: dict = field(default_factory=dict)
-    has_virtual_ip: bool = False
-    # Whether etcd is set up by `init --planes 3`.
-    has_own_etcd: bool = False
-    # Whether every fault kills whole hosts, whose disks lose what was not synced.
-    has_power_cuts: bool = False
-    # The rate at which a database host sends to other regions. With a limit, each round begins with a bulk write.
-    link_mbit: int = None
-    # How many of the first regions are clusters of their own, with an active-active link.
-    writers: int = 0
-    # For such a cluster, a host in another region that has only its pooler. It turns on automatic diversions.
-    proxies: dict = field(default_factory=dict)
-    # Fixed steps in place of random ones. Such a setup runs only if it is named.
-    steps: list = None
-
-    def running(self, program):
-        return [host for host, programs in self.hosts.items() if program in programs.split()]
-
-    def region_of(self, host):
-        return next((region for region, hosts in self.regions.items() if host in hosts), "local")
+from fixture.layout import LEASE_S, Setup
 
 
 @dataclass

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
+use super::erased::Erased;
 use super::{Problem, yaml};
 use crate::model::topology::{Cluster, Role};
 
@@ -23,7 +24,8 @@ impl Layer {
         let mut options = yaml::options();
         options.strict_booleans = true;
         let tree = serde_saphyr::from_str_with_options(yaml::without_last_marker(&text), options);
-        match tree.map_err(|error| Problem::from_yaml(place, &error))? {
+        let Erased(tree) = tree.map_err(|error| Problem::from_yaml(place, &error))?;
+        match tree {
             Value::Null => Ok(Self { place: place.into(), text, tree: Map::new().into() }),
             tree @ Value::Object(_) => Ok(Self { place: place.into(), text, tree }),
             _ => Err(Problem::line(place, 1, 1, "expected lines of the form key: value")),

@@ -17,6 +17,7 @@ pub mod commands;
 pub(crate) mod conninfo;
 mod constraints;
 pub mod drift;
+mod erased;
 pub(crate) mod hba;
 pub mod identity;
 mod layers;

@@ -42,10 +42,10 @@ impl<T> Spanned<T> {
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Spanned<T> {
+impl<'de, T: serde::de::DeserializeOwned> Deserialize<'de> for Spanned<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let found = serde_saphyr::Spanned::deserialize(from)?;
-        Ok(Self::new(found.value, found.referenced, found.defined))
+        let found = serde_saphyr::Spanned::<super::erased::Erased<T>>::deserialize(from)?;
+        Ok(Self::new(found.value.0, found.referenced, found.defined))
     }
 }
 

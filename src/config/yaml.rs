@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_saphyr::{Error, Options};
 
 use super::Problem;
+use super::erased::Erased;
 
 /// The most text that is parsed for one file, over all attempts, in bytes.
 const WORK_MAX: usize = 8 << 20;
@@ -39,7 +40,7 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, P
     let mut file = File { path, text: without_last_marker(text).into(), empty: vec![], work: 0 };
     loop {
         match serde_saphyr::from_str_with_options(&file.text, options()) {
-            Ok(parsed) => {
+            Ok(Erased(parsed)) => {
                 warn_of_empty_keys(path, without_last_marker(text));
                 return Ok(parsed);
             }

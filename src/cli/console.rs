@@ -145,7 +145,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// A single-threaded runtime: each event causes one wakeup and no handoff between threads.
-pub(super) fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+pub(super) fn runtime() -> std::io::Result<crate::os::tasks::Runtime> {
     crate::os::threads::local_runtime()
 }
 

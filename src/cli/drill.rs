@@ -255,7 +255,7 @@ fn scripted(runner: &mut Runner, drill: Drill) -> Result<DrillReport> {
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let [interrupt, terminate, hangup] = kinds.map(signal);
         let (mut interrupt, mut terminate, mut hangup) = (interrupt?, terminate?, hangup?);
-        tokio::spawn(async move {
+        crate::os::tasks::spawn(async move {
             tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} _ = hangup.recv() => {} }
             drop(sender);
         });

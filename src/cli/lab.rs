@@ -324,7 +324,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 target.prepare(Duration::from_secs(30)).await?;
                 let stop = Arc::new(AtomicBool::new(false));
                 let end = Arc::clone(&stop);
-                tokio::spawn(async move {
+                crate::os::tasks::spawn(async move {
                     tokio::select! {
                         () = tokio::time::sleep(time) => {}
                         _ = tokio::signal::ctrl_c() => {}

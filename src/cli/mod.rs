@@ -514,7 +514,7 @@ impl Command {
     }
 }
 
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+fn runtime() -> std::io::Result<crate::os::tasks::Runtime> {
     crate::os::threads::pool("worker", 2)
 }
 

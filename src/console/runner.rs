@@ -439,7 +439,7 @@ impl Runner {
             if has_several
                 && self.connections.iter().all(|way| way.identity.plane != identity.plane)
             {
-                tokio::spawn(link::discover(identity.clone(), self.discoveries.clone()));
+                os::tasks::spawn(link::discover(identity.clone(), self.discoveries.clone()));
             }
             self.add(identity);
         }
@@ -451,7 +451,7 @@ impl Runner {
         let executor = (!self.read_only)
             .then(|| CommandExecutor::of(endpoint, &identity, self.events.clone()));
         let (identity, now) = (Arc::new(identity), Arc::new(Notify::new()));
-        tokio::spawn(link::run(endpoint, identity.clone(), self.events.clone(), now.clone()));
+        os::tasks::spawn(link::run(endpoint, identity.clone(), self.events.clone(), now.clone()));
         self.connections.push(PlaneConnection {
             reader: Reader::new(identity.clone()),
             identity,
@@ -476,7 +476,7 @@ impl Runner {
     fn follow(&mut self, target: String, mut views: mpsc::Receiver<ClusterView>) {
         self.model.doors[0].plane.clone_from(&target);
         let events = self.events.clone();
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             let mut event = Some(Event::Link(0, super::event::Link::Live { target, plane: true }));
             while let Some(next) = event
                 && events.send(next).await.is_ok()
@@ -496,7 +496,7 @@ impl Runner {
         if let Some((stretch, way)) = self.model.missing_samples().zip(self.way(None)) {
             let reader = way.reader.clone();
             let out = out.clone();
-            tokio::spawn(async move {
+            os::tasks::spawn(async move {
                 let found = reader.samples(stretch.1.as_deref()).await;
                 out.send((stretch, found)).await
             });
@@ -559,7 +559,7 @@ impl Runner {
             },
             Command::Records { cluster, first, limit } => {
                 if let Some(way) = self.way(Some(&cluster)) {
-                    tokio::spawn(link::records(
+                    os::tasks::spawn(link::records(
                         way.identity.clone(),
                         self.events.clone(),
                         cluster,
@@ -571,21 +571,21 @@ impl Runner {
                 if let Some(way) = self.way(Some(&cluster)) {
                     let identity = way.identity.clone();
                     let events = self.events.clone();
-                    tokio::spawn(link::day(identity, events, cluster, node));
+                    os::tasks::spawn(link::day(identity, events, cluster, node));
                 }
             }
             Command::Read(cluster, reading) => {
                 if let Some(way) = self.way(Some(&cluster)) {
                     let reader = way.reader.clone();
                     let events = self.events.clone();
-                    tokio::spawn(async move {
+                    os::tasks::spawn(async move {
                         let found = reader.read(&reading).await;
                         events.send(Event::Read(reading, found)).await
                     });
                 } else {
                     let servers = self.servers.clone();
                     let events = self.events.clone();
-                    tokio::spawn(async move {
+                    os::tasks::spawn(async move {
                         let found = without_plane(servers.as_deref(), &reading).await;
                         events.send(Event::Read(reading, found.map(Box::new))).await
                     });

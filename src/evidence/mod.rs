@@ -59,7 +59,7 @@ async fn fetch(
     };
     let ask = |request| {
         let client = client.clone();
-        tokio::spawn(async move { client.call(&CallRequest::Export(request)).await })
+        crate::os::tasks::spawn(async move { client.call(&CallRequest::Export(request)).await })
     };
     let mut asked = ask(ExportRequest::Begin { format, filter });
     loop {

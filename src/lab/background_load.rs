@@ -37,7 +37,10 @@ impl BackgroundLoad {
         target.prepare(Duration::from_secs(20)).await.map_err(LabError)?;
         let (stop, acknowledged) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
         let (stopped, count) = (Arc::clone(&stop), Arc::clone(&acknowledged));
-        let task = tokio::spawn(async move { load::paced(&target, stopped, count, pause).await });
+        let task =
+            crate::os::tasks::spawn(
+                async move { load::paced(&target, stopped, count, pause).await },
+            );
         Ok(Self { stop, acknowledged, task, last: (0, Instant::now()), longest: Duration::ZERO })
     }
 

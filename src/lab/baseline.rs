@@ -67,7 +67,7 @@ pub(super) async fn once(
     target.prepare(STARTS_WITHIN).await.map_err(LabError)?;
     let workload = workload.start(&target).await?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let running = tokio::spawn({
+    let running = os::tasks::spawn({
         let (stop, count) = (Arc::clone(&stop), Arc::clone(&count));
         async move { load::run(&target, stop, count).await }
     });
@@ -246,7 +246,7 @@ impl Servers {
             config.host("127.0.0.1").port(self.port(node)).user(USER).dbname("postgres");
             match config.connect(NoTls).await {
                 Ok((client, connection)) => {
-                    tokio::spawn(connection);
+                    os::tasks::spawn(connection);
                     return Ok(client);
                 }
                 Err(error) if Instant::now() > end => return Err(error_in(node)(&error)),

@@ -72,7 +72,7 @@ impl Target {
         let (client, mut connection) = attempt.await.ok()?.ok()?;
         let warned = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&warned);
-        tokio::spawn(async move {
+        crate::os::tasks::spawn(async move {
             while let Some(Ok(message)) =
                 std::future::poll_fn(|cx| connection.poll_message(cx)).await
             {

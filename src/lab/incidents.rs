@@ -85,7 +85,7 @@ impl Session {
             .application_name(APPLICATION);
         let (client, connection) =
             config.connect(NoTls).await.map_err(|error| error.to_string())?;
-        tokio::spawn(connection);
+        crate::os::tasks::spawn(connection);
         Ok(Self(client))
     }
 

@@ -58,7 +58,7 @@ pub(super) async fn paced(
         .iter()
         .zip(1_i64..)
         .map(|((node, port), number)| {
-            tokio::spawn(probe(target.clone(), node.clone(), *port, number, Arc::clone(&stop)))
+            os::tasks::spawn(probe(target.clone(), node.clone(), *port, number, Arc::clone(&stop)))
         })
         .collect();
     let mut report = Report::default();

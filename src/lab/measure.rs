@@ -204,7 +204,7 @@ async fn once_under(
     target.prepare(Duration::from_secs(20)).await.map_err(LabError)?;
     let workload = workload.start(&target).await?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let running = tokio::spawn({
+    let running = crate::os::tasks::spawn({
         let stop = Arc::clone(&stop);
         let count = Arc::clone(&count);
         async move { load::run(&target, stop, count).await }

@@ -33,7 +33,7 @@ pub async fn run(dir: &Path, links: Vec<Link>) -> std::io::Result<()> {
     for link in links {
         let listener = TcpListener::bind(("127.0.0.1", link.listen)).await?;
         let cut = cut.subscribe();
-        tokio::spawn(serve(listener, link, cut));
+        crate::os::tasks::spawn(serve(listener, link, cut));
     }
     let path = socket(dir);
     let _ = std::fs::remove_file(&path);
@@ -64,7 +64,7 @@ async fn serve(listener: TcpListener, link: Link, cut: watch::Receiver<Cuts>) {
     while let Ok((inward, _)) = listener.accept().await {
         let link = link.clone();
         let mut cut = cut.clone();
-        tokio::spawn(async move {
+        crate::os::tasks::spawn(async move {
             if open(&link, &mut cut).await.is_err() {
                 return;
             }

@@ -51,7 +51,7 @@ fn primary_of(target: &Target) -> String {
 async fn connect(address: &str) -> Result<Client, LabError> {
     let address = format!("{address} application_name=workload");
     let (client, connection) = tokio_postgres::connect(&address, NoTls).await.map_err(failed)?;
-    tokio::spawn(connection);
+    crate::os::tasks::spawn(connection);
     Ok(client)
 }
 

@@ -79,7 +79,7 @@ impl Notifier {
             progress.resume(head);
             let worker = Arc::new(Worker::new(channel.clone(), self.origin.clone(), progress));
             let work = Arc::clone(&worker).run(self.head.subscribe(), self.alive.subscribe());
-            self.workers.push((worker, self.runtime.spawn(work).abort_handle()));
+            self.workers.push((worker, self.runtime.spawn(os::tasks::boxed(work)).abort_handle()));
         }
     }
 
@@ -118,7 +118,7 @@ impl Notifier {
         };
         let worker = Arc::clone(worker);
         let who = who.to_owned();
-        self.runtime.spawn(async move { done(worker.test(&who).await) });
+        self.runtime.spawn(os::tasks::boxed(async move { done(worker.test(&who).await) }));
     }
 }
 

@@ -26,6 +26,7 @@ pub mod stillness;
 #[cfg_attr(target_os = "linux", path = "sys/linux.rs")]
 #[cfg_attr(not(target_os = "linux"), path = "sys/other.rs")]
 pub(crate) mod sys;
+pub(crate) mod tasks;
 pub(crate) mod threads;
 
 pub use alarm::{Alarm, Timer};
@@ -117,12 +118,13 @@ pub(crate) fn on_own_thread<F: Future<Output = ()>>(
     run: impl FnOnce() -> F + Send + 'static,
 ) -> std::io::Result<()> {
     let runtime = threads::local_runtime()?;
-    threads::named(name).spawn(move || runtime.block_on(Box::pin(run()))).map(drop)
+    let work: Box<dyn FnOnce() + Send> = Box::new(move || runtime.block_on(run()));
+    threads::named(name).spawn(work).map(drop)
 }
 
 /// The runtime that all of a process's clusters share for work that no decision waits for.
 pub(crate) fn background() -> std::io::Result<tokio::runtime::Handle> {
-    static RUNTIME: std::sync::LazyLock<std::io::Result<tokio::runtime::Runtime>> =
+    static RUNTIME: std::sync::LazyLock<std::io::Result<tasks::Runtime>> =
         std::sync::LazyLock::new(|| threads::pool("background", 2));
     RUNTIME.as_ref().map(|runtime| runtime.handle().clone()).map_err(std::io::Error::other)
 }

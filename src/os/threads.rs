@@ -6,7 +6,7 @@
 use std::io;
 use std::thread::{JoinHandle, Scope, ScopedJoinHandle};
 
-use tokio::runtime::Runtime;
+use super::tasks::Runtime;
 
 /// The same as the usual limit of the main thread.
 const STACK_BYTES: usize = 8 << 20;
@@ -46,7 +46,7 @@ pub(crate) fn local_builder() -> tokio::runtime::Builder {
 
 /// A runtime with I/O and timers, whose tasks run on the calling thread.
 pub(crate) fn local_runtime() -> io::Result<Runtime> {
-    local_builder().enable_all().build()
+    local_builder().enable_all().build().map(Runtime::from)
 }
 
 /// A runtime with I/O and timers, and its own worker threads.
@@ -57,4 +57,5 @@ pub(crate) fn pool(name: &str, workers: usize) -> io::Result<Runtime> {
         .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()
+        .map(Runtime::from)
 }

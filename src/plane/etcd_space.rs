@@ -28,7 +28,7 @@ pub(super) fn watch(
 ) -> watch::Receiver<Option<String>> {
     let (warning, receiver) = watch::channel(None);
     let paths = (files.tls.clone(), files.state_dir.clone());
-    tokio::spawn(async move {
+    crate::os::tasks::spawn(async move {
         while let Some(client) = client.as_ref().filter(|_| !warning.is_closed()) {
             let own = client.clone();
             let Ok(config) = &tokio::task::spawn_blocking(move || own.config_in_use()).await else {

@@ -38,7 +38,7 @@ impl Lateness {
     pub(super) fn watch() -> Self {
         let lateness = Self::default();
         let checks = Arc::downgrade(&lateness.0);
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             while let Some(checks) = checks.upgrade() {
                 checks.lock().unwrap_or_else(PoisonError::into_inner).note(os::now());
                 tokio::time::sleep(CHECK_INTERVAL.std()).await;

@@ -24,7 +24,7 @@ pub(super) fn start(files: &PlaneFiles, credentials: Credentials) {
     else {
         return;
     };
-    tokio::spawn(async move {
+    crate::os::tasks::spawn(async move {
         while !ask_all(&clusters, &credentials, Duration::ZERO).await {
             tokio::time::sleep(RETRY).await;
         }

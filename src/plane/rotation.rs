@@ -41,7 +41,7 @@ pub(super) fn start(
     let (sender, requests) = mpsc::unbounded_channel();
     if state.keys.current_id().is_some() {
         let planes = files.store.etcd.as_ref().map(|_| planes);
-        tokio::spawn(Rotator { file: files.file.clone(), state, planes }.run(requests));
+        os::tasks::spawn(Rotator { file: files.file.clone(), state, planes }.run(requests));
     }
     sender
 }

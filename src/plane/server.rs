@@ -166,7 +166,7 @@ pub(super) fn start(
                 .max_decoding_message_size(DOCUMENT_BYTES_MAX),
         )
         .add_service(ConsoleServer::from_arc(service));
-    tokio::spawn(async move {
+    crate::os::tasks::spawn(async move {
         if let Err(error) = server.serve_with_incoming(incoming).await {
             tracing::error!("the gRPC server stopped: {error}");
         }
@@ -308,7 +308,7 @@ impl Attach for Service {
         let can_answer = request.metadata().contains_key(wire::READS_WORKLOAD);
         let workloads = workload_requests(&cluster, node.clone(), can_answer);
         let (reading, has_ended) = oneshot::channel::<()>();
-        tokio::spawn(async move {
+        crate::os::tasks::spawn(async move {
             receive(&cluster, node, request.into_inner(), down, allowed).await;
             drop(reading);
         });

@@ -152,7 +152,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         credentials.repin(shared.pins());
         os::raise_file_limit();
     }
-    tokio::spawn(super::runtime::refresh_certificates(credentials.clone()));
+    os::tasks::spawn(super::runtime::refresh_certificates(credentials.clone()));
     super::revocations::start(&files, credentials.clone());
     let (allowlist, (rescans, mut rescan)) = (watch::Sender::new(shared), mpsc::channel(4));
     let role = watch::Sender::new(Role::starting());
@@ -386,7 +386,7 @@ impl Supervisor {
         };
         let directory = self.directory.as_ref().map(|(directory, _)| directory.clone());
         let task =
-            tokio::spawn(keep_running((id.clone(), config), directory, surroundings, started));
+            os::tasks::spawn(keep_running((id.clone(), config), directory, surroundings, started));
         self.actors.insert(id, Actor { _stop, task });
         running
     }
@@ -424,7 +424,7 @@ impl Supervisor {
             return tracing::error!("the plane's configuration is unchanged: {refusal}");
         }
         for cluster in self.host.clusters.running() {
-            tokio::spawn(async move { cluster.requests.send(Request::Hangup).await });
+            os::tasks::spawn(async move { cluster.requests.send(Request::Hangup).await });
         }
     }
 

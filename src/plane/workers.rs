@@ -118,7 +118,7 @@ impl Place {
 
 pub(super) fn in_background(task: impl Future<Output = ()> + Send + 'static) {
     match os::background() {
-        Ok(runtime) => drop(runtime.spawn(task.in_current_span())),
+        Ok(runtime) => drop(runtime.spawn(os::tasks::boxed(task.in_current_span()))),
         Err(error) => tracing::error!("cannot start a background task: {error}"),
     }
 }

@@ -119,7 +119,7 @@ impl Feed {
         let mut seen = if ours { request.sequence } else { 0 };
         let shared = Arc::clone(&self.shared);
         let mut newest = self.newest.subscribe();
-        tokio::spawn(async move {
+        crate::os::tasks::spawn(async move {
             loop {
                 for event in Self::behind(&shared, seen) {
                     seen = event.sequence;

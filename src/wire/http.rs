@@ -77,7 +77,7 @@ pub fn serve(
                 }
             };
             let answer = answer.clone();
-            tokio::spawn(async move {
+            crate::os::tasks::spawn(async move {
                 let service = hyper::service::service_fn(move |request| {
                     let response = respond(&request, &answer);
                     async move { Ok::<_, Infallible>(response) }

@@ -143,7 +143,7 @@ impl Postgres {
         let is_on = |name| connection.parameter(name) == Some("on");
         let is_read_only = is_on("in_hot_standby") || is_on("default_transaction_read_only");
         let (_alive, dropped) = oneshot::channel();
-        tokio::spawn(async move {
+        crate::os::tasks::spawn(async move {
             let overdue = async {
                 let _ = dropped.await;
                 tokio::time::sleep(CLOSE_MAX).await;

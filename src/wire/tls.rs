@@ -28,7 +28,7 @@ pub fn incoming(
     let (taken, stream) = mpsc::channel(16);
     let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let refusals = Arc::new(Refusals::default());
-    tokio::spawn(async move {
+    crate::os::tasks::spawn(async move {
         loop {
             let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
             let (tcp, from) = tokio::select! {
@@ -47,7 +47,7 @@ pub fn incoming(
             let credentials = credentials.clone();
             let refusals = Arc::clone(&refusals);
             let taken = taken.clone();
-            tokio::spawn(async move {
+            crate::os::tasks::spawn(async move {
                 let from = from.ip().to_string();
                 match tokio::time::timeout(HANDSHAKE_MAX, handshake(tcp, &credentials)).await {
                     Ok(Ok(stream)) => {

@@ -24,7 +24,7 @@ impl Proving {
         write: impl Future<Output = Result<Span, String>> + Send + 'static,
     ) -> Self {
         (facts.proof, facts.unproved) = (None, None);
-        Self { epoch, asked, at: os::wall(), task: tokio::spawn(write) }
+        Self { epoch, asked, at: os::wall(), task: os::tasks::spawn(write) }
     }
 
     /// Waits for the write and returns its duration or its error. Never completes if no proof is in
@@ -63,7 +63,7 @@ impl Checkpointing {
     ) -> Self {
         facts.checkpoint = Some(Checkpoint { asked, took: None, failed: String::new() });
         let write = async { write.await.map_err(|e| e.to_string()) };
-        Self { began: os::now(), task: tokio::spawn(write) }
+        Self { began: os::now(), task: os::tasks::spawn(write) }
     }
 
     /// Waits for the checkpoint and returns its error, which is empty on success. Never completes

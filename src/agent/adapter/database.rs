@@ -123,7 +123,7 @@ struct Witness;
 
 impl Database for Witness {
     fn spawn(&mut self, _config: &AgentConfig, port: Port) -> std::io::Result<()> {
-        tokio::spawn(super::none::run(port));
+        os::tasks::spawn(super::none::run(port));
         Ok(())
     }
 }

@@ -103,7 +103,7 @@ impl Server {
             return;
         };
         let redis = redis.clone();
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             if let Err(why) = redis.stop().await {
                 tracing::error!("cannot stop Redis: {why}. Hint: stop it manually");
             }

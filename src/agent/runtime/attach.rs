@@ -76,7 +76,7 @@ pub(super) fn start(
     let mut obeyed = Obeyed::read(config.state_dir.clone());
     // With several planes, the next leader is only moments away.
     let pause = if planes.len() > 1 { ATTACH_RETRY / 2 } else { ATTACH_RETRY };
-    tokio::spawn(async move {
+    crate::os::tasks::spawn(async move {
         let refusals = Refusals::default();
         loop {
             let mut reason = None;
@@ -125,13 +125,17 @@ async fn session(
     // Aborted when the session ends.
     let mut tasks = tokio::task::JoinSet::new();
     if let Some(wanted) = announced.get(wire::COMPARES_SETTINGS) {
-        tasks.spawn(super::settings::report(reloader.running(), up.clone(), wanted == "all"));
+        tasks.spawn(crate::os::tasks::boxed(super::settings::report(
+            reloader.running(),
+            up.clone(),
+            wanted == "all",
+        )));
     }
     if announced.contains_key(wire::TAKES_VITALS) {
-        tasks.spawn(vitals.report(up.clone()));
+        tasks.spawn(crate::os::tasks::boxed(vitals.report(up.clone())));
     }
     if announced.contains_key(wire::RECORDS_READS) {
-        tasks.spawn(reads.report(up.clone()));
+        tasks.spawn(crate::os::tasks::boxed(reads.report(up.clone())));
     }
     let workload = super::workload::Reader::new(up.clone());
     let mut applied = reloader.applied();
@@ -176,7 +180,7 @@ async fn session(
                     Ok(ToAgent::Intervene(number, asked)) => {
                         let config = reloader.config();
                         let up = up.clone();
-                        tokio::spawn(async move {
+                        crate::os::tasks::spawn(async move {
                             let outcome = super::inspection::intervene(config, asked.remedy).await;
                             let reply = FromAgent::Intervened(number, outcome);
                             let _ = up.send(wire::seal("from-agent", &reply)).await;
@@ -203,7 +207,7 @@ async fn session(
                 let (answer, wait) = oneshot::channel();
                 if requests.send(Inward::Order(command, answer)).await.is_err() { return Ok(()); }
                 let up = up.clone();
-                tokio::spawn(async move {
+                crate::os::tasks::spawn(async move {
                     if let Ok(reply) = wait.await {
                         // The stream may have broken; the plane sees the outcome in the next
                         // report.

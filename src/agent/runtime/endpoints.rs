@@ -54,7 +54,7 @@ impl Endpoint {
             Self::Bound(listener) => return start(listener, facts).map_err(StartError::Other),
             Self::Deferred(address) => address,
         };
-        tokio::spawn(async move {
+        crate::os::tasks::spawn(async move {
             let refusals = Refusals::default();
             let listener = loop {
                 if facts.borrow().unmanaged.is_none_or(|server| !server.has_active_manager) {

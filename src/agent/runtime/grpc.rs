@@ -157,12 +157,12 @@ pub(super) fn start(
             PeerServer::from_arc(Arc::clone(&service)).max_decoding_message_size(MESSAGE_BYTES_MAX),
         )
         .add_service(ConsoleServer::from_arc(Arc::clone(&service)));
-    tokio::spawn(async move {
+    os::tasks::spawn(async move {
         if let Err(error) = server.serve_with_incoming(incoming).await {
             tracing::error!("the gRPC server stopped: {error}");
         }
     });
-    tokio::spawn(show(service));
+    os::tasks::spawn(show(service));
     Ok(())
 }
 

@@ -561,7 +561,7 @@ impl Agent {
             Effect::Restart => {
                 if let Some(pid) = self.server_pid {
                     tracing::info!(pid, "restarting the server on request");
-                    let stop = tokio::spawn(self.database.stop_for_restart(pid));
+                    let stop = os::tasks::spawn(self.database.stop_for_restart(pid));
                     self.restarting.replace(stop.abort_handle()).inspect(|earlier| earlier.abort());
                 }
             }

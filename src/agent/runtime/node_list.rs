@@ -16,7 +16,7 @@ const STAGGER: Duration = Duration::from_secs(2);
 /// The result says whether a restart is due.
 pub(super) fn watch(mut running: watch::Receiver<Arc<AgentConfig>>) -> watch::Receiver<bool> {
     let (is_due, result) = watch::channel(false);
-    tokio::spawn(async move {
+    os::tasks::spawn(async move {
         loop {
             let config = Arc::clone(&running.borrow_and_update());
             let turn = (0..).zip(&config.cluster.nodes).find(|(_, node)| **node == config.node);

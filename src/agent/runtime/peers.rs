@@ -110,7 +110,7 @@ impl Peers {
             let (sender, receiver) = mpsc::channel(WAITING_MAX);
             let shut: Arc<AtomicBool> = Arc::default();
             let way = PeerLink { node: node.clone(), client, closed: shut.clone() };
-            tokio::spawn(talk(way, receiver, answers.clone()));
+            os::tasks::spawn(talk(way, receiver, answers.clone()));
             let asking = ProbeSchedule::default();
             let peer =
                 Peer { queue: sender, closed: shut, answer: None, resource_runs: None, asking };
@@ -195,7 +195,7 @@ async fn talk(
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
         let (PeerLink { node, client, closed }, answers) = (way.clone(), answers.clone());
         let refusals = Arc::clone(&refusals);
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             let started = os::now();
             let answer = client.exchange(&message).await;
             closed.store(answer.as_ref().is_err_and(|r| r.closed), Ordering::Relaxed);

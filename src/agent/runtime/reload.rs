@@ -61,17 +61,17 @@ impl Reloader {
             current_peers: watch::Sender::default(),
             refused: watch::Sender::default(),
         }));
-        tokio::spawn(super::revisions::catch_up(
+        os::tasks::spawn(super::revisions::catch_up(
             reloader.clone(),
             credentials.clone(),
             reloader.0.offered.subscribe(),
         ));
-        tokio::spawn(super::revisions::catch_up_on_revocations(
+        os::tasks::spawn(super::revisions::catch_up_on_revocations(
             reloader.clone(),
             credentials.clone(),
             reloader.0.longer_list.subscribe(),
         ));
-        tokio::spawn(super::revisions::end_old_exception(
+        os::tasks::spawn(super::revisions::end_old_exception(
             reloader.config(),
             reloader.0.current_peers.subscribe(),
         ));
@@ -230,7 +230,7 @@ impl Agent {
             os::signal(server_pid, rustix::process::Signal::HUP);
         }
         let reloader = self.reloader.clone();
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             match reloader.reload(SIGHUP.into(), ReloadRequest::by_signal()).await {
                 Ok(change) => tracing::info!("SIGHUP: {}", change.summary()),
                 Err(refusal) => {

@@ -224,7 +224,7 @@ async fn accept(
             (stream.set_nodelay(true), rustix::net::sockopt::set_socket_keepalive(&stream, true));
         let endpoint = Arc::clone(endpoint);
         let tls = tls.clone();
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             let _place = place;
             let Some(tls) = tls else { return endpoint.serve(stream).await };
             tls.look();

@@ -97,7 +97,7 @@ impl CommandExecutor {
 
     fn tell(&self, event: Event) {
         let events = self.events.clone();
-        tokio::spawn(async move { events.send(event).await });
+        os::tasks::spawn(async move { events.send(event).await });
     }
 
     fn approval_key(&self) -> Result<ApprovalKey, String> {
@@ -122,7 +122,7 @@ impl CommandExecutor {
         let events = self.events.clone();
         let key = self.approval_key().ok();
         let name = self.identity.name.clone();
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
             let signer = key.as_ref().map(|key| Signer { key, name: &name, expires });
             let ended = match client {
@@ -141,7 +141,7 @@ impl CommandExecutor {
         let endpoint = self.connection;
         let events = self.events.clone();
         let identity = self.identity.clone();
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             let work = async {
                 let client = Client::of(&identity)?;
                 Ok(match (change, ApprovalKey::of(&identity)) {
@@ -180,7 +180,7 @@ impl CommandExecutor {
         let client = Client::of(&self.identity);
         let endpoint = self.connection;
         let events = self.events.clone();
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             let reply = match client {
                 Ok(client) => what(client).await,
                 Err(refused) => Err(refused),

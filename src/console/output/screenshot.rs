@@ -60,7 +60,7 @@ pub async fn still(
     let mut awaited: BTreeSet<usize> = (0..identities.len()).collect();
     let connect = |(endpoint, identity)| {
         let now = Arc::new(Notify::new());
-        tokio::spawn(link::run(endpoint, Arc::new(identity), events.clone(), now))
+        crate::os::tasks::spawn(link::run(endpoint, Arc::new(identity), events.clone(), now))
     };
     let connections: Vec<_> = identities.iter().cloned().enumerate().map(connect).collect();
     let mut commands = vec![];

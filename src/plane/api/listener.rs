@@ -104,7 +104,7 @@ async fn accept(listener: TcpListener, tls: Option<Credentials>, open: Open, rou
         match listener.accept().await {
             Ok((tcp, from)) => {
                 if let Some(slot) = open.take(from.ip()) {
-                    tokio::spawn(connection(tcp, tls.clone(), slot, router.clone()));
+                    crate::os::tasks::spawn(connection(tcp, tls.clone(), slot, router.clone()));
                 }
             }
             // Usually out of file descriptors, so try again shortly.

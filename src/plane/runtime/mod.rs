@@ -326,13 +326,16 @@ fn open(
         day: LagHistory::default(),
         config,
     };
-    plane.tasks.spawn(host_checks::watch_certificates(credentials.clone(), requests_in.clone()));
+    plane.tasks.spawn(os::tasks::boxed(host_checks::watch_certificates(
+        credentials.clone(),
+        requests_in.clone(),
+    )));
     let state_dir = plane.config.state_dir.clone();
-    plane.tasks.spawn(host_checks::watch_disk_space(
+    plane.tasks.spawn(os::tasks::boxed(host_checks::watch_disk_space(
         state_dir,
         current.clone(),
         requests_in.clone(),
-    ));
+    )));
     plane.tend_probes();
     plane.resume_notifications()?;
     plane.resume_transfers()?;
@@ -365,9 +368,11 @@ fn open(
             requested: Arc::clone(&plane.status_requested),
         };
         if !plane.controller.engine().cluster().engine.has_redis() {
-            plane.tasks.spawn(simulations.clone().forecast_failures(plane.feed.clone()));
+            plane
+                .tasks
+                .spawn(os::tasks::boxed(simulations.clone().forecast_failures(plane.feed.clone())));
         }
-        plane.tasks.spawn(simulations.simulate_plans());
+        plane.tasks.spawn(os::tasks::boxed(simulations.simulate_plans()));
     }
     Ok(Box::new(plane))
 }

@@ -64,7 +64,7 @@ impl Reloader {
         requests: mpsc::Sender<Request>,
     ) -> Self {
         let (jobs, mut waiting) = mpsc::channel::<Job>(WAITING_MAX);
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             while let Some(job) = waiting.recv().await {
                 let running = Arc::clone(&running.borrow());
                 let credentials = credentials.clone();

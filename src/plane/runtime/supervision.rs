@@ -35,13 +35,13 @@ impl Supervision {
         let mut supervision =
             Self { client: Arc::clone(&client), requests: requests.clone(), tasks: JoinSet::new() };
         let requests = requests.clone();
-        supervision.tasks.spawn(async move {
+        supervision.tasks.spawn(crate::os::tasks::boxed(async move {
             let mut polls = super::every(POLL_INTERVAL);
             loop {
                 polls.tick().await;
                 observe(&client, &requests).await;
             }
-        });
+        }));
         Ok(Some(supervision))
     }
 
@@ -49,19 +49,19 @@ impl Supervision {
         while self.tasks.try_join_next().is_some() {}
         let client = Arc::clone(&self.client);
         let requests = self.requests.clone();
-        self.tasks.spawn(async move {
+        self.tasks.spawn(crate::os::tasks::boxed(async move {
             let attempt = client.switch_over(&plan).await;
             let _ =
                 requests.send(Request::Supervisor(Event::Attempted(plan.digest(), attempt))).await;
-        });
+        }));
     }
 
     pub(super) fn restore(&mut self, settings: Vec<Setting>) {
         let client = Arc::clone(&self.client);
-        self.tasks.spawn(async move {
+        self.tasks.spawn(crate::os::tasks::boxed(async move {
             if let Err(why) = client.restore(&settings).await {
                 tracing::error!("a switchover's temporary settings remain: {why}");
             }
-        });
+        }));
     }
 }

@@ -32,11 +32,11 @@ pub struct Client {
 }
 
 /// A runtime that may be dropped inside another.
-struct Background(Option<tokio::runtime::Runtime>);
+struct Background(Option<crate::os::tasks::Runtime>);
 
 impl Drop for Background {
     fn drop(&mut self) {
-        self.0.take().into_iter().for_each(tokio::runtime::Runtime::shutdown_background);
+        self.0.take().into_iter().for_each(crate::os::tasks::Runtime::shutdown_background);
     }
 }
 

@@ -192,7 +192,8 @@ impl Servers {
     async fn round(&self) -> Vec<Sighting> {
         let members = self.members();
         let is_first = members.iter().all(|member| locked(&member.last).is_none());
-        let polls = Vec::from_iter(members.iter().map(|own| tokio::spawn(Arc::clone(own).poll())));
+        let polls =
+            Vec::from_iter(members.iter().map(|own| os::tasks::spawn(Arc::clone(own).poll())));
         let limit = if is_first { Duration::MAX } else { ROUND_MAX };
         // A poll that is late goes on, and counts in a later round.
         let _ = tokio::time::timeout(limit, all(polls)).await;

@@ -76,7 +76,7 @@ impl Database for Both {
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let (combined, postgres_port, redis_port) =
             Combined::new(config.node.node_id.clone(), self.redis.peers().cloned().collect(), port);
-        tokio::spawn(combined.run());
+        crate::os::tasks::spawn(combined.run());
         self.redis.spawn(config, redis_port)?;
         self.postgres.spawn(config, postgres_port)
     }

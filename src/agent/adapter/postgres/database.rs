@@ -76,11 +76,16 @@ impl Database for Postgres {
     fn spawn(&mut self, config: &AgentConfig, port: Port) -> std::io::Result<()> {
         let me = config.node.node_id.clone();
         if self.resource == ResourceKind::None {
-            tokio::spawn(adapter::none::run(port));
+            os::tasks::spawn(adapter::none::run(port));
             return Ok(());
         }
         if self.resource == ResourceKind::Sim {
-            tokio::spawn(adapter::sim::run(me, self.config.clone(), config.routes.clone(), port));
+            os::tasks::spawn(adapter::sim::run(
+                me,
+                self.config.clone(),
+                config.routes.clone(),
+                port,
+            ));
             return Ok(());
         }
         let prepared = self.programs.clone().zip(self.server.clone());

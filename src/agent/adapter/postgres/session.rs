@@ -256,7 +256,7 @@ impl Session {
         let unchecked = connection.parameter("server_encoding") == Some("SQL_ASCII");
         let warned: Arc<Mutex<String>> = Arc::default();
         let kept = warned.clone();
-        let task = tokio::spawn(async move {
+        let task = crate::os::tasks::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
                 if let AsyncMessage::Notice(notice) = message
                     && *notice.code() == SqlState::WARNING

@@ -49,7 +49,7 @@ impl Busy {
             self.note_answer(os::now());
         }
         if self.late_check.is_none() && self.cause(os::now()).is_some() {
-            self.late_check = Some(tokio::spawn(late_check(setup.clone(), timeline)));
+            self.late_check = Some(os::tasks::spawn(late_check(setup.clone(), timeline)));
         }
     }
 }

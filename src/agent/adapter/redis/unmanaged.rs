@@ -128,7 +128,7 @@ impl PlainRedis {
     /// Polls the server until the receiver is dropped.
     pub(crate) fn watch(self) -> watch::Receiver<Result<Status, String>> {
         let (found, status) = watch::channel(Err("Redis has not been checked yet".into()));
-        tokio::spawn(async move {
+        os::tasks::spawn(async move {
             while found.send(self.status().await).is_ok() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

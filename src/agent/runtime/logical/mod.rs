@@ -72,7 +72,7 @@ impl Logical {
         let (tasks, mut queue) = mpsc::unbounded_channel();
         os::on_own_thread("logical", || async move {
             while let Some(task) = queue.recv().await {
-                tokio::spawn(task);
+                os::tasks::spawn(task);
             }
         })?;
         let report = watch::Sender::new(diversion::load(&config.borrow().state_dir));

@@ -252,6 +252,14 @@ impl Programs {
         let mut command = self.command(program);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         configure(&mut command);
+        Self::output(program, &mut command, progress).await
+    }
+
+    async fn output(
+        program: &str,
+        command: &mut Command,
+        progress: Option<watch::Sender<String>>,
+    ) -> Result<String, ProgramError> {
         let failed = |why: String| ProgramError::Failed { program: program.to_owned(), why };
         let io = |e: std::io::Error| failed(e.to_string());
         let mut child = command.spawn().map_err(io)?;

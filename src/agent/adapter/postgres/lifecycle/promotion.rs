@@ -230,7 +230,8 @@ impl Driver {
                     let config = self.setup.config.clone();
                     let writes = self.checks.writes.clone();
                     let since = *since.get_or_insert_with(os::now);
-                    write = Some(tokio::spawn(async move { writes.prove(&config, since).await }));
+                    write =
+                        Some(os::tasks::spawn(async move { writes.prove(&config, since).await }));
                 }
                 Some(under_way) if under_way.is_finished() => match under_way.await? {
                     Ok(_) => return Ok(()),

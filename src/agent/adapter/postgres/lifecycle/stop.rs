@@ -348,7 +348,7 @@ impl Driver {
         let data_dir = directory.clone();
         // The task is aborted with this stop, even if the stop is cancelled.
         let mut consumers = JoinSet::new();
-        consumers.spawn(async move {
+        consumers.spawn(os::tasks::boxed(async move {
             let _ = waits_for_receivers(&programs, &data_dir, pid, CONSUMERS_MAX).await;
             for sender in senders.into_iter().filter(Process::still_runs) {
                 tracing::info!(
@@ -357,7 +357,7 @@ impl Driver {
                 );
                 os::signal(sender.pid, Signal::TERM);
             }
-        });
+        }));
         os::signal(pid, Signal::INT);
         let programs = self.setup.programs.clone();
         let fast = async {

@@ -161,7 +161,7 @@ impl LinkSession {
              ON pid = active_pid WHERE slot_name = '{}' AND backend_start < now() - interval '5 s'",
             self.subscribed
         );
-        tokio::spawn(self.ask_peer("", &sql));
+        os::tasks::spawn(self.ask_peer("", &sql));
     }
 
     /// Waits until the peer has every commit so far.

@@ -39,7 +39,7 @@ pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Re
     let config = config.clone();
     let rest = rest.clone();
     let (out, found) = watch::channel(Libraries::default());
-    tokio::spawn(async move {
+    crate::os::tasks::spawn(async move {
         while !out.is_closed() {
             let began = tokio::time::Instant::now();
             match inspect(&config).await {

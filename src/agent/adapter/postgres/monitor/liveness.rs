@@ -239,7 +239,7 @@ impl LivenessMonitor {
         self.steady = Arc::default();
         let config = config.clone();
         let steady = Arc::clone(&self.steady);
-        self.task = Some(tokio::spawn(async move {
+        self.task = Some(os::tasks::spawn(async move {
             let mut probes = Probes {
                 session: None,
                 socket: ConnectResult::Open,

@@ -158,7 +158,7 @@ fn pause(refused: u32) -> Duration {
 pub(crate) fn watch_installed(programs: &Programs) -> watch::Receiver<String> {
     let programs = programs.clone();
     let (out, installed) = watch::channel(String::new());
-    tokio::spawn(async move {
+    os::tasks::spawn(async move {
         let mut asked = None;
         while !out.is_closed() {
             let file = tokio::fs::metadata(programs.path("postgres")).await.ok();
@@ -195,7 +195,7 @@ impl Driver {
             let (out, tried) = watch::channel(never);
             all.push(tried);
             let mut again = asked.subscribe();
-            tokio::spawn(async move {
+            os::tasks::spawn(async move {
                 let mut times = 0;
                 let mut session_at = Timestamp(0);
                 while !out.is_closed() {

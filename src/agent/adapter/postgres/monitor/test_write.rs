@@ -60,7 +60,7 @@ impl Driver {
                     may_connect: Arc::clone(&writer.may_connect),
                     session: None,
                 };
-                writer.task = Some(tokio::spawn(writes.run(rounds)));
+                writer.task = Some(os::tasks::spawn(writes.run(rounds)));
             }
             Some(_) => {}
             None => {

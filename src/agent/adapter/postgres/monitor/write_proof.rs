@@ -41,7 +41,7 @@ impl Writes {
         loop {
             let write = under_way.get_or_insert_with(|| {
                 let config = config.clone();
-                let ends = tokio::spawn(async move { prove(&config).await });
+                let ends = os::tasks::spawn(async move { prove(&config).await });
                 Write { began: os::now(), ends }
             });
             let ended = timeout_at(until, &mut write.ends).await.map_err(|_| LookError::Silent)?;

@@ -46,7 +46,7 @@ impl Driver {
         unreadable_files::make_writable(&self.setup.config.data_dir);
         let (told, lines) = watch::channel(String::new());
         let programs = self.setup.programs.clone();
-        let task = tokio::spawn(async move {
+        let task = os::tasks::spawn(async move {
             programs.run_telling("pg_rewind", |c| _ = c.args(arguments), Some(told)).await
         });
         self.rebuilds.rewinding =

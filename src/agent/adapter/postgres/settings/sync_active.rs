@@ -62,7 +62,7 @@ impl SyncActivation {
             }
             None if self.tried == Timestamp(0) || os::now().since(self.tried) >= RETRY_INTERVAL => {
                 self.tried = os::now();
-                self.checkpoint = Some(tokio::spawn(checkpoint));
+                self.checkpoint = Some(os::tasks::spawn(checkpoint));
             }
             _ => {}
         }

@@ -27,11 +27,11 @@ fn stage(text: &str) -> (Cluster, Policy, Scenario) {
     (cluster, policy, scenario)
 }
 
-/// Every scenario there is: the named ones, and the files of `tests/rehearsals`.
+/// Every scenario there is: the named ones, and the files of `tests/simulator_scenarios`.
 fn all() -> Vec<(String, String)> {
     let mut all: Vec<(String, String)> =
         scenario::NAMED.iter().map(|(n, t)| ((*n).to_owned(), (*t).to_owned())).collect();
-    for file in std::fs::read_dir("tests/rehearsals").unwrap().flatten() {
+    for file in std::fs::read_dir("tests/simulator_scenarios").unwrap().flatten() {
         let name = file.path().file_stem().unwrap().to_str().unwrap().to_owned();
         all.push((name, std::fs::read_to_string(file.path()).unwrap()));
     }

@@ -10,5 +10,5 @@
 mod commands;
 mod corpus;
 mod formats;
-mod scenarios;
+mod lease_scripts;
 mod tidy;

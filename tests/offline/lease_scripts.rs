@@ -1,4 +1,4 @@
-//! Lease protocol scenarios, read from `tests/scenarios/*.txt` at run time. Each file opens with a
+//! Scripts of the lease protocol, read from `tests/lease_scripts/*.txt` at run time. Each file opens with a
 //! comment that describes it. Every other line is a command, with its recorded output indented
 //! below it. `UPDATE_GOLDEN=1` records the output again; review the diff.
 //!
@@ -280,7 +280,7 @@ fn ticks(why: &quorate::lease::Refusal) -> String {
 #[test]
 fn every_scenario_matches_its_recorded_output() {
     let mut files: Vec<_> =
-        std::fs::read_dir("tests/scenarios").unwrap().map(|e| e.unwrap().path()).collect();
+        std::fs::read_dir("tests/lease_scripts").unwrap().map(|e| e.unwrap().path()).collect();
     files.sort();
     let mut seen = BTreeSet::new();
     let mut wrong = vec![];

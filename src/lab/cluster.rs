@@ -434,13 +434,11 @@ impl Lab {
         }
         let config = self.dir.join(&node).join("agent.yaml").display().to_string();
         let arguments = ["agent", "--config", &config];
-        let start =
-            || self.spawn(environment, &arguments, Stdio::null(), &format!("{node}/agent.log"));
         let pid = match self.state.options.engine.supervisor() {
             Some(tool) => self.start_supervisor(tool, &node)?,
-            // Redis would stay in the agent's session, and share its priority.
-            None if self.state.options.engine == Engine::Postgres => process::with_priority(start)?,
-            None => start()?,
+            None => {
+                self.spawn(environment, &arguments, Stdio::null(), &format!("{node}/agent.log"))?
+            }
         };
         self.state.agents.insert(node, pid);
         self.save()

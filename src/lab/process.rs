@@ -8,10 +8,9 @@ use process_wrap::std::{CommandWrap, ProcessSession};
 use super::layout::User;
 use crate::os;
 
-/// Gives the process that `start` starts the packaged agent's CPU priority, if this user may.
-pub(super) fn with_priority<E: Send>(
-    start: impl FnOnce() -> Result<u32, E> + Send,
-) -> Result<u32, E> {
+/// Gives the process that `start` starts the packaged agent's CPU priority, if this user may. All of
+/// a lab's daemons get it, or those of a busy lab would starve the others.
+fn with_priority<E: Send>(start: impl FnOnce() -> Result<u32, E> + Send) -> Result<u32, E> {
     const NICENESS: i32 = -10;
     // On Linux, each thread has a niceness of its own, which its children inherit.
     let raised = || {
@@ -50,24 +49,26 @@ pub(super) fn start(
     // autogroup), so in one session all agents together would get the share of a single backend.
     let mut command = CommandWrap::from(command);
     command.wrap(ProcessSession);
-    // Retry inside the closure: each spawn through the wrapper adds another `setsid`, which fails.
-    let mut child = command.spawn_with(|command| {
-        for _ in 0..100 {
-            match command.spawn() {
-                // A freshly copied executable may still be open in a child that has forked but not
-                // yet called exec.
-                Err(e) if e.kind() == std::io::ErrorKind::ExecutableFileBusy => {
-                    std::thread::sleep(std::time::Duration::from_millis(10));
+    with_priority(move || {
+        // Retry inside the closure: each spawn through the wrapper adds another `setsid`, which fails.
+        let mut child = command.spawn_with(|command| {
+            for _ in 0..100 {
+                match command.spawn() {
+                    // A freshly copied executable may still be open in a child that has forked but not
+                    // yet called exec.
+                    Err(e) if e.kind() == std::io::ErrorKind::ExecutableFileBusy => {
+                        std::thread::sleep(std::time::Duration::from_millis(10));
+                    }
+                    done => return done,
                 }
-                done => return done,
             }
-        }
-        command.spawn()
-    })?;
-    let pid = child.id();
-    // Reap the child if it exits while this process runs; otherwise init does.
-    std::thread::spawn(move || child.wait());
-    Ok(pid)
+            command.spawn()
+        })?;
+        let pid = child.id();
+        // Reap the child if it exits while this process runs; otherwise init does.
+        std::thread::spawn(move || child.wait());
+        Ok(pid)
+    })
 }
 
 /// Whether `pid` is still the process that was started with `directory` in its command line: a pid can

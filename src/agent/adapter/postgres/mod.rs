@@ -14,6 +14,7 @@ pub(in crate::agent) mod activity;
 pub mod archive;
 pub mod backup;
 pub(in crate::agent) mod client_errors;
+mod connection;
 pub(in crate::agent) mod corruption;
 pub(super) mod database;
 pub(crate) mod files;
@@ -26,6 +27,7 @@ pub mod rebuild;
 pub(in crate::agent) mod remedies;
 pub(crate) mod remote;
 pub mod replication;
+mod report;
 mod secrets;
 pub mod session;
 pub mod settings;
@@ -55,20 +57,20 @@ pub use secrets::without_secrets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+use self::connection::Connection;
+use self::report::Report;
 use self::session::Session;
-use self::sql::LookError;
 use super::background::{Checkpointing, Proving};
 use super::{Asked, ONE_WRITER, Port, Rest, Seen};
 use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::ManagedServer;
-use crate::agent::machine::{Goal, Manner, Resource};
+use crate::agent::machine::{Goal, Manner};
 use crate::config::agent::{PostgresConfig, Route};
-use crate::model::observation::{Blocked, ResourceFacts, ResourceState, Setback};
+use crate::model::observation::{Blocked, ResourceState, Setback};
 use crate::model::record::shape;
 use crate::model::topology::Unsynchronised;
 use crate::model::{NodeId, Span, SyncSet};
@@ -126,7 +128,7 @@ pub struct Setup {
 
 /// Why a goal could not be reached.
 #[derive(Debug)]
-struct Failed(String);
+pub(crate) struct Failed(String);
 
 impl<E: std::error::Error> From<E> for Failed {
     fn from(error: E) -> Self {
@@ -149,9 +151,8 @@ fn failed<T>(why: impl Into<String>) -> Result<T, Failed> {
 struct Driver {
     setup: Setup,
     out: tokio::sync::mpsc::Sender<Seen>,
-    client: Option<Arc<Session>>,
-    resource: Resource,
-    facts: ResourceFacts,
+    connection: Connection,
+    report: Report,
     rest: Rest,
     /// Replaces `setup.unsynchronised` after a reload.
     reloaded: tokio::sync::watch::Receiver<Option<Unsynchronised>>,
@@ -181,9 +182,10 @@ struct Shared {
 }
 
 async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
-    let kind = "postgres".to_owned();
+    let checks = HealthChecks::start(&setup, &port.rest);
     let mut driver = Driver {
-        facts: ResourceFacts { kind, since: os::wall(), ..ResourceFacts::default() },
+        report: Report::new(),
+        connection: Connection::new(setup.config.clone(), checks.liveness.last_login.clone()),
         server: ServerProcess { since: os::now(), ..ServerProcess::default() },
         upstream: UpstreamLink::default(),
         downstream: Downstream::new(default_sync(&setup), port.words),
@@ -191,11 +193,9 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
         rebuilds: Default::default(),
         settings: SettingsState::default(),
         archiving: Archiving::default(),
-        checks: HealthChecks::start(&setup, &port.rest),
+        checks,
         setup,
         out: port.seen,
-        client: None,
-        resource: Resource::default(),
         rest: port.rest,
         reloaded: port.unsynchronised,
         backup: port.backup,
@@ -247,32 +247,33 @@ impl Driver {
     ) {
         // Set while a standby keeps exiting soon after each start.
         let mut short_lived: Option<Setback> = None;
-        self.resource.failure.clear();
-        self.facts.setback = None;
-        self.resource.deaf = false;
+        self.report.resource.failure.clear();
+        self.report.facts.setback = None;
+        self.report.resource.deaf = false;
         loop {
             self.rest.note(false);
             match self.reach(goal).await {
                 Ok(Reached::Goal) => {
-                    self.resource.settled = id;
-                    self.facts.trouble.clear();
-                    self.facts.setback = short_lived.clone().filter(|s| s.times > 1);
-                    self.resource.failure.clear();
+                    self.report.resource.settled = id;
+                    self.report.facts.trouble.clear();
+                    self.report.facts.setback = short_lived.clone().filter(|s| s.times > 1);
+                    self.report.resource.failure.clear();
                     // Report without another poll: the state is fresh, and a failover is waiting.
                     self.tell().await;
                 }
                 Ok(Reached::Rebuilt) => {
-                    self.facts.setback = None;
+                    self.report.facts.setback = None;
                     self.wait_to_retry(goal, "rebuilt; starting again".into()).await;
                     continue;
                 }
                 Err(failure) => {
-                    let is_repeated = shape(&self.resource.failure) == shape(&failure.0);
+                    let is_repeated = shape(&self.report.resource.failure) == shape(&failure.0);
                     if !is_repeated {
                         tracing::warn!("the server cannot {}: {}", goal.words(), failure.0);
                     }
-                    let before = self.facts.setback.take();
-                    self.facts.setback = Some(Setback::after(before, &failure.0, os::wall()));
+                    let before = self.report.facts.setback.take();
+                    self.report.facts.setback =
+                        Some(Setback::after(before, &failure.0, os::wall()));
                     self.wait_to_retry(goal, failure.0).await;
                     continue;
                 }
@@ -303,7 +304,7 @@ impl Driver {
                                     short_lived = Some(self.record_early_exit(short_lived.take()));
                                 }
                                 let pauses = short_lived.as_ref().map_or(1, Setback::pauses);
-                                self.facts.setback = short_lived.clone().filter(|s| s.times > 1);
+                                self.report.facts.setback = short_lived.clone().filter(|s| s.times > 1);
                                 self.tell().await;
                                 tokio::time::sleep(Duration::from_millis(200) * pauses).await;
                                 break;
@@ -324,13 +325,13 @@ impl Driver {
                                 };
                                 tokio::join!(write, tries).0
                             };
-                            *checkpointing = Some(Checkpointing::begin(&mut self.facts, step, write));
+                            *checkpointing = Some(Checkpointing::begin(&mut self.report.facts, step, write));
                             self.tell().await;
                         }
                     }
                     failure = Checkpointing::end(checkpointing) => {
                         if let Some(ended) = checkpointing.take() {
-                            ended.note(&mut self.facts, failure);
+                            ended.note(&mut self.report.facts, failure);
                             self.tell().await;
                         }
                     }
@@ -343,22 +344,22 @@ impl Driver {
                             let write = async move {
                                 writes.prove(&config, os::now()).await.map_err(|e| e.to_string())
                             };
-                            *proving = Some(Proving::begin(&mut self.facts, epoch, asked, write));
+                            *proving = Some(Proving::begin(&mut self.report.facts, epoch, asked, write));
                         }
                     }
                     message = Proving::end(proving) => {
                         if let Some(proof) = proving.take() {
                             if let Err(why) = &message {
-                                self.note(format!("the test write failed: {why}"));
+                                self.report.note(format!("the test write failed: {why}"));
                             }
-                            proof.note(&mut self.facts, message);
+                            proof.note(&mut self.report.facts, message);
                             self.tell().await;
                         }
                     }
                     () = self.until_due() => {
                         self.note_due();
                         if short_lived.is_some() && os::now().since(reached) >= CRASH_LOOP_WINDOW {
-                            (short_lived, self.facts.setback) = (None, None);
+                            (short_lived, self.report.facts.setback) = (None, None);
                         }
                         if self.kill_if_data_dir_moved().await {
                             self.tell().await;
@@ -378,16 +379,16 @@ impl Driver {
             }
             if matches!(goal, Goal::Standby { .. }) {
                 // The goal no longer holds: the server is gone, or its data must be rebuilt.
-                self.resource.settled = 0;
+                self.report.resource.settled = 0;
             }
         }
     }
 
     /// Reports why the goal is not reached, and waits longer after each setback.
     async fn wait_to_retry(&mut self, goal: &Goal, why: String) {
-        self.facts.trouble.clone_from(&why);
-        let pauses = self.facts.setback.as_ref().map_or(1, Setback::pauses);
-        self.resource.failure = why;
+        self.report.facts.trouble.clone_from(&why);
+        let pauses = self.report.facts.setback.as_ref().map_or(1, Setback::pauses);
+        self.report.resource.failure = why;
         self.poll_quickly();
         self.poll_while_failing(goal).await;
         // Never retry a promotion automatically: its outcome must be assessed first.
@@ -411,15 +412,15 @@ impl Driver {
     /// Keeps polling and reporting while the goal cannot be reached.
     async fn poll_while_failing(&mut self, goal: &Goal) {
         // Nothing else waits for the exit of a primary whose synchronous set is being changed.
-        if matches!(goal, Goal::Primary { .. }) && self.resource.writable && !self.adopt() {
+        if matches!(goal, Goal::Primary { .. }) && self.report.resource.writable && !self.adopt() {
             self.note_death(goal).await;
         }
         self.inspect().await;
         self.fill_again();
-        if matches!(goal, Goal::Standby { .. }) && self.resource.writable {
+        if matches!(goal, Goal::Standby { .. }) && self.report.resource.writable {
             // A writable server streams from no upstream, so it need not delay a vote even if it
             // cannot be killed.
-            self.resource.deaf = true;
+            self.report.resource.deaf = true;
             self.enforce_goal(goal).await;
         }
         self.tell().await;
@@ -444,30 +445,36 @@ impl Driver {
     async fn tell(&mut self) {
         for what in self.setup.ours.take_ended() {
             let hint = "to inspect the data, start a copy of it or create standby.signal first";
-            self.note_found(what, hint.into());
+            self.report.note_found(what, hint.into());
         }
-        self.resource.has_data = files::has_data(&self.setup.config.data_dir);
-        self.resource.write_ok = self.checks.liveness.write_ok();
-        self.facts.busy = self.server.exit.is_some() && self.checks.liveness.progress.is_busy();
-        self.facts.strain.slow_flush = self.checks.liveness.signs().slow_flush();
+        self.report.resource.has_data = files::has_data(&self.setup.config.data_dir);
+        self.report.resource.write_ok = self.checks.liveness.write_ok();
+        self.report.facts.busy =
+            self.server.exit.is_some() && self.checks.liveness.progress.is_busy();
+        self.report.facts.strain.slow_flush = self.checks.liveness.signs().slow_flush();
         let (free, total) = os::disk(&self.setup.config.data_dir);
-        (self.facts.disk_free, self.facts.disk_total) = (free, total);
-        self.facts.unsynchronised_sessions = self.settings.monitor.cancelled;
-        self.facts.replays_first = self.resource.replays_first;
+        (self.report.facts.disk_free, self.report.facts.disk_total) = (free, total);
+        self.report.facts.unsynchronised_sessions = self.settings.monitor.cancelled;
+        self.report.facts.version.clone_from(&self.connection.version);
+        self.report.facts.replays_first = self.report.resource.replays_first;
         // Waiting for standbys applies only to a primary. A read-only setting is also reported for
         // a standby, which would refuse writes after promotion.
-        let writes = self.resource.writable;
+        let writes = self.report.resource.writable;
         let runs = self.server.exit.is_some();
         let told = |b: &Blocked| writes || runs && matches!(b, Blocked::ReadOnly { .. });
-        self.facts.blocked = self.settings.monitor.blocked.clone().filter(told);
+        self.report.facts.blocked = self.settings.monitor.blocked.clone().filter(told);
         self.tend_test_writes();
-        self.facts.stalled = self.stalled_standbys();
-        self.facts.serving = Some(self.serving());
+        self.report.facts.stalled = self.report.stalled_standbys();
+        self.report.facts.serving = Some(self.serving());
         let postmaster = self.server.exit.as_ref().map(|(pid, _)| *pid);
         // Sending fails only if the runtime is gone, and then the process is exiting.
         let _ = self
             .out
-            .send(Seen::Now(Box::new((self.resource.clone(), self.facts.clone(), postmaster))))
+            .send(Seen::Now(Box::new((
+                self.report.resource.clone(),
+                self.report.facts.clone(),
+                postmaster,
+            ))))
             .await;
     }
 
@@ -478,31 +485,10 @@ impl Driver {
         }
         let hangs = runs && self.checks.liveness.signs().silent_since.is_some();
         let state = if hangs { ResourceState::Hung } else { state };
-        if self.facts.state.word() != state.word() {
-            (self.server.since, self.facts.since) = (os::now(), os::wall());
+        if self.report.facts.state.word() != state.word() {
+            (self.server.since, self.report.facts.since) = (os::now(), os::wall());
         }
-        self.facts.state = state;
-    }
-
-    /// The session used for polling, reconnected if necessary.
-    async fn client(&mut self) -> Result<&Session, LookError> {
-        if let Some(client) = self.client.take().filter(|client| !client.is_closed()) {
-            return Ok(self.client.insert(client));
-        }
-        let began = os::now();
-        let client = Session::connect(&self.setup.config).await?;
-        Ok(self.keep_client(client, began))
-    }
-
-    /// Keeps a session whose connection attempt began at `began`.
-    fn keep_client(
-        &mut self,
-        client: Session,
-        began: crate::model::Timestamp,
-    ) -> &mut Arc<Session> {
-        self.checks.liveness.record_connection(began);
-        self.facts.version.clone_from(&client.version);
-        self.client.insert(Arc::new(client))
+        self.report.facts.state = state;
     }
 }
 
@@ -511,5 +497,34 @@ async fn exited(exit: Option<&(u32, watch::Receiver<bool>)>) {
         // An error means that the watcher thread is gone; the caller then checks again.
         Some((_, gone)) => _ = gone.clone().wait_for(|gone| *gone).await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+impl Setup {
+    /// Node a of a, b and c, with empty directories below `root` and no server.
+    fn sample(root: &std::path::Path, major: u32) -> Self {
+        let config = PostgresConfig {
+            data_dir: root.join("data"),
+            socket_dir: root.into(),
+            ..PostgresConfig::sample()
+        };
+        let state_dir = root.join("state");
+        std::fs::create_dir_all(config.data_dir.join("pg_wal")).unwrap();
+        std::fs::create_dir_all(&state_dir).unwrap();
+        Self {
+            me: "a".into(),
+            region: String::new(),
+            programs: Programs::sample(major),
+            routes: BTreeMap::new(),
+            unsynchronised: Unsynchronised::default(),
+            default_sync: vec!["b".into(), "c".into()],
+            synchronous_standbys: 1,
+            ours: ManagedServer::open(&state_dir, &config.data_dir, root, config.port).unwrap(),
+            write_checks: WriteChecks::for_lease(Span::secs(5)),
+            keeps_slots: false,
+            config,
+            state_dir,
+        }
     }
 }

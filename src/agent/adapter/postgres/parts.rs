@@ -18,9 +18,12 @@ use crate::model::observation::{Certificate, ResourceState};
 use crate::model::readiness::ArchiveFails;
 use crate::model::{DataMark, Position, SyncSet, Timestamp};
 
+/// The latest report of each peer's agent.
+pub(crate) type PeerReports = watch::Receiver<Words>;
+
 /// The postmaster, and what it was last seen doing.
 #[derive(Default)]
-pub(super) struct ServerProcess {
+pub(crate) struct ServerProcess {
     /// The postmaster's PID, and a channel that becomes true when it exits.
     pub(super) exit: Option<(u32, watch::Receiver<bool>)>,
     /// The server's last state other than `Hung`.
@@ -39,7 +42,7 @@ pub(super) struct ServerProcess {
 
 /// Replication into this server, while it is a standby.
 #[derive(Default)]
-pub(super) struct UpstreamLink {
+pub(crate) struct UpstreamLink {
     /// The upstream that the server is configured to stream from.
     pub(super) following: Option<Upstream>,
     /// The PID of the WAL receiver that was told to switch to this node's name, and when.
@@ -56,12 +59,12 @@ pub(super) struct UpstreamLink {
 }
 
 /// Replication from this server to the others.
-pub(super) struct Downstream {
+pub(crate) struct Downstream {
     pub(super) sync: SyncSet,
     /// The synchronous set was changed, and no write has been acknowledged under it yet.
     pub(super) unproved_set: bool,
     /// What the peers' agents report about their WAL receivers.
-    pub(super) peer_receivers: watch::Receiver<Words>,
+    pub(super) peer_receivers: PeerReports,
     /// The replication connections to this server, and the names they use.
     pub(super) receivers: Receivers,
     /// The primary's WAL insert position at the last poll.
@@ -72,7 +75,7 @@ pub(super) struct Downstream {
 }
 
 /// The identity and condition of the data directory.
-pub(super) struct DataState {
+pub(crate) struct DataState {
     /// The data that this node's voter expects to find.
     pub(super) expected: watch::Receiver<DataMark>,
     /// State of the WAL fingerprint checks.
@@ -83,7 +86,7 @@ pub(super) struct DataState {
 
 /// The server's configuration, compared with what the agent needs.
 #[derive(Default)]
-pub(super) struct SettingsState {
+pub(crate) struct SettingsState {
     pub(super) managed: settings::managed::Managed,
     /// Compares the server's settings with the requested ones.
     pub(super) monitor: SettingsMonitor,
@@ -103,7 +106,7 @@ pub(super) struct SettingsState {
 
 /// WAL archiving, and restoring from the archive.
 #[derive(Default)]
-pub(super) struct Archiving {
+pub(crate) struct Archiving {
     /// The user's WAL archive, and whether WAL is being restored from it.
     pub(super) archive: Archive,
     /// When the archiver was last checked, and its failure; `None` if no failure is known.
@@ -115,7 +118,7 @@ pub(super) struct Archiving {
 }
 
 /// The periodic health checks and their results.
-pub(super) struct HealthChecks {
+pub(crate) struct HealthChecks {
     /// Health checks that connect as a new client would.
     pub(super) liveness: LivenessMonitor,
     /// When the next poll is due.
@@ -132,7 +135,7 @@ pub(super) struct HealthChecks {
 }
 
 impl Downstream {
-    pub(super) fn new(sync: SyncSet, peer_receivers: watch::Receiver<Words>) -> Self {
+    pub(super) fn new(sync: SyncSet, peer_receivers: PeerReports) -> Self {
         Self {
             sync,
             unproved_set: false,

@@ -41,7 +41,7 @@ impl Driver {
     /// Updates the archiver status for the report, and records an event when a failure starts or
     /// ends.
     pub(crate) async fn poll_archiver(&mut self) {
-        let Ok(client) = self.client().await else { return };
+        let Ok(client) = self.connection.session().await else { return };
         let Ok(archiver) = sql::archiver(client).await else { return };
         let now = os::now();
         let archives = archiver.is_some();
@@ -62,13 +62,13 @@ impl Driver {
             (None, Some(ArchiveFails { said: message, .. })) => {
                 let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
                 let what = format!("WAL archiving is failing{why}");
-                self.note_found_once(
+                self.report.note_found_once(
                     what,
                     "WAL is retained on this node until archiving succeeds".into(),
                 );
             }
             (Some(_), None) if archives => {
-                self.note_found_once("WAL archiving was failing".into(), "recovered".into());
+                self.report.note_found_once("WAL archiving was failing".into(), "recovered".into());
             }
             _ => {}
         }

@@ -142,7 +142,7 @@ impl Driver {
     /// not stop the node from following, because commits may be waiting for it.
     pub(crate) async fn keep_backlog(&mut self, history: &TimelineHistory) {
         if let Err(why) = self.set_backlog_aside(history).await {
-            self.note_found_once(
+            self.report.note_found_once(
                 "could not save unarchived WAL: take a new base backup".into(),
                 why.0,
             );
@@ -200,7 +200,7 @@ impl Driver {
             tokio::task::yield_now().await;
         }
         self.downstream.slots.checked = None;
-        self.note_found(
+        self.report.note_found(
             format!(
                 "{} WAL files were not archived when this node stopped being primary",
                 names.len()
@@ -228,7 +228,7 @@ impl Driver {
         let sql = "SELECT CASE WHEN current_setting('archive_mode') = 'off' \
             OR current_setting('archive_library', true) <> '' THEN '' \
             ELSE current_setting('archive_command') END";
-        let Ok(client) = self.client().await else { return };
+        let Ok(client) = self.connection.session().await else { return };
         let Ok(command) = client.query_one(sql, &[]).await.map(|row| row.get::<_, String>(0))
         else {
             return;

@@ -42,7 +42,7 @@ impl Driver {
         let restored = self.restore_standby(&settings, upstream, places, theirs).await;
         self.rebuilds.has_tried_repository = true;
         match &restored {
-            Ok(()) => self.note_found(
+            Ok(()) => self.report.note_found(
                 "this node needed new data".into(),
                 "restored from the backup repository".into(),
             ),
@@ -50,7 +50,7 @@ impl Driver {
                 let what =
                     format!("cannot restore this standby from a backup: {}", without_secrets(why));
                 tracing::warn!("{what}; cloning instead");
-                self.note_found(what, "cloning instead".into());
+                self.report.note_found(what, "cloning instead".into());
             }
         }
         restored.is_ok()
@@ -91,7 +91,7 @@ impl Driver {
             self.stop_gracefully().await?;
         }
         self.state(ResourceState::Rebuilding);
-        self.facts.trouble = "checking the backup repository".into();
+        self.report.facts.trouble = "checking the backup repository".into();
         self.tell().await;
         self.set_backlog_aside(history).await?;
         let (tool, label) = nearest_backup(&tool, &setup.region, &self.mark_wal(upstream).await?.1)
@@ -102,7 +102,7 @@ impl Driver {
         }
 
         // The primary and the repository both have everything, so the old data may go.
-        (self.resource.stopped, self.resource.position) = (None, None);
+        (self.report.resource.stopped, self.report.resource.position) = (None, None);
         self.tell().await;
         stage_old_data(data_dir, places, setup.programs.major)?;
         self.find_data();
@@ -184,7 +184,8 @@ impl Driver {
                     server.log.display()
                 ));
             }
-            self.facts.trouble = format!("replaying archived WAL: at {reached}, up to {last}");
+            self.report.facts.trouble =
+                format!("replaying archived WAL: at {reached}, up to {last}");
             self.tell().await;
         }
     }

@@ -12,7 +12,7 @@ use crate::agent::adapter::postgres::replication::slots;
 use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, failed, files};
 use crate::agent::machine::{Goal, Upstream};
-use crate::model::observation::{Found, ResourceState, StopEvidence};
+use crate::model::observation::{ResourceState, StopEvidence};
 use crate::model::{DataFound, Lsn, Position, TimelineHistory};
 use crate::os;
 
@@ -88,8 +88,11 @@ impl Driver {
     pub(crate) fn detect_writable_from_control_file(&mut self, admits: bool) {
         let Some((pid, _)) = &self.server.exit else { return };
         let current = admits || self.server.recovering == Some(*pid);
-        if current && !self.resource.writable && is_in_production(&self.setup.config.data_dir) {
-            self.resource.writable = true;
+        if current
+            && !self.report.resource.writable
+            && is_in_production(&self.setup.config.data_dir)
+        {
+            self.report.resource.writable = true;
             self.state(ResourceState::Primary);
         }
     }
@@ -109,8 +112,8 @@ impl Driver {
                 Err(error) => tracing::error!("{}: {error}", mark.display()),
             }
         }
-        let known = &self.resource.data;
-        self.resource.data = DataFound {
+        let known = &self.report.resource.data;
+        self.report.resource.data = DataFound {
             system: system_identifier(data_dir),
             line: files::newest_timeline(data_dir).map(|t| files::history(data_dir, t)),
             stray: mark.exists(),
@@ -125,7 +128,7 @@ impl Driver {
     pub(crate) fn note_flushed(&mut self, timeline: u32, inserted: Lsn, flushed: Lsn) {
         let before = self.downstream.inserted.replace(Position { timeline, lsn: inserted });
         if let Some(before) = before.filter(|b| b.timeline == timeline && b.lsn <= flushed) {
-            self.resource.data.flushed = Some(before);
+            self.report.resource.data.flushed = Some(before);
             self.take_fingerprint();
         }
     }
@@ -136,10 +139,10 @@ impl Driver {
         if mark.exists() {
             std::fs::remove_file(mark)?;
         }
-        self.resource.data.rebuilt += 1;
+        self.report.resource.data.rebuilt += 1;
         self.report_lost_slots();
-        (self.resource.data.flushed, self.resource.data.print) = (None, None);
-        self.resource.position = None;
+        (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);
+        self.report.resource.position = None;
         self.data.fingerprints.rebuilt(self.data.expected.borrow().print);
         self.find_data();
         Ok(())
@@ -157,7 +160,7 @@ impl Driver {
                 names.join(", ")
             );
             let done = "point their consumers at the primary, or recreate the slots here";
-            self.note_found(what, done.into());
+            self.report.note_found(what, done.into());
         }
     }
 
@@ -166,7 +169,7 @@ impl Driver {
     pub(crate) fn refuse_foreign(&mut self, upstream: Option<&Upstream>) -> Done {
         self.find_data();
         let expected = upstream.and_then(|u| u.system).or(self.data.expected.borrow().system);
-        let (Some(found), Some(expected)) = (self.resource.data.system, expected) else {
+        let (Some(found), Some(expected)) = (self.report.resource.data.system, expected) else {
             return Ok(());
         };
         if found == expected {
@@ -183,9 +186,9 @@ impl Driver {
                 looked: String::new(),
                 final_position: None,
             };
-            self.resource.deaf = true;
-            self.resource.writable = false;
-            self.resource.position = None;
+            self.report.resource.deaf = true;
+            self.report.resource.writable = false;
+            self.report.resource.position = None;
             self.state(ResourceState::Stopped(evidence));
         }
         failed(format!("{dir} holds {fault}"))
@@ -193,7 +196,7 @@ impl Driver {
 
     pub(crate) fn compared_with<'a>(&'a self, history: &'a TimelineHistory) -> Comparison<'a> {
         Comparison {
-            data: &self.resource.data,
+            data: &self.report.resource.data,
             is_own_wal: !self.data.fingerprints.unknown,
             history,
         }
@@ -203,7 +206,7 @@ impl Driver {
     /// true if the goal has to be reached again.
     pub(crate) async fn enforce_goal(&mut self, goal: &Goal) -> bool {
         match goal {
-            Goal::Standby { .. } if self.resource.writable => {
+            Goal::Standby { .. } if self.report.resource.writable => {
                 self.stop_rogue_primary(
                     "the server accepted writes without a lease (promoted or started \
                                  manually)",
@@ -220,8 +223,8 @@ impl Driver {
                 self.stop_unexpected_server(STARTED_BY_OTHERS).await;
                 false
             }
-            Goal::Primary { epoch, .. } if self.resource.writable => {
-                let found = self.facts.position.timeline;
+            Goal::Primary { epoch, .. } if self.report.resource.writable => {
+                let found = self.report.facts.position.timeline;
                 let accepted = self.data.expected.borrow().line.as_ref().map(|l| l.timeline);
                 let right = u64::from(found) == epoch.0 || accepted.is_none_or(|t| t == found);
                 if !right {
@@ -280,7 +283,7 @@ impl Driver {
         let data_dir = self.setup.config.data_dir.clone();
         self.find_data();
         let pardoned = self.data.expected.borrow().pardoned;
-        if self.resource.data.stray || pardoned || data_dir.join("backup_label").exists() {
+        if self.report.resource.data.stray || pardoned || data_dir.join("backup_label").exists() {
             return Ok(());
         }
         let (line, own) = {
@@ -301,7 +304,7 @@ impl Driver {
         let control = Control::read(&self.setup.programs, &data_dir).await?;
         // Use the timeline of the WAL, not of the last checkpoint, which can come minutes after a
         // promotion, whether automatic or manual.
-        let newest = self.resource.data.line.as_ref().map(|l| l.timeline);
+        let newest = self.report.resource.data.line.as_ref().map(|l| l.timeline);
         let wrote = own.is_some() && own == newest;
         if !control.was_standby() && !wrote {
             self.reject_local_data(format!(
@@ -318,67 +321,20 @@ impl Driver {
     pub(crate) fn reject_local_data(&mut self, why: String) {
         tracing::error!("{why}");
         self.mark_rogue_primary(&why);
-        self.note_found(why, "diverged WAL is saved when the node is rebuilt".into());
+        self.report.note_found(why, "diverged WAL is saved when the node is rebuilt".into());
         self.find_data();
     }
 
     pub(crate) async fn stop_unexpected_server(&mut self, why: &str) {
         tracing::error!("{why}: stopping the server");
-        self.resource.stopped = None;
-        self.note_running(why);
+        self.report.resource.stopped = None;
+        self.report.note_running(&self.setup, why);
         let failure = self.kill(&format!("stopped at once: {why}")).await.err();
         if let Some(failure) = &failure {
-            self.facts.trouble = format!("{why}, and the server cannot be stopped: {}", failure.0);
+            self.report.facts.trouble =
+                format!("{why}, and the server cannot be stopped: {}", failure.0);
         }
-        self.note_ended(failure.as_ref().map(|f| &f.0));
+        self.report.note_ended(failure.as_ref().map(|f| &f.0));
         self.find_data();
     }
-
-    /// Records the server before stopping it, because a new goal may interrupt the stop. A server
-    /// that cannot be stopped is found again at every poll, but recorded only once.
-    pub(crate) fn note_running(&mut self, why: &str) {
-        let timeline = files::newest_timeline(&self.setup.config.data_dir).unwrap_or_default();
-        let what = format!("{why}; timeline {timeline}");
-        let known = |f: &Found| f.what == what && f.done.starts_with(NOT_STOPPED);
-        if !self.facts.found.last().is_some_and(known) {
-            self.note_found(what, "stopping the server".into());
-        }
-    }
-
-    /// Updates the last finding with the result of the stop.
-    pub(crate) fn note_ended(&mut self, failure: Option<&String>) {
-        let done = match failure {
-            None => "stopped immediately; diverged WAL is saved when the node is rebuilt".into(),
-            Some(failure) => format!("{NOT_STOPPED}: {failure}"),
-        };
-        if let Some(found) = self.facts.found.last_mut().filter(|f| f.done != done) {
-            (found.at, found.done) = (os::wall(), done);
-        }
-    }
-
-    /// Adds a finding and the action taken to the report, from which they reach the audit log.
-    pub(crate) fn note_found(&mut self, what: String, done: String) {
-        let at = os::wall();
-        self.facts.found.push(Found { at, what, done, diverged: None, saved_in: None });
-        let surplus = self.facts.found.len().saturating_sub(FOUND_MAX);
-        self.facts.found.drain(..surplus);
-    }
-
-    /// Like `note_found`, but skips recent duplicates, so retries do not displace other findings.
-    pub(crate) fn note_found_once(&mut self, what: String, done: String) {
-        let lately = |f: &&Found| os::wall().0 - f.at.0 < DUPLICATE_WINDOW_MS;
-        let mut same = self.facts.found.iter().filter(|f| f.what == what && f.done == done);
-        if !same.any(|f| lately(&f)) {
-            self.note_found(what, done);
-        }
-    }
 }
-
-/// The prefix of a finding's action when the server could not be stopped.
-const NOT_STOPPED: &str = "NOT stopped";
-
-/// How long a repeated finding counts as a duplicate, in milliseconds.
-const DUPLICATE_WINDOW_MS: i64 = 3_600_000;
-
-/// The maximum number of findings in a report.
-const FOUND_MAX: usize = 8;

@@ -40,7 +40,7 @@ impl Driver {
             return Ok(vec![]);
         };
         withdraw(&self.setup.state_dir);
-        let running = sql::numbers(self.client().await?, &files::DEMANDED).await?;
+        let running = sql::numbers(self.connection.session().await?, &files::DEMANDED).await?;
         let mut lower = vec![];
         for (name, running) in files::DEMANDED.into_iter().zip(running) {
             if names.contains(name)
@@ -55,14 +55,14 @@ impl Driver {
     /// Returns once the server is a primary with the lower values.
     pub(super) async fn restart_and_promote(&mut self, epoch: Epoch, lowered: &[&str]) -> Done {
         tracing::info!("restarting before the promotion, to lower {}", lowered.join(", "));
-        let before = self.resource.clone();
+        let before = self.report.resource.clone();
         self.stop_gracefully().await?;
         self.hold_consumers();
         let pid = self.launch(None, Queries::AfterPromotion { lowered }).await?;
         // The WAL is unchanged, and so is what the voters were told about it.
-        self.resource.position = before.position;
-        self.resource.doubt = before.doubt;
-        self.resource.excluded = before.excluded;
+        self.report.resource.position = before.position;
+        self.report.resource.doubt = before.doubt;
+        self.report.resource.excluded = before.excluded;
         let data_dir = self.setup.config.data_dir.clone();
         let until = os::now() + PROMOTE_MAX;
         // From then on it has chosen its timeline, which a placeholder would mislead.
@@ -81,7 +81,7 @@ impl Driver {
         // As `pg_ctl promote` does. A later server removes the file when it starts.
         std::fs::write(data_dir.join("promote"), "")?;
         os::signal(pid, Signal::USR1);
-        while self.client().await.is_err() {
+        while self.connection.session().await.is_err() {
             self.pause_while_running(until).await?;
         }
         Ok(())

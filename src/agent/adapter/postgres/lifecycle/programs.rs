@@ -391,15 +391,20 @@ fn places() -> Vec<PathBuf> {
 mod tests {
     use super::*;
 
+    impl Programs {
+        pub(crate) fn sample(major: u32) -> Self {
+            Self {
+                directory: "/bin".into(),
+                mark: None,
+                surroundings: None,
+                major,
+                version: String::new(),
+            }
+        }
+    }
+
     fn of(state: &str) -> Programs {
-        let programs = Programs {
-            directory: "/bin".into(),
-            mark: None,
-            surroundings: None,
-            major: 15,
-            version: String::new(),
-        };
-        programs.of_agent(Path::new(state))
+        Programs::sample(15).of_agent(Path::new(state))
     }
 
     /// The `pg_rewind` of a killed agent must not keep writing while the next agent rebuilds.

@@ -22,22 +22,27 @@ impl Driver {
     /// Promotes in `epoch`: applies the synchronous set, opens the timeline with that number, and
     /// verifies both. On a primary, only applies the synchronous set.
     pub(crate) async fn promote(&mut self, epoch: Epoch, sync: &SyncSet) -> Done {
-        self.resource.replays_first = None;
+        self.report.resource.replays_first = None;
         if !self.adopt() {
             // The lease may not have been released yet, and that needs the evidence.
-            self.resource.stopped.take_if(|_| self.setup.ours.is_gone().is_none());
+            self.report.resource.stopped.take_if(|_| self.setup.ours.is_gone().is_none());
             return failed("the database is not running, so it cannot be promoted");
         }
-        self.resource.stopped = None;
+        self.report.resource.stopped = None;
         let names =
             |s: &SyncSet| (s.members.iter().map(|m| m.node.clone()).collect::<Vec<_>>(), s.k);
         let before = std::mem::replace(&mut self.downstream.sync, sync.clone());
         // Stays set across failures and retries, until a write is acknowledged under the new set.
         self.downstream.unproved_set |= names(&before) != names(sync);
         // A node that returns with a new identity has none of the commits it acknowledged before.
-        self.resource.backed &= before == *sync;
-        let recovery: bool =
-            self.client().await?.query_one("SELECT pg_is_in_recovery()", &[]).await?.get(0);
+        self.report.resource.backed &= before == *sync;
+        let recovery: bool = self
+            .connection
+            .session()
+            .await?
+            .query_one("SELECT pg_is_in_recovery()", &[])
+            .await?
+            .get(0);
         let data_dir = self.setup.config.data_dir.clone();
         self.server.promoting = recovery;
         if recovery {
@@ -74,7 +79,7 @@ impl Driver {
             if !recovery && told.elapsed() >= POLL_INTERVAL {
                 told = std::time::Instant::now();
                 self.tell().await;
-                if let Some(why) = sql::unreadable(self.client().await?).await? {
+                if let Some(why) = sql::unreadable(self.connection.session().await?).await? {
                     return failed(format!("configuration reloads have no effect: {why}"));
                 }
             }
@@ -87,7 +92,7 @@ impl Driver {
         }
         if let Some(before) = waited_for {
             let now = format!("commits now wait for {expected} instead of {before}");
-            self.note_found("the synchronous set was changed".to_owned(), now);
+            self.report.note_found("the synchronous set was changed".to_owned(), now);
         }
         if recovery {
             self.unblock_replay("this node is being promoted").await?;
@@ -96,18 +101,26 @@ impl Driver {
                     "replay was configured with a delay of {}",
                     self.upstream.replay_block.delay
                 );
-                self.note_found_once(what, "all WAL is replayed now for the promotion".into());
+                self.report
+                    .note_found_once(what, "all WAL is replayed now for the promotion".into());
             }
             let mut asked = os::now();
             let mut shown = asked;
             let mut furthest = Lsn(0);
             match self.take_lowering().await?.as_slice() {
-                [] => _ = self.client().await?.query_one("SELECT pg_promote(false)", &[]).await?,
+                [] => {
+                    _ = self
+                        .connection
+                        .session()
+                        .await?
+                        .query_one("SELECT pg_promote(false)", &[])
+                        .await?
+                }
                 lowered => self.restart_and_promote(epoch, lowered).await?,
             }
             loop {
                 let sql = "SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn()::text";
-                let row = self.client().await?.query_one(sql, &[]).await?;
+                let row = self.connection.session().await?.query_one(sql, &[]).await?;
                 if !row.get::<_, bool>(0) {
                     break;
                 }
@@ -115,11 +128,14 @@ impl Driver {
                 let replayed = replayed.and_then(|lsn| lsn.parse().ok()).unwrap_or(furthest);
                 if os::now().since(shown) >= REPLAY_REPORT_INTERVAL && replayed > furthest {
                     // All local WAL is replayed first, which can take minutes after a bulk load.
-                    let left =
-                        self.resource.position.map_or(0, |end| end.lsn.bytes_since(replayed));
+                    let left = self
+                        .report
+                        .resource
+                        .position
+                        .map_or(0, |end| end.lsn.bytes_since(replayed));
                     (shown, furthest) = (os::now(), replayed);
                     until = shown + PROMOTE_MAX;
-                    self.resource.replays_first = Some(left);
+                    self.report.resource.replays_first = Some(left);
                     self.tell().await;
                 }
                 if os::now() > until {
@@ -132,11 +148,11 @@ impl Driver {
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            self.resource.replays_first = None;
+            self.report.resource.replays_first = None;
             self.archiving.promoted = os::now();
             self.begin_watch(epoch).await;
         }
-        let Look::Primary(poll) = sql::look(self.client().await?).await? else {
+        let Look::Primary(poll) = sql::look(self.connection.session().await?).await? else {
             return failed("the server is in recovery again");
         };
         if recovery && u64::from(poll.timeline) != epoch.0 {
@@ -167,7 +183,7 @@ impl Driver {
         if recovery {
             self.check_after_promotion(&poll);
         }
-        self.resource.history = Some(history);
+        self.report.resource.history = Some(history);
         self.checks.liveness.expect_writes(true);
         // A server promoted under this set has acknowledged nothing under another.
         if self.downstream.unproved_set && !recovery {
@@ -181,7 +197,7 @@ impl Driver {
     /// because a promotion waits for it.
     async fn why_not_promoted(&mut self) -> String {
         let sql = "SELECT current_setting('recovery_end_command') <> ''";
-        let command = match self.client().await {
+        let command = match self.connection.session().await {
             Ok(client) => client.query_one(sql, &[]).await.is_ok_and(|row| row.get(0)),
             Err(_) => false,
         };
@@ -196,7 +212,7 @@ impl Driver {
 
     async fn sync_in_force(&mut self) -> Result<String, Failed> {
         let sql = "SELECT current_setting('synchronous_standby_names')";
-        Ok(self.client().await?.query_one(sql, &[]).await?.get(0))
+        Ok(self.connection.session().await?.query_one(sql, &[]).await?.get(0))
     }
 
     /// Waits until a changed synchronous set is in effect: every walsender has applied it and a
@@ -212,7 +228,7 @@ impl Driver {
                 return failed("the server exited while the synchronous set was being changed");
             }
             let named = |node: &NodeId| sync.members.iter().any(|m| m.node == *node);
-            let standbys = self.facts.standbys.iter().filter(|s| s.streams());
+            let standbys = self.report.facts.standbys.iter().filter(|s| s.streams());
             let taken_up = standbys
                 .into_iter()
                 .all(|s| (s.sync_state != "async") == (named(&s.node) && sync.k > 0));
@@ -223,7 +239,7 @@ impl Driver {
                     "a WAL sender has not applied"
                 };
                 let what = format!("{who} the changed synchronous set within {PROMOTE_MAX}");
-                self.note_found_once(what, "the new set is not relied on until then".into());
+                self.report.note_found_once(what, "the new set is not relied on until then".into());
             }
             match &mut write {
                 None if taken_up => {
@@ -238,7 +254,7 @@ impl Driver {
                     // The write is still waiting for a standby; keep waiting for it.
                     Err(sql::LookError::Silent) => write = None,
                     Err(error) => {
-                        self.facts.trouble =
+                        self.report.facts.trouble =
                             format!("test write under the changed synchronous set failed: {error}");
                         write = None;
                     }

@@ -50,7 +50,7 @@ impl Driver {
     ) -> Result<Reached, Failed> {
         let data_dir = self.setup.config.data_dir.clone();
         if self.rebuilds.rewinding.is_some() {
-            self.resource.deaf = upstream.is_none();
+            self.report.resource.deaf = upstream.is_none();
             if let Err(why) = self.end_rewind().await {
                 tracing::warn!("pg_rewind did not complete: {}; the node must be cloned", why.0);
             }
@@ -58,7 +58,7 @@ impl Driver {
         let runs = self.adopt() && !self.kill_if_data_dir_moved().await;
         if !runs {
             // A stopped server receives no WAL, even if it then fails to start.
-            self.resource.deaf = upstream.is_none();
+            self.report.resource.deaf = upstream.is_none();
             self.carry_on_exchange().await?;
         }
         if files::has_data(&data_dir) {
@@ -106,10 +106,10 @@ impl Driver {
 
     fn wait_for_data(&mut self) {
         self.find_data();
-        self.resource.position = None;
-        self.facts.position = Default::default();
-        self.resource.stopped = None;
-        self.resource.writable = false;
+        self.report.resource.position = None;
+        self.report.facts.position = Default::default();
+        self.report.resource.stopped = None;
+        self.report.resource.writable = false;
         self.state(ResourceState::Stopped(StopEvidence {
             at: os::wall(),
             how: StopEvidence::NOTHING.into(),
@@ -149,7 +149,7 @@ impl Driver {
     async fn attach(&mut self, upstream: Option<&Upstream>) -> Result<Reached, Failed> {
         // Check before any WAL is received: a new goal may have interrupted the start.
         self.stop_if_data_replaced().await?;
-        if let Err(error) = self.client().await {
+        if let Err(error) = self.connection.session().await {
             // Not consistent yet, perhaps because it needs WAL that only the upstream has.
             if let Some(upstream) = upstream.filter(|u| u.history.is_some()) {
                 self.reload(self.settings(Some(upstream)))?;
@@ -160,12 +160,12 @@ impl Driver {
             return Err(error.into());
         }
         self.server.starting.reset_stall_timer();
-        let client = self.client().await?;
+        let client = self.connection.session().await?;
         let recovery: bool = client.query_one("SELECT pg_is_in_recovery()", &[]).await?.get(0);
         if !recovery {
             // The server is primary without a lease, so stop it. If this node did not open its
             // timeline, also mark it as a rogue primary.
-            let timeline = sql::timeline(self.client().await?).await?;
+            let timeline = sql::timeline(self.connection.session().await?).await?;
             if self.data.expected.borrow().own == Some(timeline) {
                 self.kill("ran as primary without a lease").await?;
             } else {
@@ -177,9 +177,9 @@ impl Driver {
             }
             return failed("the server ran as primary without a lease; stopped");
         }
-        self.resource.stopped = None;
-        self.resource.writable = false;
-        self.resource.deaf = false;
+        self.report.resource.stopped = None;
+        self.report.resource.writable = false;
+        self.report.resource.deaf = false;
         self.checks.liveness.expect_writes(false);
         match upstream {
             None => self.cut().await.map(|()| Reached::Goal),
@@ -194,12 +194,12 @@ impl Driver {
         if self.upstream.without_upstream.is_some()
             && self.upstream.without_upstream == self.server.exit.as_ref().map(|(pid, _)| *pid)
         {
-            self.resource.deaf = true;
+            self.report.resource.deaf = true;
             self.tell().await;
             return Ok(());
         }
         let since = os::now().since(self.server.since);
-        if self.facts.state == ResourceState::Starting && since > START_MAX {
+        if self.report.facts.state == ResourceState::Starting && since > START_MAX {
             self.kill("it recovers, and may receive from a former holder").await?;
         }
         Ok(())
@@ -253,7 +253,7 @@ impl Driver {
             if let Err(failure) =
                 self.terminate_replay_blockers("this standby must acknowledge commits").await
             {
-                self.note(failure.0);
+                self.report.note(failure.0);
             }
         }
     }
@@ -320,7 +320,7 @@ impl Driver {
     /// WAL from the archive may not be replayed yet.
     pub(crate) fn stop_receiving_wal(&mut self) -> Result<bool, Failed> {
         self.upstream.following = None;
-        self.facts.receiving_from = None;
+        self.report.facts.receiving_from = None;
         let tail = self.close_archive()?;
         self.reload(self.settings(None))?;
         Ok(tail)
@@ -334,7 +334,7 @@ impl Driver {
         let began = os::now();
         let mut written = began;
         loop {
-            let client = self.client().await?;
+            let client = self.connection.session().await?;
             let poll = sql::look_standby(client).await?;
             self.stop_if_promoted(&poll).await?;
             // Once this session sees the empty setting, the postmaster has signalled every process.
@@ -371,7 +371,7 @@ impl Driver {
             }
             if !cut
                 && since > DETACH_TIMEOUT
-                && let Some(line) = sql::unreadable(self.client().await?).await?
+                && let Some(line) = sql::unreadable(self.connection.session().await?).await?
             {
                 // Reloads have no effect, and the server acknowledges its upstream's commits as
                 // long as it runs.
@@ -380,11 +380,15 @@ impl Driver {
                     "{line}; the server was killed, and starts again once that is fixed"
                 ));
             }
-            if cut && poll.receiver.is_none() && !self.resource.deaf && since > DETACH_TIMEOUT {
+            if cut
+                && poll.receiver.is_none()
+                && !self.report.resource.deaf
+                && since > DETACH_TIMEOUT
+            {
                 // The end of WAL is unknown until replay finishes, which may be blocked. But the
                 // standby certainly acknowledges no commits.
-                self.resource.deaf = true;
-                self.note(format!(
+                self.report.resource.deaf = true;
+                self.report.note(format!(
                     "the end of WAL is unknown until replay finishes (now at {})",
                     poll.replayed
                 ));
@@ -420,7 +424,7 @@ impl Driver {
     /// Kills the server and removes a partially received segment, if there is one. A promotion or
     /// restart would otherwise end recovery before the known end of WAL.
     async fn discard_partial_segment(&mut self, replayed: Lsn) -> Done {
-        let Some(line) = self.resource.data.line.clone() else { return Ok(()) };
+        let Some(line) = self.report.resource.data.line.clone() else { return Ok(()) };
         let from = Position { timeline: line.timeline_at(replayed), lsn: replayed };
         let data_dir = self.setup.config.data_dir.clone();
         if super::partial_wal::partial_first_segment(&data_dir, &line, from).is_none() {
@@ -452,7 +456,7 @@ impl Driver {
         self.upstream.following = Some(upstream.clone());
         self.reload_if_new(self.settings(Some(upstream)))?;
         if joined {
-            let poll = sql::look_standby(self.client().await?).await?;
+            let poll = sql::look_standby(self.connection.session().await?).await?;
             self.upstream.joining = poll.receiver.map(|receiver| (receiver, os::now()));
         }
         Ok(Reached::Goal)
@@ -463,7 +467,7 @@ impl Driver {
         let began = os::now();
         loop {
             let tail = self.archive_may_run();
-            let client = self.client().await?;
+            let client = self.connection.session().await?;
             let poll = sql::look_standby(client).await?;
             self.stop_if_promoted(&poll).await?;
             if (poll.exhausted || (poll.received.is_some() && !tail))

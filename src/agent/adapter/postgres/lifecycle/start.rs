@@ -74,7 +74,7 @@ impl Driver {
                     return failed(format!("{NOT_STARTED}: {last}"));
                 }
                 () = tokio::time::sleep(Duration::from_millis(10)) => {
-                    let enters = self.client().await.is_ok();
+                    let enters = self.connection.session().await.is_ok();
                     // Check before the server reports anything, and before it streams much WAL.
                     self.stop_if_data_replaced().await?;
                     if enters {
@@ -141,7 +141,7 @@ impl Driver {
         let locale = locale_variables(&self.users_value("lc_messages").await?);
         self.state(ResourceState::Starting);
         // The end of WAL is unknown until the new server reports it.
-        (self.resource.stopped, self.resource.position) = (None, None);
+        (self.report.resource.stopped, self.report.resource.position) = (None, None);
         let log = self.log_path();
         // Mode 0600: the log contains statements and their data.
         let file = std::fs::OpenOptions::new().create(true).append(true).mode(0o600).open(&log);

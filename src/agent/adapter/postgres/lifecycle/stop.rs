@@ -85,7 +85,7 @@ impl Driver {
     /// is renamed.
     pub(crate) fn watch(&mut self, pid: u32) -> bool {
         self.server.exit = os::watch_exit(pid).map(|gone| (pid, gone));
-        self.resource.ended = false;
+        self.report.resource.ended = false;
         self.watch_files();
         self.checks.liveness.start(
             pid,
@@ -128,7 +128,7 @@ impl Driver {
         if self.kill("its data directory was moved or removed").await.is_err() {
             self.state(ResourceState::Hung);
         }
-        self.facts.trouble = format!(
+        self.report.facts.trouble = format!(
             "{data_dir} was renamed, replaced or removed while the server was running; the server \
              was killed"
         );
@@ -144,7 +144,7 @@ impl Driver {
         let ended = tokio::task::spawn_blocking(move || server.kill(until)).await?;
         ended.map_err(Failed)?;
         if foreign.is_some() {
-            self.note_found(
+            self.report.note_found(
                 STARTED_BY_OTHERS.into(),
                 "killed before the agent started its own server".into(),
             );
@@ -194,10 +194,10 @@ impl Driver {
 
     /// Reports a primary's exit early: its standbys need not wait for the stop evidence.
     async fn report_exit(&mut self) {
-        if self.resource.writable
+        if self.report.resource.writable
             && self.server.exit.as_ref().is_some_and(|(_, gone)| *gone.borrow())
         {
-            self.resource.ended = true;
+            self.report.resource.ended = true;
             self.tell().await;
         }
     }
@@ -236,7 +236,7 @@ impl Driver {
     /// stop`, a systemd unit), so that the data loss of a failover is known.
     fn note_clean_end(&mut self) {
         let end = clean_end(&self.setup.config.data_dir);
-        let Some((end, found)) = end.zip(self.resource.stopped.clone()) else { return };
+        let Some((end, found)) = end.zip(self.report.resource.stopped.clone()) else { return };
         // A process that had to be killed, or a server started since, may have written more WAL.
         if found.killed == 0 && self.setup.ours.is_gone().is_some() {
             let found = Stopped { killed: 0, looked: found.looked };
@@ -245,23 +245,23 @@ impl Driver {
     }
 
     pub(crate) fn forget_server(&mut self) {
-        self.client = None;
+        self.connection.close();
         self.server.exit = None;
         self.server.recovering = None;
-        self.resource.ended = false;
-        self.resource.replays_first = None;
+        self.report.resource.ended = false;
+        self.report.resource.replays_first = None;
         self.checks.liveness.stop();
         self.rest.note(false);
         self.settings.managed.unfilled_until = os::now();
         self.archiving.backlog.interrupt();
-        self.facts.refuses.clear();
+        self.report.facts.refuses.clear();
         self.upstream.following = None;
-        (self.resource.backed, self.resource.followers) = (false, vec![]);
-        self.resource.stalls.clear();
-        self.facts.standbys.clear();
-        self.facts.receiving_from = None;
-        self.facts.check = CheckTimes::default();
-        self.facts.sessions = 0;
+        (self.report.resource.backed, self.report.resource.followers) = (false, vec![]);
+        self.report.resource.stalls.clear();
+        self.report.facts.standbys.clear();
+        self.report.facts.receiving_from = None;
+        self.report.facts.check = CheckTimes::default();
+        self.report.facts.sessions = 0;
         self.upstream.replay_block =
             crate::agent::adapter::postgres::monitor::readiness::ReplayBlock::default();
         self.downstream.slots.forget_server();
@@ -273,20 +273,20 @@ impl Driver {
     /// Kills all processes of this node's server. The evidence is that none remains and that
     /// nothing answers in its place.
     pub(crate) async fn kill(&mut self, how: &str) -> Done {
-        if self.resource.stopped.is_some() && self.setup.ours.is_gone().is_some() {
+        if self.report.resource.stopped.is_some() && self.setup.ours.is_gone().is_some() {
             return Ok(());
         }
-        let started = self.resource.stopped.is_some()
+        let started = self.report.resource.stopped.is_some()
             && os::postmaster(&self.setup.config.data_dir).is_some();
         if started {
-            self.note_running(STARTED_BY_OTHERS);
+            self.report.note_running(&self.setup, STARTED_BY_OTHERS);
         }
         let server = self.setup.ours.clone();
         let until = os::now() + Span::secs(5);
         let ended = tokio::task::spawn_blocking(move || server.kill(until)).await?;
         self.forget_server();
         if started {
-            self.note_ended(ended.as_ref().err());
+            self.report.note_ended(ended.as_ref().err());
         }
         self.stopped(how, ended.map_err(Failed)?, None);
         Ok(())
@@ -305,17 +305,18 @@ impl Driver {
             final_position,
             looked: found.looked,
         };
-        self.resource.writable = false;
-        self.resource.position = final_position;
-        self.resource.history = None;
+        self.report.resource.writable = false;
+        self.report.resource.position = final_position;
+        self.report.resource.history = None;
         // Clear these only now: until the stop is proven, the lease holder keeps renewing and would
         // withdraw its durability warning.
-        (self.resource.doubt, self.resource.excluded) = (None, vec![]);
-        self.facts.strain.late_poll = false;
+        (self.report.resource.doubt, self.report.resource.excluded) = (None, vec![]);
+        self.report.facts.strain.late_poll = false;
         self.downstream.inserted = None;
         self.find_data();
-        self.resource.newest_timeline = self.resource.data.line.as_ref().map(|l| l.timeline);
-        self.resource.stopped = Some(evidence.clone());
+        self.report.resource.newest_timeline =
+            self.report.resource.data.line.as_ref().map(|l| l.timeline);
+        self.report.resource.stopped = Some(evidence.clone());
         self.state(ResourceState::Stopped(evidence));
     }
 
@@ -339,7 +340,7 @@ impl Driver {
             )
             .await;
         }
-        self.client = None;
+        self.connection.close();
         let Some(pid) = self.server.exit.as_ref().map(|(pid, _)| *pid) else {
             return self.kill("kill").await;
         };
@@ -366,7 +367,7 @@ impl Driver {
                 () = has_sent_all(all_senders, &directory, pid) => {}
             }
             // Report early, so the standbys are detached while the server frees its memory.
-            self.resource.ended = self.resource.writable;
+            self.report.resource.ended = self.report.resource.writable;
             self.tell().await;
             self.exited().await;
         };
@@ -395,7 +396,7 @@ impl Driver {
         if cut_short {
             how = "fast; its archiver was not waited for";
             let ready = files::unarchived(&directory);
-            self.note_found(
+            self.report.note_found(
                 format!("archive_command hung during shutdown: {} files not archived", ready.len()),
                 format!(
                     "stopped without waiting; files from {} onward are archived when the server \

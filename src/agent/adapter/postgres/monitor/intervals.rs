@@ -210,7 +210,7 @@ impl Driver {
             events.zip(self.checks.schedule.polled_at).filter(|_| self.rest.is_on())
         {
             let mut longest = self.checks.schedule.idle_interval_max(self.setup.write_checks);
-            if self.resource.writable && self.downstream.sync.k == 0 {
+            if self.report.resource.writable && self.downstream.sync.k == 0 {
                 longest = longest.min(ASYNCHRONOUS_INTERVAL_MAX);
             }
             let missed = checked + longest.std();
@@ -218,7 +218,7 @@ impl Driver {
                 () = tokio::time::sleep_until(missed) => {}
                 () = events.next() => {}
                 // The write finished after the last poll, and lease renewal needs it reported.
-                () = self.checks.liveness.has_written_since(self.resource.write_ok) => {}
+                () = self.checks.liveness.has_written_since(self.report.resource.write_ok) => {}
             }
             tokio::time::sleep(SETTLES.max(POLL_INTERVAL.saturating_sub(checked.elapsed()))).await;
             return events.forget();
@@ -277,22 +277,22 @@ impl Driver {
     /// Chooses the polling pace after a poll, once the goal has been reached.
     pub(crate) fn note_pace(&mut self, goal: &Goal) {
         let streams = match goal {
-            Goal::Standby { upstream: Some(_), .. } => self.facts.receiving_from.is_some(),
+            Goal::Standby { upstream: Some(_), .. } => self.report.facts.receiving_from.is_some(),
             _ => true,
         };
         let steady = matches!(
-            self.facts.state,
+            self.report.facts.state,
             ResourceState::Standby | ResourceState::Primary | ResourceState::Stopped(_)
         );
         let quiet = steady
             && streams
             && !self.checks.liveness.is_unhealthy()
-            && self.facts.trouble.is_empty()
-            && self.facts.setback.is_none()
-            && self.resource.doubt.is_none()
+            && self.report.facts.trouble.is_empty()
+            && self.report.facts.setback.is_none()
+            && self.report.resource.doubt.is_none()
             && self.is_unhindered();
         let now = os::now();
-        let at = self.facts.position.lsn;
+        let at = self.report.facts.position.lsn;
         let idle = self.checks.schedule.has_checks_only(now, at, self.setup.write_checks);
         self.checks.schedule.record_poll(now, at, quiet);
         let rests = idle

@@ -24,6 +24,7 @@ use tokio::sync::{Notify, watch};
 
 use super::progress::{Awaited, Progress};
 use crate::agent::adapter::Rest;
+use crate::agent::adapter::postgres::connection::LastLogin;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql;
 use crate::agent::adapter::postgres::sql::{LookError, QUERY_TIMEOUT};
@@ -197,8 +198,7 @@ pub(crate) struct LivenessMonitor {
     /// Whether the server is primary, and so gets write checks.
     writes: Arc<AtomicBool>,
     since: Option<Timestamp>,
-    /// When the driver's last successful connection attempt began.
-    let_in: Option<Timestamp>,
+    pub(crate) last_login: LastLogin,
     steady: Arc<SteadyFlag>,
     pub(crate) progress: Progress,
 }
@@ -294,12 +294,8 @@ impl LivenessMonitor {
         if let Some(task) = self.task.take() {
             task.abort();
         }
-        (self.signs, self.since, self.let_in) = (None, None, None);
-    }
-
-    /// Records that a connection attempt begun at `asked` succeeded.
-    pub(crate) fn record_connection(&mut self, asked: Timestamp) {
-        self.let_in = Some(asked);
+        (self.signs, self.since) = (None, None);
+        self.last_login.send_replace(None);
     }
 
     /// Turns the write checks on or off.
@@ -311,7 +307,7 @@ impl LivenessMonitor {
     /// The results of the latest health checks.
     pub(crate) fn signs(&self) -> Liveness {
         let signs = self.signs.as_ref().map(|signs| signs.borrow().clone()).unwrap_or_default();
-        signs.since(self.let_in)
+        signs.since(*self.last_login.borrow())
     }
 
     /// A receiver that is notified of each round of checks; `None` unless the server is primary.

@@ -24,7 +24,7 @@ impl Driver {
     pub(crate) fn note_standby(&mut self, poll: &StandbyLook, certain: bool) -> Option<Position> {
         let lsn = poll.received.unwrap_or_default().max(poll.replayed);
         self.find_data();
-        let line = self.resource.data.line.clone().unwrap_or_default();
+        let line = self.report.resource.data.line.clone().unwrap_or_default();
         let place = |lsn| Position { timeline: line.timeline_at(lsn), lsn };
         let mut position = certain.then_some(place(lsn));
         // Replayed WAL has been flushed, and ends at a record boundary.
@@ -39,7 +39,7 @@ impl Driver {
                 let gone = missed.filter(|at| *at >= poll.replayed);
                 position = gone.map(|at| wal_records::last_end(here, replayed, at));
                 if let Some((at, end)) = gone.zip(position) {
-                    self.note(format!(
+                    self.report.note(format!(
                         "WAL was received up to {lsn}, but from {at} onward it is missing from \
                          pg_wal and was not replayed: this node's WAL ends at {end}"
                     ));
@@ -54,37 +54,38 @@ impl Driver {
             let flushed = poll.received.filter(|_| poll.syncs).unwrap_or_default();
             let ends = wal_records::last_end(&self.setup.config.data_dir, from, flushed);
             self.data.fingerprints.ends = Some(ends);
-            self.resource.data.flushed = Some(ends);
+            self.report.resource.data.flushed = Some(ends);
             // Drop an end of WAL from an earlier poll. The high-water mark follows the flushed
             // position, so a stale end would make valid data look like an older copy.
-            self.resource.position = self.resource.position.filter(|end| *end >= ends);
+            self.report.resource.position =
+                self.report.resource.position.filter(|end| *end >= ends);
             self.compare_log(replayed);
             self.take_fingerprint();
         }
         if certain {
-            self.resource.position = position.filter(|_| poll.syncs);
+            self.report.resource.position = position.filter(|_| poll.syncs);
         }
-        self.facts.unsynced = !poll.syncs;
-        self.facts.position = position.unwrap_or(place(lsn));
-        self.facts.flushed = lsn;
-        self.facts.replayed = poll.replayed;
-        self.facts.upstream_age = poll.upstream_age;
-        self.facts.sessions = poll.sessions;
+        self.report.facts.unsynced = !poll.syncs;
+        self.report.facts.position = position.unwrap_or(place(lsn));
+        self.report.facts.flushed = lsn;
+        self.report.facts.replayed = poll.replayed;
+        self.report.facts.upstream_age = poll.upstream_age;
+        self.report.facts.sessions = poll.sessions;
         let is_connected = |pid: &u32| {
             poll.streaming || self.upstream.stall.has_streamed(*pid) && self.is_upstream_busy()
         };
         let receiver = poll.receiver.filter(is_connected);
         let streams = self.upstream.stall.sees(receiver, os::now()) || self.is_renaming_receiver();
-        self.facts.receiving_from =
+        self.report.facts.receiving_from =
             self.upstream.following.as_ref().filter(|_| streams).map(|u| u.node.clone());
-        self.facts.standbys.clear();
-        self.facts.lock_waits.clone_from(&self.upstream.replay_block.wait);
+        self.report.facts.standbys.clear();
+        self.report.facts.lock_waits.clone_from(&self.upstream.replay_block.wait);
         // Streaming is covered by the lag check. A detached standby that knows its end of WAL is
         // ready for promotion.
         let ready = poll.streaming || poll.received.is_some() || poll.exhausted;
         let live = Some(poll.took);
         let ready = ready.then_some(poll.took);
-        self.facts.check = CheckTimes { live, ready, deep: None };
+        self.report.facts.check = CheckTimes { live, ready, deep: None };
         self.state(ResourceState::Standby);
         position
     }
@@ -94,17 +95,17 @@ impl Driver {
         self.find_data();
         self.note_flushed(poll.timeline, poll.inserted, poll.flushed);
         self.checks.liveness.progress.note_flushed(poll.flushed);
-        self.facts.position = position;
-        (self.facts.flushed, self.facts.replayed) = (poll.flushed, poll.written);
-        self.facts.sync_setting.clone_from(&poll.moving.sync);
-        self.facts.sessions = poll.sessions;
-        self.facts.standbys.clone_from(&poll.standbys);
-        self.facts.lock_waits = poll.lock_waits.as_deref().cloned();
-        self.facts.unsynced = false;
-        self.facts.receiving_from = None;
-        self.facts.upstream_age = None;
-        self.resource.writable = true;
-        self.resource.position = Some(position);
+        self.report.facts.position = position;
+        (self.report.facts.flushed, self.report.facts.replayed) = (poll.flushed, poll.written);
+        self.report.facts.sync_setting.clone_from(&poll.moving.sync);
+        self.report.facts.sessions = poll.sessions;
+        self.report.facts.standbys.clone_from(&poll.standbys);
+        self.report.facts.lock_waits = poll.lock_waits.as_deref().cloned();
+        self.report.facts.unsynced = false;
+        self.report.facts.receiving_from = None;
+        self.report.facts.upstream_age = None;
+        self.report.resource.writable = true;
+        self.report.resource.position = Some(position);
         self.state(ResourceState::Primary);
     }
 
@@ -119,10 +120,10 @@ impl Driver {
     /// connections fail.
     fn apply_liveness(&mut self) {
         let signs = self.checks.liveness.signs();
-        self.facts.refuses = signs.refuses;
+        self.report.facts.refuses = signs.refuses;
         if signs.silent_since.is_some() {
-            self.facts.check = CheckTimes::default();
-            self.note(format!("new connections fail: {}", self.facts.refuses));
+            self.report.facts.check = CheckTimes::default();
+            self.report.note(format!("new connections fail: {}", self.report.facts.refuses));
         }
     }
 
@@ -133,7 +134,7 @@ impl Driver {
         let started = os::now();
         let poll = self.poll_now().await;
         let took = os::now().since(started);
-        self.facts.check =
+        self.report.facts.check =
             CheckTimes { live: poll.is_ok().then_some(took), ..CheckTimes::default() };
         // A starting server has not written its state to the control file yet.
         let admits = matches!(
@@ -145,36 +146,36 @@ impl Driver {
                 self.checks.schedule.note_loaded(started, poll.loaded);
                 let received = poll.received.is_some() && !self.archive_may_run();
                 self.note_standby(poll, poll.exhausted || received);
-                self.resource.writable = false;
+                self.report.resource.writable = false;
                 self.server.recovering = self.server.exit.as_ref().map(|(pid, _)| *pid);
                 self.check_standby(poll).await;
             }
             Ok(Look::Primary(poll)) => {
                 self.checks.schedule.note_loaded(started, poll.loaded);
                 self.note_primary(poll);
-                self.resource.written = Some((self.facts.position, started));
-                self.facts.check.ready = Some(took);
-                self.facts.check.deep = self.write_latency();
+                self.report.resource.written = Some((self.report.facts.position, started));
+                self.report.facts.check.ready = Some(took);
+                self.report.facts.check.deep = self.write_latency();
                 self.check_primary(poll).await;
             }
             // The server responds, so it is not hung. Keep the last state until it accepts
             // connections again.
             Err(error @ LookError::Answered { .. }) => {
-                self.client = None;
+                self.connection.close();
                 // The time of the last message from the upstream is now unknown.
-                self.facts.upstream_age = None;
-                self.facts.check.live = Some(took);
+                self.report.facts.upstream_age = None;
+                self.report.facts.check.live = Some(took);
                 if let LookError::Answered { code, .. } = error
                     && let Some(state) =
-                        state_after_error_reply(&self.facts.state, &self.server.seen, code)
+                        state_after_error_reply(&self.report.facts.state, &self.server.seen, code)
                 {
                     self.state(state);
                 }
-                self.note(error.to_string());
+                self.report.note(error.to_string());
             }
             Err(error) => {
-                self.note(error.to_string());
-                self.client = None;
+                self.report.note(error.to_string());
+                self.connection.close();
                 // The Unix socket may be gone while the TCP port still responds.
                 let lately = self
                     .checks
@@ -186,7 +187,8 @@ impl Driver {
                     matches!(error, LookError::Said(_)) && (lately || self.rest.is_on());
                 if !port_answers {
                     // Whether it is streaming is unknown too.
-                    (self.facts.receiving_from, self.facts.upstream_age) = (None, None);
+                    (self.report.facts.receiving_from, self.report.facts.upstream_age) =
+                        (None, None);
                     self.state(ResourceState::Hung);
                 }
             }
@@ -199,14 +201,14 @@ impl Driver {
     }
 
     async fn poll_now(&mut self) -> Result<Look, LookError> {
-        let client = match self.client.clone().filter(|client| !client.is_closed()) {
+        let client = match self.connection.current() {
             Some(client) => client,
             None => {
                 let config = self.setup.config.clone();
                 let began = os::now();
                 let client =
                     self.while_progressing(Awaited::Connection, Session::connect(&config)).await?;
-                self.keep_client(client, began).clone()
+                self.connection.keep(client, began).clone()
             }
         };
         self.while_progressing(Awaited::Backend(client.pid), Box::pin(sql::look(&client))).await
@@ -228,12 +230,12 @@ impl Driver {
                 return Err(LookError::Silent);
             }
             if wait.is_overdue() {
-                self.facts.check.live = Some(wait.elapsed());
-                self.facts.upstream_age = None;
+                self.report.facts.check.live = Some(wait.elapsed());
+                self.report.facts.upstream_age = None;
                 self.warn_if_unmonitored(&LookError::Silent);
                 self.apply_liveness();
-                if self.facts.refuses.is_empty() {
-                    self.facts.refuses = format!("poll: {}", LookError::Silent);
+                if self.report.facts.refuses.is_empty() {
+                    self.report.facts.refuses = format!("poll: {}", LookError::Silent);
                 }
                 self.tell().await;
             }

@@ -17,10 +17,8 @@ use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, rebuild, settings, sql};
 use crate::agent::machine::Goal;
 use crate::model::backoff::Backoff;
-use crate::model::observation::Certificate;
-use crate::model::observation::LockWaits;
-use crate::model::readiness::Sender;
-use crate::model::readiness::{ArchiveFails, Held, Reach, Serving};
+use crate::model::observation::{Certificate, LockWaits};
+use crate::model::readiness::{ArchiveFails, Held, Reach, Sender, Serving};
 use crate::model::text::counted;
 use crate::model::{NodeId, Span, Timestamp};
 use crate::os;
@@ -258,7 +256,7 @@ impl Driver {
         Serving {
             age: Some(Span::secs(age)),
             held: held.filter(|h| !h.by.is_empty()),
-            apply_delay: if self.resource.writable {
+            apply_delay: if self.report.resource.writable {
                 String::new()
             } else {
                 self.upstream.replay_block.delay.clone()
@@ -321,7 +319,7 @@ impl Driver {
             self.tell().await;
         }
         let major = self.setup.programs.major;
-        if self.client().await.is_err() {
+        if self.connection.session().await.is_err() {
             return;
         }
         if self.list_slots(true).await.is_ok() {
@@ -330,40 +328,41 @@ impl Driver {
         if let Err(failure) = self.keep_slots().await {
             tracing::debug!("cannot maintain the replication slots for the peers: {}", failure.0);
         }
-        if let Ok(client) = self.client().await
+        if let Ok(client) = self.connection.session().await
             && let Ok(unreadable) = sql::unreadable(client).await
         {
             self.settings.unreadable = unreadable.unwrap_or_default();
         }
-        if let Ok(client) = self.client().await
+        if let Ok(client) = self.connection.session().await
             && let Ok(rule) = sql::unreadable_rule(client).await
         {
             self.settings.unreadable_rule = rule.unwrap_or_default();
         }
         let (config, peers) = (self.setup.config.clone(), self.setup.default_sync.len());
-        if let Ok(client) = self.client().await
+        if let Ok(client) = self.connection.session().await
             && let Ok(awaiting) = pending::inspect(client, &config, major, peers).await
         {
             self.settings.pending = awaiting;
         }
-        if let Ok(client) = self.client().await
+        if let Ok(client) = self.connection.session().await
             && let Ok(file) = sql::certificate(client).await
         {
             self.checks.certificates = self.certificates_of(&file);
         }
-        if let Ok(client) = self.client().await
+        if let Ok(client) = self.connection.session().await
             && let Ok(offers) = sql::offers(client).await
         {
             self.settings.offers = Some(offers);
         }
         let exists = "SELECT FROM pg_database WHERE datname = $1::text::name";
-        if let Ok(client) = self.client().await
+        if let Ok(client) = self.connection.session().await
             && let Ok(rows) = client.query(exists, &[&config.database]).await
         {
             self.settings.missing_database =
                 if rows.is_empty() { config.database } else { String::new() };
         }
-        let rows = async { self.client().await.ok()?.query(SENDERS, &[]).await.ok() }.await;
+        let rows =
+            async { self.connection.session().await.ok()?.query(SENDERS, &[]).await.ok() }.await;
         self.downstream.senders = rows.map(|rows| {
             rows.iter().map(|row| Sender { name: row.get(0), is_encrypted: row.get(1) }).collect()
         });
@@ -375,12 +374,12 @@ impl Driver {
         let asked = self.checks.collations.0;
         if major >= 15
             && asked.is_none_or(|at| now.since(at) >= COLLATIONS_INTERVAL)
-            && let Ok(client) = self.client().await
+            && let Ok(client) = self.connection.session().await
             && let Ok(differ) = sql::collations(client).await
         {
             self.checks.collations = (Some(now), differ);
         }
-        if let Ok(client) = self.client().await
+        if let Ok(client) = self.connection.session().await
             && let Ok(databases) = sql::read_only_databases(client).await
         {
             self.settings.monitor.read_only = databases;
@@ -407,7 +406,7 @@ impl Driver {
         let fixed = |s: &&settings::Setting| s.kind == settings::Kind::Fixed && s.is_of_words();
         let rows: Vec<_> = settings::known(self.setup.programs.major).filter(fixed).collect();
         let names: Vec<&str> = rows.iter().map(|s| s.name).collect();
-        let Ok(client) = self.client().await else { return };
+        let Ok(client) = self.connection.session().await else { return };
         let Ok(found) = sql::of_files(client, &names).await else { return };
         let mut overruled = vec![];
         for (name, value, place) in found {
@@ -418,7 +417,7 @@ impl Driver {
             let what = format!("{name} = {value} is set in {place}");
             if !self.settings.overruled.contains(&what) {
                 let wanted = row.wanted(&self.setup.config);
-                self.note_found(
+                self.report.note_found(
                     what.clone(),
                     format!("overridden: the server runs with {wanted} ({})", row.why),
                 );
@@ -462,7 +461,7 @@ impl Driver {
         self.upstream.replay_block.wait = None;
         if poll.paused {
             let control = Control::read(&self.setup.programs, &self.setup.config.data_dir).await?;
-            let here = sql::numbers(self.client().await?, &DEMANDED).await?;
+            let here = sql::numbers(self.connection.session().await?, &DEMANDED).await?;
             let short: Vec<String> = DEMANDED
                 .iter()
                 .zip(here)
@@ -478,7 +477,7 @@ impl Driver {
             return Ok((by, hint, false));
         }
         if poll.conflicts {
-            let holders = sql::holders(self.client().await?).await?;
+            let holders = sql::holders(self.connection.session().await?).await?;
             let (by, hint) = held_by_sessions(&holders, &me, &mut self.upstream.replay_block.wait);
             return Ok((by, hint, false));
         }
@@ -504,9 +503,9 @@ impl Driver {
         self.upstream.replay_block = ReplayBlock::default();
         self.server.restarts.count(RESTART_BACKOFF, now);
         if let Err(failure) = &stopped {
-            self.note(format!("the server could not be stopped: {}", failure.0));
+            self.report.note(format!("the server could not be stopped: {}", failure.0));
         }
-        self.note_found(
+        self.report.note_found(
             format!("replay stopped: {by}"),
             "restarted with the settings that the WAL requires".into(),
         );
@@ -526,10 +525,10 @@ impl Driver {
         }
         self.server.restarts.count(RESTART_BACKOFF, now);
         if let Err(failure) = self.kill("it refused every new connection").await {
-            self.note(format!("the server could not be stopped: {}", failure.0));
+            self.report.note(format!("the server could not be stopped: {}", failure.0));
         }
         let what = format!("the server refused every new connection ({})", signs.refuses);
-        self.note_found(what, "restarted".into());
+        self.report.note_found(what, "restarted".into());
         true
     }
 
@@ -539,9 +538,9 @@ impl Driver {
             return Ok(());
         }
         if self.upstream.replay_block.paused && !self.upstream.replay_block.fatal {
-            sql::resume_replay(self.client().await?).await?;
+            sql::resume_replay(self.connection.session().await?).await?;
             tracing::warn!("replay was paused: resumed because {why}");
-            self.note_found("replay was paused".into(), format!("resumed because {why}"));
+            self.report.note_found("replay was paused".into(), format!("resumed because {why}"));
         }
         self.terminate_replay_blockers(why).await
     }
@@ -549,16 +548,16 @@ impl Driver {
     /// Terminates the sessions that block replay. A promotion itself ends a pause or an apply
     /// delay.
     pub(crate) async fn terminate_replay_blockers(&mut self, why: &str) -> Done {
-        let holders = sql::holders(self.client().await?).await?;
+        let holders = sql::holders(self.connection.session().await?).await?;
         if holders.is_empty() {
             return Ok(());
         }
         let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
-        sql::end_sessions(self.client().await?, &pids).await?;
+        sql::end_sessions(self.connection.session().await?, &pids).await?;
         let who: Vec<String> = holders.into_iter().map(|h| h.who).collect();
         let what = format!("{} sessions blocked replay: {}", who.len(), who.join("; "));
         tracing::warn!("{what}: terminated because {why}");
-        self.note_found(what, format!("terminated because {why}"));
+        self.report.note_found(what, format!("terminated because {why}"));
         Ok(())
     }
 }

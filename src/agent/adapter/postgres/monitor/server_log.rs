@@ -86,7 +86,7 @@ impl Driver {
             ),
             Err(error) => format!("could not save them in {}: {error}", kept.display()),
         };
-        self.note_found(
+        self.report.note_found(
             format!("a rebuild replaces the server logs in {}", directory.display()),
             done,
         );

@@ -49,10 +49,12 @@ impl Driver {
     pub(crate) fn tend_test_writes(&mut self) {
         let rounds = self.checks.liveness.rounds_as_primary();
         let writer = &mut self.checks.test_writer;
-        let is_full = matches!(self.facts.blocked, Some(Blocked::Full { .. }));
-        writer.may_connect.store(self.client.is_some() && !is_full, Ordering::Relaxed);
+        let is_full = matches!(self.report.facts.blocked, Some(Blocked::Full { .. }));
+        writer.may_connect.store(self.connection.is_kept() && !is_full, Ordering::Relaxed);
         match rounds {
-            Some(rounds) if writer.task.is_none() && self.facts.state == ResourceState::Primary => {
+            Some(rounds)
+                if writer.task.is_none() && self.report.facts.state == ResourceState::Primary =>
+            {
                 writer.log.begin(os::now());
                 let writes = Writes {
                     config: self.setup.config.clone(),

@@ -124,14 +124,14 @@ impl Driver {
     /// Fingerprints the WAL at the flushed position, once a second while it advances.
     pub(crate) fn take_fingerprint(&mut self) {
         let now = os::now();
-        let data = &self.resource.data;
+        let data = &self.report.resource.data;
         if let Some(flushed) = data.flushed
             && data.print.is_none_or(|fingerprint| fingerprint.at != flushed)
             && now.since(self.data.fingerprints.taken) >= INTERVAL
         {
             self.data.fingerprints.taken = now;
             let fingerprint = take(&self.setup.config.data_dir, flushed);
-            self.resource.data.print = fingerprint.or(self.resource.data.print);
+            self.report.resource.data.print = fingerprint.or(self.report.resource.data.print);
         }
     }
 
@@ -139,13 +139,13 @@ impl Driver {
     pub(crate) fn compare_log(&mut self, replayed: Position) {
         let server = self.server.exit.as_ref().map(|(pid, _)| *pid);
         let Some(had) = self.data.expected.borrow().print else { return };
-        let line = self.resource.data.line.as_ref();
+        let line = self.report.resource.data.line.as_ref();
         // Shorter WAL (an older copy) and another timeline (foreign data) are reported elsewhere.
         let comparable = line.is_some_and(|l| l.continues(had.at)) && replayed.lsn >= had.at.lsn;
         if server.is_none()
             || self.data.fingerprints.compared == server
             || !comparable
-            || self.resource.data.stray
+            || self.report.resource.data.stray
         {
             return;
         }
@@ -176,7 +176,7 @@ impl Driver {
         if std::mem::replace(&mut self.data.fingerprints.judged, found) != found {
             // These positions described the previous data.
             (self.data.fingerprints.ends, self.data.fingerprints.gap) = (None, None);
-            (self.resource.data.flushed, self.resource.data.print) = (None, None);
+            (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);
         }
     }
 

@@ -61,7 +61,7 @@ impl Driver {
     pub(crate) async fn clone_from(&mut self, upstream: &Upstream) -> Done {
         self.rebuilds.rule.check().map_err(Failed)?;
         self.state(ResourceState::Rebuilding);
-        self.facts.trouble = format!("cloning from {}", upstream.node);
+        self.report.facts.trouble = format!("cloning from {}", upstream.node);
         self.tell().await;
         self.setup.programs.end_leftovers().await.map_err(Failed)?;
         let data_dir = self.setup.config.data_dir.clone();
@@ -251,15 +251,15 @@ impl Driver {
         if self.server.exit.is_none() {
             return;
         }
-        let shown = (self.facts.state.clone(), self.facts.since);
+        let shown = (self.report.facts.state.clone(), self.report.facts.since);
         self.inspect().await;
-        if self.resource.writable {
+        if self.report.resource.writable {
             self.stop_rogue_primary(
                 "the server accepted writes without a lease (promoted manually during a rebuild)",
             )
             .await;
         }
-        (self.facts.state, self.facts.since) = shown;
+        (self.report.facts.state, self.report.facts.since) = shown;
     }
 
     /// Runs a program, reports its progress, and returns its output.
@@ -286,7 +286,7 @@ impl Driver {
                     Box::pin(self.poll_during_rebuild()).await;
                     let line = lines.borrow_and_update().clone();
                     let passed = os::now().since(began);
-                    self.facts.trouble = match progress(&line, passed) {
+                    self.report.facts.trouble = match progress(&line, passed) {
                         Some(progress) => format!("{doing}: {progress}"),
                         None if line.is_empty() => doing.to_owned(),
                         None => format!("{doing}: {line}"),

@@ -125,7 +125,7 @@ impl Driver {
             let gone = directory.with_file_name("removed");
             if std::fs::rename(directory, &gone).is_ok() {
                 let limit = limit >> 20;
-                self.note_found(
+                self.report.note_found(
                     format!("saved diverged WAL exceeded forks_max_mb ({limit} MiB)"),
                     format!("removed the oldest copy: {name}, saved at {}", kept.rfc3339()),
                 );
@@ -149,9 +149,14 @@ impl Driver {
     ) -> Done {
         let data_dir = &self.setup.config.data_dir.clone();
         for timeline in files::timelines(data_dir).into_iter().filter(|t| *t != history.timeline) {
-            let began = || self.resource.data.line.as_ref().and_then(|own| own.began_at(timeline));
+            let began =
+                || self.report.resource.data.line.as_ref().and_then(|own| own.began_at(timeline));
             let from = history.left_at(timeline).or_else(began).unwrap_or(Lsn(0));
-            let end = end_of(timeline, self.resource.data.line.as_ref(), self.resource.position);
+            let end = end_of(
+                timeline,
+                self.report.resource.data.line.as_ref(),
+                self.report.resource.position,
+            );
             // A timeline that this node left where the cluster did has nothing of its own.
             let start = Position { timeline, lsn: from };
             if end == Some(from) && last_end(data_dir, start, Lsn(u64::MAX)) == start {
@@ -193,13 +198,13 @@ impl Driver {
              {range}; {segments} WAL file(s) in {}, quorate diverged-wal show)",
             directory.display()
         );
-        self.note_found_once(what, done.clone());
+        self.report.note_found_once(what, done.clone());
         let start = crate::model::Position { timeline, lsn: from };
         let diverged = crate::agent::adapter::postgres::monitor::wal_records::commits(
             &self.setup.config.data_dir,
             start,
         );
-        if let Some(found) = self.facts.found.iter_mut().rfind(|found| found.done == done) {
+        if let Some(found) = self.report.facts.found.iter_mut().rfind(|found| found.done == done) {
             (found.diverged, found.saved_in) = (diverged, Some(directory.display().to_string()));
         }
     }
@@ -230,7 +235,7 @@ impl Driver {
     /// Saves the WAL of a rogue primary's timeline, which a rebuild would erase although its number
     /// also appears in the cluster's history.
     pub(crate) fn save_rogue_wal(&mut self, control: &Control) -> Done {
-        let Some(line) = self.resource.data.line.clone() else { return Ok(()) };
+        let Some(line) = self.report.resource.data.line.clone() else { return Ok(()) };
         let from = line.left.last().map_or(Lsn(0), |(_, at)| *at);
         let dir = &self.setup.config.data_dir;
         let segment_bytes = control.segment_bytes;
@@ -238,7 +243,8 @@ impl Driver {
             self.diverged_wal_directory(bytes_of(dir, line.timeline, from, segment_bytes))?;
         let (directory, count) = keep(dir, &diverged, line.timeline, from, segment_bytes)?;
         tracing::warn!("saved {count} WAL segments of a rogue timeline in {}", directory.display());
-        let end = self.resource.position.filter(|p| p.timeline == line.timeline).map(|p| p.lsn);
+        let end =
+            self.report.resource.position.filter(|p| p.timeline == line.timeline).map(|p| p.lsn);
         self.note_diverged_wal(line.timeline, from, end, &directory, count);
         Ok(())
     }

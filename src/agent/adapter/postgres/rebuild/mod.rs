@@ -36,7 +36,7 @@ impl Driver {
     /// Creates an empty database with `initdb`.
     pub(super) async fn init(&mut self) -> Done {
         self.state(ResourceState::Rebuilding);
-        self.facts.trouble.clear();
+        self.report.facts.trouble.clear();
         self.tell().await;
         let config = self.setup.config.clone();
         tracing::info!("initializing a new database in {}", config.data_dir.display());
@@ -139,8 +139,8 @@ impl Driver {
         self.setup.programs.end_leftovers().await.map_err(Failed)?;
         self.checkpoint_at(upstream).await?;
         self.state(ResourceState::Rebuilding);
-        self.facts.trouble = format!("rewinding to follow {}", upstream.node);
-        self.resource.stopped = None;
+        self.report.facts.trouble = format!("rewinding to follow {}", upstream.node);
+        self.report.resource.stopped = None;
         self.tell().await;
         self.find_data();
         self.save_diverged_wal(history, control)?;
@@ -168,7 +168,8 @@ impl Driver {
         // If the data was replaced in the meantime, it must be checked before it is overwritten.
         self.require_same_files(&self.setup.config.data_dir)?;
         tracing::warn!("pg_rewind failed: {}; cloning instead", why.0);
-        self.note_found_once(format!("pg_rewind failed: {}", why.0), "cloning instead".into());
+        self.report
+            .note_found_once(format!("pg_rewind failed: {}", why.0), "cloning instead".into());
         self.clone_from(upstream)
             .await
             .map_err(|also| Failed(format!("{}; cloning {}: {}", why.0, upstream.node, also.0)))

@@ -69,7 +69,7 @@ impl Driver {
                     let line = clone::progress(&line, passed).unwrap_or(line);
                     let doing = format!("rewinding to follow {}", rewinding.from);
                     let message = if line.is_empty() { doing } else { format!("{doing}: {line}") };
-                    self.facts.trouble = message;
+                    self.report.facts.trouble = message;
                     self.tell().await;
                     let running = self.setup.programs.running();
                     if still.look(&running, 1, os::now()) > STALL_TIMEOUT {

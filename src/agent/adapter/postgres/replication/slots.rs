@@ -140,7 +140,7 @@ impl Driver {
     /// The number of streaming peers, excluding logical consumers and the user's own receivers.
     fn peers_streaming(&self) -> usize {
         let is_peer = |s: &&StandbyFacts| s.streams() && self.setup.default_sync.contains(&s.node);
-        self.facts.standbys.iter().filter(is_peer).count()
+        self.report.facts.standbys.iter().filter(is_peer).count()
     }
 
     /// Whether logical consumers wait for other standbys than those that stream.
@@ -162,13 +162,14 @@ impl Driver {
         {
             return Ok(());
         }
-        let mut slots = sql::slots(self.client().await?, major).await?;
+        let mut slots = sql::slots(self.connection.session().await?, major).await?;
         slots.iter_mut().for_each(|slot| slot.carried |= copies::is_usable(&data_dir, &slot.name));
         (self.downstream.slots.all, self.downstream.slots.listed) = (slots, (os::now(), changed));
         // The same interval restarts a subscription that fails.
-        if self.resource.writable
+        if self.report.resource.writable
             && !self
-                .client()
+                .connection
+                .session()
                 .await?
                 .query("SELECT FROM pg_subscription LIMIT 1", &[])
                 .await?
@@ -199,14 +200,14 @@ impl Driver {
 
     /// Creates missing slots, advances each to its peer's flush position, and drops obsolete ones.
     pub(crate) async fn keep_slots(&mut self) -> Done {
-        let found = sql::kept_slots(self.client().await?).await?;
+        let found = sql::kept_slots(self.connection.session().await?).await?;
         // pg_wal may be on a separate disk.
         let disk = os::disk(&self.setup.config.data_dir.join("pg_wal"));
         let names: Vec<(NodeId, String)> =
             self.slot_names().into_iter().map(|(node, name)| (node.clone(), name)).collect();
         let has_node = |slot: &Kept| names.iter().any(|(_, name)| *name == slot.name);
         for slot in found.iter().filter(|slot| is_obsolete(slot, has_node(slot))) {
-            sql::drop_slot(self.client().await?, &slot.name).await?;
+            sql::drop_slot(self.connection.session().await?, &slot.name).await?;
         }
         let mut kept = BTreeSet::new();
         for (node, name) in names.clone() {
@@ -216,16 +217,18 @@ impl Driver {
             let flushed = self.downstream.peer_receivers.borrow().get(&node).map(|w| w.flushed);
             match upkeep(found.iter().find(|slot| slot.name == name), flushed, disk) {
                 Upkeep::Keep => {}
-                Upkeep::Advance(to) => sql::move_slot(self.client().await?, &name, to).await?,
+                Upkeep::Advance(to) => {
+                    sql::move_slot(self.connection.session().await?, &name, to).await?
+                }
                 Upkeep::Release => {
                     let what = format!("{node} is lagging and disk space is low");
                     let done = "WAL is no longer retained for it: without an archive it must be \
                                 cloned again";
-                    self.note_found_once(what, done.into());
-                    sql::move_slot(self.client().await?, &name, Lsn(u64::MAX)).await?;
+                    self.report.note_found_once(what, done.into());
+                    sql::move_slot(self.connection.session().await?, &name, Lsn(u64::MAX)).await?;
                 }
                 Upkeep::Create => {
-                    let made = sql::make_slot(self.client().await?, &name).await;
+                    let made = sql::make_slot(self.connection.session().await?, &name).await;
                     let before = self.downstream.slots.trouble.remove(&node);
                     if let Err(why) = made {
                         let words =
@@ -234,7 +237,7 @@ impl Driver {
                             tracing::warn!("{words}");
                         }
                         self.downstream.slots.trouble.insert(node, words.clone());
-                        self.note(words);
+                        self.report.note(words);
                         continue;
                     }
                 }
@@ -250,11 +253,11 @@ impl Driver {
     }
 
     async fn update_slot_sync(&mut self, found: &[Kept]) -> Done {
-        let client = self.client().await?;
+        let client = self.connection.session().await?;
         let (carries, waited_for) =
             (sql::carries_slots(client).await?, sql::waited_for(client).await?);
         self.downstream.slots.carries = carries;
-        let active = found.iter().filter(|s| s.active && self.resource.writable);
+        let active = found.iter().filter(|s| s.active && self.report.resource.writable);
         let active: Vec<&str> = active.map(|s| s.name.as_str()).collect();
         let server = are_ours(&waited_for);
         self.downstream.slots.receiving = active.len();
@@ -274,7 +277,7 @@ impl Driver {
 
     fn apply_slot_settings(&mut self) -> Done {
         let upstream = self.upstream.following.clone();
-        if upstream.is_some() || self.resource.writable {
+        if upstream.is_some() || self.report.resource.writable {
             let mut moving = self.settings(upstream.as_ref());
             moving.retry =
                 self.settings.managed.written().and_then(|own| own.retry.clone()).or(moving.retry);
@@ -290,14 +293,14 @@ impl Driver {
     async fn drop_stale_failover_slots(&mut self, upstream: &Upstream) -> Done {
         let there =
             self.downstream.peer_receivers.borrow().get(&upstream.node).map(|w| w.logical.clone());
-        let left = sql::slots_of_before(self.client().await?).await?;
+        let left = sql::slots_of_before(self.connection.session().await?).await?;
         for name in left.iter().filter(|n| there.as_ref().is_some_and(|there| there.contains(n))) {
             tracing::info!(
                 "slot {name} has moved to {}: dropping the local slot to synchronize \
                             it again",
                 upstream.node
             );
-            sql::drop_slot(self.client().await?, name).await?;
+            sql::drop_slot(self.connection.session().await?, name).await?;
         }
         Ok(())
     }

@@ -220,7 +220,7 @@ impl Driver {
         }
         self.upstream.stall.asked_at = Some(now);
         if let Err(failure) = self.refresh_conninfo(upstream) {
-            self.note(format!("primary_conninfo could not be updated: {}", failure.0));
+            self.report.note(format!("primary_conninfo could not be updated: {}", failure.0));
         }
         let gone = self.is_gone(upstream).await;
         if gone.is_ok() {
@@ -228,7 +228,7 @@ impl Driver {
             // reachable, a long query or a pause does no harm and is left alone.
             let why = "the standby cannot otherwise follow its upstream";
             if let Err(failure) = self.unblock_replay(why).await {
-                self.note(format!("could not unblock replay: {}", failure.0));
+                self.report.note(format!("could not unblock replay: {}", failure.0));
             }
         }
         match gone {
@@ -239,7 +239,7 @@ impl Driver {
                     None => self.receiver_error(&self.upstream.stall.log).await,
                 };
                 if !message.is_empty() {
-                    self.note(format!("not streaming from {}: {message}", upstream.node));
+                    self.report.note(format!("not streaming from {}: {message}", upstream.node));
                 }
                 // It learnt of a timeline whose promotion was cut short. A running server follows only
                 // that one's descendants, but a starting one takes the newest history.
@@ -248,7 +248,7 @@ impl Driver {
             }
             Ok(true) => self.recover_missing_wal(upstream).await,
             Err(failure) => {
-                self.note(format!("not streaming from {}: {}", upstream.node, failure.0));
+                self.report.note(format!("not streaming from {}: {}", upstream.node, failure.0));
                 false
             }
         }
@@ -273,18 +273,18 @@ impl Driver {
     async fn is_gone(&mut self, upstream: &Upstream) -> Result<bool, Failed> {
         let data_dir = self.setup.config.data_dir.clone();
         let control = Control::read(&self.setup.programs, &data_dir).await?;
-        let answer = self.ask(upstream, self.facts.position, control.segment_bytes).await?;
+        let answer = self.ask(upstream, self.report.facts.position, control.segment_bytes).await?;
         if answer.system != control.system {
             return Err(Failed(format!(
                 "the upstream belongs to another cluster (system identifier {}, local {})",
                 answer.system, control.system
             )));
         }
-        Ok(!answer.has && answer.end >= self.facts.position.lsn)
+        Ok(!answer.has && answer.end >= self.report.facts.position.lsn)
     }
 
     async fn recover_missing_wal(&mut self, upstream: &Upstream) -> bool {
-        let replayed = self.facts.replayed;
+        let replayed = self.report.facts.replayed;
         self.reread_restore_command().await;
         let fetching = Fetching::look(&self.setup.state_dir);
         if self.archiving.archive.exists()
@@ -304,9 +304,9 @@ impl Driver {
         tracing::warn!(
             "{} no longer has the WAL after {}: cloning from that node",
             upstream.node,
-            self.facts.position
+            self.report.facts.position
         );
-        self.note_found_once(
+        self.report.note_found_once(
             format!("{} no longer has the WAL that this node needs", upstream.node),
             "cloning instead".into(),
         );
@@ -321,7 +321,7 @@ impl Driver {
         let ordered = self.upstream.following.clone();
         let reloaded = closed.and_then(|()| self.reload(self.settings(ordered.as_ref())));
         if let Err(failure) = reloaded {
-            self.note(format!("could not stop restoring from the archive: {}", failure.0));
+            self.report.note(format!("could not stop restoring from the archive: {}", failure.0));
         }
     }
 

@@ -15,8 +15,6 @@ use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
 use crate::agent::adapter::postgres::archive::Archive;
 use crate::agent::adapter::postgres::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog};
 use crate::agent::adapter::postgres::monitor::commit_waits::CommitWaits;
-use crate::agent::adapter::postgres::monitor::commit_waits::WAIT_MAX;
-use crate::agent::adapter::postgres::replication::receivers::Connection;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{LookError, PrimaryLook, StandbyLook};
@@ -25,7 +23,7 @@ use crate::agent::adapter::stalls::Stalls;
 use crate::agent::machine::{Goal, Upstream};
 use crate::model::loss::Suspicion;
 use crate::model::observation::{Blocked, StandbyFacts};
-use crate::model::{Epoch, Lsn, NodeId, Span, Timestamp};
+use crate::model::{Epoch, Lsn, Span, Timestamp};
 use crate::os;
 
 const WARNING_FILE: &str = "doubt.json";
@@ -48,8 +46,6 @@ const UNFILLED_MAX: Span = Span::secs(2);
 /// Zero-filling stays on with fewer free bytes than this: running out of disk space while writing
 /// to an unfilled segment stops the server.
 const UNFILLED_MIN_FREE_BYTES: u64 = 2 << 30;
-/// How long a notice, such as one about a reverted setting, stays on the screen.
-const NOTED_MAX: Span = Span::secs(12);
 
 /// The state used to compare the server's settings with the desired ones.
 #[derive(Debug, Default)]
@@ -76,7 +72,6 @@ pub(crate) struct SettingsMonitor {
     whole: bool,
     /// Cancelled synchronous-replication waits since the promotion; `None` if unknown.
     pub(crate) cancelled: Option<u32>,
-    noted: (String, Timestamp),
 }
 
 impl Driver {
@@ -91,7 +86,7 @@ impl Driver {
             Err(problem) => {
                 tracing::error!("{problem}");
                 let done = "a restore_command from ALTER SYSTEM is lost; set it again";
-                self.note_found(problem.to_string(), done.into());
+                self.report.note_found(problem.to_string(), done.into());
                 Archive { tail: true, ..Archive::default() }
             }
         };
@@ -181,7 +176,7 @@ impl Driver {
         self.settings.monitor.backing = CatchUp::default();
         self.settings.monitor.stalls = Stalls::default();
         self.settings.monitor.waits = CommitWaits::default();
-        self.resource.backed = false;
+        self.report.resource.backed = false;
         self.settings.monitor.log = ServerLog::default();
         (self.settings.monitor.counted, self.settings.monitor.whole) = (0, true);
         self.locate_server_log().await;
@@ -202,7 +197,7 @@ impl Driver {
         if !wrong.is_empty()
             && self.settings.monitor.doubt.see(&Sample { wrong, ..Sample::default() })
         {
-            self.publish_durability_warning(self.resource.excluded.clone());
+            self.publish_durability_warning(self.report.resource.excluded.clone());
         }
     }
 
@@ -223,7 +218,7 @@ impl Driver {
     pub(crate) async fn track_sessions(&mut self, poll: &StandbyLook) {
         // The saved state applies even if the query fails.
         self.publish_standby_warning();
-        let Ok(client) = self.client().await else { return };
+        let Ok(client) = self.connection.session().await else { return };
         let Ok(own) = overrides::own_settings(client).await else { return };
         let (wrong, listed) =
             own_settings(&own, self.setup.synchronous_standbys, &self.unsynchronised());
@@ -247,8 +242,8 @@ impl Driver {
         // primary.
         let open = self.setup.synchronous_standbys > 0 && self.settings.monitor.taken_up.is_open();
         let open = open.then(|| Suspicion { why: SYNC_INACTIVE_WARNING.into(), own_log: false });
-        self.resource.standing = self.settings.monitor.standing.suspicion().or(open);
-        self.resource.excluded = self.settings.monitor.outside.names();
+        self.report.resource.standing = self.settings.monitor.standing.suspicion().or(open);
+        self.report.resource.excluded = self.settings.monitor.outside.names();
     }
 
     /// Whether commits should wait for standbys but might not.
@@ -260,7 +255,7 @@ impl Driver {
     async fn waited_for(&mut self, whose: Option<Vec<RoleAndDatabase>>, sight: &Sample) -> Sample {
         let mut sight = sight.clone();
         if let Some(whose) = whose
-            && let Ok(client) = self.client().await
+            && let Ok(client) = self.connection.session().await
             && let Ok(oldest) = overrides::oldest_of(client, &whose).await
         {
             let (since, which) = oldest.unzip();
@@ -296,14 +291,14 @@ impl Driver {
             }];
             self.settings.monitor.doubt.see(&Sample { wrong, ..Sample::default() });
         }
-        self.inherit_sessions(self.resource.excluded.clone());
+        self.inherit_sessions(self.report.resource.excluded.clone());
     }
 
     /// Publishes the durability warning. It is saved first, so that a restarted agent still reports
     /// it.
     fn publish_durability_warning(&mut self, excluded: Vec<String>) {
         let found = self.settings.monitor.doubt.suspicion();
-        if found != self.resource.doubt {
+        if found != self.report.resource.doubt {
             match found.as_ref().map(|f| &f.why) {
                 Some(why) => tracing::warn!("durability warning: {why}"),
                 None => tracing::info!("durability warning cleared"),
@@ -323,9 +318,9 @@ impl Driver {
             // Not fatal: the voters also persist the warning.
             tracing::error!("{}: {error}", path.display());
         }
-        self.resource.doubt = found;
-        self.facts.strain.late_poll = self.settings.monitor.doubt.is_late_poll();
-        self.resource.excluded = excluded;
+        self.report.resource.doubt = found;
+        self.report.facts.strain.late_poll = self.settings.monitor.doubt.is_late_poll();
+        self.report.resource.excluded = excluded;
     }
 
     pub(crate) async fn check_standby(&mut self, poll: &StandbyLook) {
@@ -346,13 +341,13 @@ impl Driver {
         self.update_replay_block(poll).await;
         self.run_periodic_checks().await;
         if !poll.syncs {
-            self.note(
+            self.report.note(
                 "fsync is off: the flush position of this server cannot be trusted; restart it \
                  through the agent"
                     .into(),
             );
         }
-        self.forget_note();
+        self.report.forget_note();
     }
 
     /// Raises a durability warning if the primary serves clients while the agent's polls fail,
@@ -362,7 +357,7 @@ impl Driver {
         let alive = ok.max(self.checks.liveness.progress.last());
         let SettingsMonitor { unmonitored, doubt, .. } = &mut self.settings.monitor;
         if unmonitored.miss(os::now(), error, alive, doubt) {
-            let excluded = self.resource.excluded.clone();
+            let excluded = self.report.resource.excluded.clone();
             self.publish_durability_warning(excluded);
         }
     }
@@ -375,7 +370,7 @@ impl Driver {
             &self.unsynchronised(),
             &self.agent_role_and_database(),
         );
-        wrong.extend(self.unverified_connections(poll).await.iter().map(strange));
+        wrong.extend(self.unverified_connections(poll).await);
         if let Some(ordered) = ordered.filter(|o| *o != poll.moving.sync) {
             wrong.push(Wrong {
                 what: format!(
@@ -392,7 +387,7 @@ impl Driver {
         self.check_commits_wait(&poll.moving.sync).await;
         let open = self.is_open();
         if let Some(first) = wrong.first() {
-            self.note(first.what.clone());
+            self.report.note(first.what.clone());
         }
         let sight = Sample {
             now: poll.clock,
@@ -411,11 +406,11 @@ impl Driver {
         let excluded = self.settings.monitor.outside.names();
         let sight = self.waited_for(self.settings.monitor.doubt.waits_for(), &sight).await;
         let SettingsMonitor { unmonitored, doubt, .. } = &mut self.settings.monitor;
-        if unmonitored.answer(poll, &sight, doubt) || excluded != self.resource.excluded {
+        if unmonitored.answer(poll, &sight, doubt) || excluded != self.report.resource.excluded {
             self.publish_durability_warning(excluded);
         }
         // A set that is not in effect has not acknowledged anything yet.
-        self.resource.backed = !open
+        self.report.resource.backed = !open
             && poll.moving.sync == sync_setting(&self.downstream.sync)
             && self.settings.monitor.backing.see(
                 os::now(),
@@ -423,25 +418,25 @@ impl Driver {
                 &poll.standbys,
                 poll.end,
             );
-        self.resource.followers = followers(&poll.standbys);
+        self.report.resource.followers = followers(&poll.standbys);
         let members = self.downstream.sync.members.iter().map(|member| member.node.clone());
         let (SettingsMonitor { waits, stalls, .. }, now) = (&mut self.settings.monitor, os::now());
         waits.see(now, poll, &self.downstream.sync);
-        self.resource.stalls =
+        self.report.resource.stalls =
             stalls.see(now, members, waits.acknowledged(&poll.standbys), poll.flushed);
         self.check_blocked_writes(poll);
         self.count_cancelled(poll).await;
         self.run_periodic_checks().await;
-        self.forget_note();
+        self.report.forget_note();
     }
 
     /// The connections that could acknowledge commits under a member's name but are not verified as
     /// that member.
-    async fn unverified_connections(&mut self, poll: &PrimaryLook) -> Vec<Connection> {
+    async fn unverified_connections(&mut self, poll: &PrimaryLook) -> Vec<Wrong> {
         let now = os::now();
         let words = self.downstream.peer_receivers.borrow().clone();
         self.downstream.receivers.flushed = poll.flushed;
-        let strange = self.downstream.receivers.see(
+        let unverified = self.downstream.receivers.see(
             now,
             &self.downstream.sync,
             &poll.guarded.receivers,
@@ -451,7 +446,7 @@ impl Driver {
             // The send fails only if the runtime is gone, in which case the process is exiting.
             let _ = self.out.send(crate::agent::adapter::postgres::Seen::Asks(node)).await;
         }
-        strange
+        unverified.iter().map(strange).collect()
     }
 
     /// The role and database of the agent's session, whose overrides affect the values that it
@@ -475,12 +470,13 @@ impl Driver {
             let (has, wanted) = (without_secrets(has), without_secrets(wanted));
             let words = format!("{name} was {has:?} instead of {wanted:?}: reverted");
             tracing::warn!("{words}");
-            self.note(words);
-            self.note_found(format!("{name} was {has:?} instead of {wanted:?}"), "reverted".into());
+            self.report.note(words);
+            self.report
+                .note_found(format!("{name} was {has:?} instead of {wanted:?}"), "reverted".into());
         }
         let moving = Moving { restore: self.restore_command(), ..ordered };
         if let Err(failure) = self.reload(moving) {
-            self.note(format!("could not revert managed settings: {}", failure.0));
+            self.report.note(format!("could not revert managed settings: {}", failure.0));
         }
     }
 
@@ -535,13 +531,13 @@ impl Driver {
             && let Some(ordered) = self.settings.managed.written().filter(stands).cloned()
             && let Err(failure) = self.reload(Moving { unfilled: false, ..ordered })
         {
-            self.note(format!("could not restore wal_init_zero: {}", failure.0));
+            self.report.note(format!("could not restore wal_init_zero: {}", failure.0));
         }
     }
 
     /// Records a new `restore_command` from the user, which the agent wraps from now on.
     async fn record_restore_command(&mut self, command: &str) {
-        let source = match self.client().await {
+        let source = match self.connection.session().await {
             Ok(client) => sql::source_of(client, "restore_command").await.unwrap_or_default(),
             Err(_) => return,
         };
@@ -553,19 +549,19 @@ impl Driver {
         let shown = without_secrets(command);
         tracing::info!("restore_command {shown:?} now runs through the agent's wrapper");
         if let Err(error) = self.archiving.archive.save(&self.setup.state_dir) {
-            self.note(format!("could not save restore_command: {error}"));
+            self.report.note(format!("could not save restore_command: {error}"));
         }
     }
 
     /// Rereads `restore_command` from the user's files. They may have changed since the start, and
     /// the agent's own line hides their value.
     pub(crate) async fn reread_restore_command(&mut self) {
-        let Ok(client) = self.client().await else { return };
+        let Ok(client) = self.connection.session().await else { return };
         let Ok(file) = sql::restore_command_of_files(client).await else { return };
         if !archive::is_wrapper(&file) && self.archiving.archive.file != file {
             self.archiving.archive.file = file;
             if let Err(error) = self.archiving.archive.save(&self.setup.state_dir) {
-                self.note(format!("could not save restore_command: {error}"));
+                self.report.note(format!("could not save restore_command: {error}"));
             }
         }
     }
@@ -627,7 +623,7 @@ impl Driver {
     }
 
     async fn locate_server_log(&mut self) {
-        let Ok(client) = self.client().await else { return };
+        let Ok(client) = self.connection.session().await else { return };
         let Ok(logging) = sql::logging(client).await else { return };
         self.settings.monitor.logging_at = os::now();
         let file = logging.readable(&self.setup.config.data_dir, self.log_path());
@@ -639,14 +635,6 @@ impl Driver {
     fn check_blocked_writes(&mut self, poll: &PrimaryLook) {
         let monitor = &mut self.settings.monitor;
         monitor.blocked = monitor.waits.blocked_writes(os::now(), poll, &monitor.read_only);
-    }
-
-    /// The standbys that have acknowledged nothing for as long as blocked commits have waited.
-    pub(crate) fn stalled_standbys(&self) -> Vec<NodeId> {
-        let is_blocked = matches!(self.facts.blocked, Some(Blocked::Waiting { .. }));
-        let stalled =
-            self.resource.stalls.iter().filter(|(_, stall)| is_blocked && *stall >= WAIT_MAX);
-        stalled.map(|(node, _)| node.clone()).collect()
     }
 
     /// Whether the server is not read-only by default, no commit is waiting for a standby, and
@@ -682,22 +670,5 @@ impl Driver {
             self.settings.monitor.counted.saturating_add(logged.max(sampled));
         let known = self.settings.monitor.whole && self.settings.monitor.log.is_known();
         self.settings.monitor.cancelled = known.then_some(self.settings.monitor.counted);
-    }
-
-    pub(crate) fn note(&mut self, words: String) {
-        if self.facts.trouble.is_empty() || self.facts.trouble == self.settings.monitor.noted.0 {
-            self.facts.trouble.clone_from(&words);
-        }
-        self.settings.monitor.noted = (words, os::now());
-    }
-
-    fn forget_note(&mut self) {
-        let (words, at) = &self.settings.monitor.noted;
-        if !words.is_empty() && os::now().since(*at) >= NOTED_MAX {
-            if self.facts.trouble == *words {
-                self.facts.trouble.clear();
-            }
-            self.settings.monitor.noted.0.clear();
-        }
     }
 }

@@ -62,6 +62,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use self::connection::Connection;
+use self::monitor::readiness::PeerProbes;
+use self::monitor::server_log;
 use self::report::Report;
 use self::session::Session;
 use super::background::{Checkpointing, Proving};
@@ -206,8 +208,8 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
     driver.upstream.busy_peers = shared.busy_peers;
     driver.recall();
     // If the server is already running, ignore what its logs contain so far.
-    driver.server.starting.log = driver.log_ends();
-    driver.upstream.probes = driver.start_peer_probes();
+    driver.server.starting.log = server_log::ends(&driver.setup);
+    driver.upstream.probes = PeerProbes::start(&driver.setup);
     // These outlive the goal: a change of the synchronous set is a new goal, and must not cancel a
     // checkpoint or a test write that an operator is waiting for.
     let mut checkpointing: Option<Checkpointing> = None;
@@ -233,6 +235,15 @@ fn default_sync(setup: &Setup) -> SyncSet {
         setup.default_sync.iter().map(|n| crate::model::Member::new(n.clone(), "")).collect();
     let k = setup.synchronous_standbys.min(members.len());
     SyncSet { members, k }
+}
+
+impl ServerProcess {
+    /// Records that a standby exited unexpectedly.
+    fn record_early_exit(&self, setup: &Setup, before: Option<Setback>) -> Setback {
+        let why = self.crash_cause(setup).unwrap_or_else(|| "cause unknown".into());
+        let what = format!("the server exits soon after each start: {why}");
+        Setback::after(before, &what, os::wall())
+    }
 }
 
 impl Driver {
@@ -284,7 +295,7 @@ impl Driver {
                 self.inspect().await;
             }
             self.tell().await;
-            self.poll_quickly();
+            self.checks.poll_quickly();
             let reached = os::now();
             loop {
                 tokio::select! {
@@ -301,7 +312,7 @@ impl Driver {
                                     short_lived = None;
                                 }
                                 if !asked {
-                                    short_lived = Some(self.record_early_exit(short_lived.take()));
+                                    short_lived = Some(self.server.record_early_exit(&self.setup, short_lived.take()));
                                 }
                                 let pauses = short_lived.as_ref().map_or(1, Setback::pauses);
                                 self.report.facts.setback = short_lived.clone().filter(|s| s.times > 1);
@@ -357,7 +368,7 @@ impl Driver {
                         }
                     }
                     () = self.until_due() => {
-                        self.note_due();
+                        self.checks.note_due(&self.setup, &self.server, );
                         if short_lived.is_some() && os::now().since(reached) >= CRASH_LOOP_WINDOW {
                             (short_lived, self.report.facts.setback) = (None, None);
                         }
@@ -389,24 +400,17 @@ impl Driver {
         self.report.facts.trouble.clone_from(&why);
         let pauses = self.report.facts.setback.as_ref().map_or(1, Setback::pauses);
         self.report.resource.failure = why;
-        self.poll_quickly();
+        self.checks.poll_quickly();
         self.poll_while_failing(goal).await;
         // Never retry a promotion automatically: its outcome must be assessed first.
         if matches!(goal, Goal::Primary { .. }) && std::mem::take(&mut self.server.promoting) {
-            self.exited().await;
+            self.server.exited().await;
         }
         tokio::time::sleep(RETRY).await;
         for _ in 1..pauses {
             self.poll_while_failing(goal).await;
             tokio::time::sleep(RETRY).await;
         }
-    }
-
-    /// Records that a standby exited unexpectedly.
-    fn record_early_exit(&self, before: Option<Setback>) -> Setback {
-        let why = self.crash_cause().unwrap_or_else(|| "cause unknown".into());
-        let what = format!("the server exits soon after each start: {why}");
-        Setback::after(before, &what, os::wall())
     }
 
     /// Keeps polling and reporting while the goal cannot be reached.
@@ -434,7 +438,7 @@ impl Driver {
                 return Box::pin(self.stand_by(upstream.as_ref(), *may_init)).await;
             }
             Goal::Primary { epoch, sync } => {
-                self.recorded()?;
+                lifecycle::stop::record_server(&self.setup)?;
                 self.promote(*epoch, sync).await
             }
             Goal::Sharing { .. } => failed(ONE_WRITER),
@@ -463,10 +467,10 @@ impl Driver {
         let runs = self.server.exit.is_some();
         let told = |b: &Blocked| writes || runs && matches!(b, Blocked::ReadOnly { .. });
         self.report.facts.blocked = self.settings.monitor.blocked.clone().filter(told);
-        self.tend_test_writes();
+        self.checks.tend_test_writes(&self.setup, &self.connection, &self.report);
         self.report.facts.stalled = self.report.stalled_standbys();
         self.report.facts.serving = Some(self.serving());
-        let postmaster = self.server.exit.as_ref().map(|(pid, _)| *pid);
+        let postmaster = self.server.pid();
         // Sending fails only if the runtime is gone, and then the process is exiting.
         let _ = self
             .out

@@ -4,7 +4,7 @@
 //! written, and a pooler's connection is left as it was.
 
 use super::monitor::commit_waits::CommitWaits;
-use super::monitor::readiness::{CONFLICT_MIN, held_by_sessions, manual_pause};
+use super::monitor::replay_block::{CONFLICT_MIN, held_by_sessions, manual_pause};
 use super::session::{Row, Session};
 use super::settings::running;
 use super::sql::{self, LookError, PrimaryLook, millis};

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::sql::Archiver;
 use crate::agent::adapter::postgres::{Driver, ServerEnvironment, files, sql};
 use crate::model::Span;
@@ -56,7 +57,7 @@ impl Driver {
             Archiver { took, ..found }.trouble(&self.setup.config.data_dir)
         });
         if let Some(fails) = fails.as_mut().filter(|fails| !fails.hangs()) {
-            fails.said = self.archiver_error().await;
+            fails.said = server_log::archiver_error(&self.setup).await;
         }
         match (&self.archiving.failure, &fails) {
             (None, Some(ArchiveFails { said: message, .. })) => {

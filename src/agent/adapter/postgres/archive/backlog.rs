@@ -163,11 +163,11 @@ impl Driver {
             Control::read(&self.setup.programs, &data_dir).await?;
         names.retain(|name| is_part_of(history, own, name, size) && log(&data_dir, name).exists());
         // With archive_mode = always, the standbys have archived these files too.
-        if names.is_empty() || self.users_value("archive_mode").await? != "on" {
+        if names.is_empty() || self.setup.users_value("archive_mode").await? != "on" {
             return Ok(());
         }
         // A manually promoted server may have written different WAL under the same names.
-        if !self.compared_with(history).is_related() {
+        if !self.data.compared_with(&self.report, history).is_related() {
             return failed(format!(
                 "WAL starting at {} is not archived, and the local data is not proven to be part \
                  of the cluster's history",

@@ -105,7 +105,7 @@ impl Driver {
         (self.report.resource.stopped, self.report.resource.position) = (None, None);
         self.tell().await;
         stage_old_data(data_dir, places, setup.programs.major)?;
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         let next = data_dir.join(NEXT);
         let (program, mut arguments) = tool.invocation("detail").map_err(Failed)?;
         let is_needed =

@@ -8,13 +8,17 @@ use super::choice::Comparison;
 use super::resetwal;
 use super::stop::STARTED_BY_OTHERS;
 use crate::agent::adapter::postgres::files::Control;
+use crate::agent::adapter::postgres::monitor::wal_fingerprint::EXCHANGED;
+use crate::agent::adapter::postgres::parts::DataState;
 use crate::agent::adapter::postgres::replication::slots;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::sql::StandbyLook;
-use crate::agent::adapter::postgres::{Done, Driver, failed, files};
+use crate::agent::adapter::postgres::{Done, Driver, Setup, failed, files};
 use crate::agent::machine::{Goal, Upstream};
 use crate::model::observation::{ResourceState, StopEvidence};
 use crate::model::{DataFound, Lsn, Position, TimelineHistory};
 use crate::os;
+use crate::os::processes;
 
 /// The marker file of a server that was writable without a lease. It is inside the data directory,
 /// so a clone or rewind removes it.
@@ -57,31 +61,99 @@ fn db_state(data_dir: &Path) -> Option<i32> {
     Some(i32::from_ne_bytes(bytes))
 }
 
-impl Driver {
-    /// Fails if the data volume is not mounted. Data cloned into the bare mount point would be
-    /// hidden once the volume is mounted again.
-    pub(crate) fn require_volume(&self) -> Done {
-        let Some(volume) = self.setup.ours.missing_volume() else { return Ok(()) };
-        failed(format!(
-            "{} is empty, and its data was on the volume at {}, which is not mounted: mount it. \
-             To store the data here instead, remove {} and the node is cloned again",
-            self.setup.config.data_dir.display(),
-            volume.display(),
-            self.setup.ours.folders_file().display()
-        ))
-    }
-
-    pub(crate) fn require_tablespaces(&self) -> Done {
-        let (data_dir, major) = (&self.setup.config.data_dir, self.setup.programs.major);
-        match files::missing_tablespace(data_dir, major) {
-            None => Ok(()),
-            Some(what) => failed(format!(
-                "{what}: mount the volume, or bring the node back with an empty data directory; \
-                 the server is not started, because it would run as if the tablespace were empty"
-            )),
+impl DataState {
+    /// Reads the identity of the data from disk. The flushed position is updated by polling.
+    pub(crate) fn identify(&self, setup: &Setup, report: &mut Report) {
+        let data_dir = &setup.config.data_dir;
+        let mark = rogue_marker_path(data_dir);
+        if self.expected.borrow().pardoned && mark.exists() {
+            // Two operators signed an override that accepts this data as the cluster's history.
+            match std::fs::remove_file(&mark) {
+                Ok(()) => tracing::warn!(
+                    "removed the rogue primary marker, as approved by two \
+                    operators: {}",
+                    mark.display()
+                ),
+                Err(error) => tracing::error!("{}: {error}", mark.display()),
+            }
         }
+        let known = &report.resource.data;
+        report.resource.data = DataFound {
+            system: system_identifier(data_dir),
+            line: files::newest_timeline(data_dir).map(|t| files::history(data_dir, t)),
+            stray: mark.exists(),
+            flushed: known.flushed,
+            print: known.print,
+            rebuilt: known.rebuilt,
+        };
     }
 
+    pub(crate) fn reject(&self, setup: &Setup, report: &mut Report, why: String) {
+        tracing::error!("{why}");
+        mark_rogue_primary(setup, &why);
+        report.note_found(why, "diverged WAL is saved when the node is rebuilt".into());
+        self.identify(setup, report);
+    }
+
+    /// Marks a stopped data directory that was opened for writing outside the agent since this node
+    /// was last a standby.
+    pub(crate) async fn mark_if_opened(&self, setup: &Setup, report: &mut Report) -> Done {
+        let data_dir = setup.config.data_dir.clone();
+        self.identify(setup, report);
+        let pardoned = self.expected.borrow().pardoned;
+        if report.resource.data.stray || pardoned || data_dir.join("backup_label").exists() {
+            return Ok(());
+        }
+        let (line, own) = {
+            let expected = self.expected.borrow();
+            (expected.line.as_ref().map(|l| l.timeline), expected.own)
+        };
+        // Until the cluster has a timeline, there is nothing to diverge from.
+        if line.is_none() {
+            return Ok(());
+        }
+        if let Some(at) = resetwal::reset_lsn(&data_dir) {
+            self.reject(
+                setup,
+                report,
+                format!(
+                    "the WAL was reset at {at} (pg_resetwal): earlier WAL is lost, and this node's \
+                 data is not accepted as the cluster's history"
+                ),
+            );
+            return Ok(());
+        }
+        let control = Control::read(&setup.programs, &data_dir).await?;
+        // Use the timeline of the WAL, not of the last checkpoint, which can come minutes after a
+        // promotion, whether automatic or manual.
+        let newest = report.resource.data.line.as_ref().map(|l| l.timeline);
+        let wrote = own.is_some() && own == newest;
+        if !control.was_standby() && !wrote {
+            self.reject(
+                setup,
+                report,
+                format!(
+                    "the database was opened for writing, but not by this node as primary (control \
+                 file state {:?} on timeline {}; started manually, or a backup of a primary): \
+                 its data is not accepted as the cluster's history",
+                    control.state,
+                    newest.unwrap_or(control.checkpoint.timeline)
+                ),
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn compared_with<'a>(
+        &'a self,
+        report: &'a Report,
+        history: &'a TimelineHistory,
+    ) -> Comparison<'a> {
+        Comparison { data: &report.resource.data, is_own_wal: !self.fingerprints.unknown, history }
+    }
+}
+
+impl Driver {
     /// Uses the control file to detect a writable server when polling fails. `admits`: the server's
     /// reply shows that it is past startup, so the control file is not left over from an earlier
     /// run.
@@ -97,39 +169,13 @@ impl Driver {
         }
     }
 
-    /// Reads the identity of the data from disk. The flushed position is updated by polling.
-    pub(crate) fn find_data(&mut self) {
-        let data_dir = &self.setup.config.data_dir;
-        let mark = rogue_marker_path(data_dir);
-        if self.data.expected.borrow().pardoned && mark.exists() {
-            // Two operators signed an override that accepts this data as the cluster's history.
-            match std::fs::remove_file(&mark) {
-                Ok(()) => tracing::warn!(
-                    "removed the rogue primary marker, as approved by two \
-                    operators: {}",
-                    mark.display()
-                ),
-                Err(error) => tracing::error!("{}: {error}", mark.display()),
-            }
-        }
-        let known = &self.report.resource.data;
-        self.report.resource.data = DataFound {
-            system: system_identifier(data_dir),
-            line: files::newest_timeline(data_dir).map(|t| files::history(data_dir, t)),
-            stray: mark.exists(),
-            flushed: known.flushed,
-            print: known.print,
-            rebuilt: known.rebuilt,
-        };
-    }
-
     /// Tracks a record boundary up to which the primary's WAL is on disk: the insert position of
     /// the previous poll, once it has been flushed.
     pub(crate) fn note_flushed(&mut self, timeline: u32, inserted: Lsn, flushed: Lsn) {
         let before = self.downstream.inserted.replace(Position { timeline, lsn: inserted });
         if let Some(before) = before.filter(|b| b.timeline == timeline && b.lsn <= flushed) {
             self.report.resource.data.flushed = Some(before);
-            self.take_fingerprint();
+            self.data.take_fingerprint(&self.setup, &mut self.report);
         }
     }
 
@@ -144,7 +190,7 @@ impl Driver {
         (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);
         self.report.resource.position = None;
         self.data.fingerprints.rebuilt(self.data.expected.borrow().print);
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         Ok(())
     }
 
@@ -167,7 +213,7 @@ impl Driver {
     /// Fails if the data belongs to another cluster. Such data is never started, rewound or
     /// replaced.
     pub(crate) fn refuse_foreign(&mut self, upstream: Option<&Upstream>) -> Done {
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         let expected = upstream.and_then(|u| u.system).or(self.data.expected.borrow().system);
         let (Some(found), Some(expected)) = (self.report.resource.data.system, expected) else {
             return Ok(());
@@ -192,14 +238,6 @@ impl Driver {
             self.state(ResourceState::Stopped(evidence));
         }
         failed(format!("{dir} holds {fault}"))
-    }
-
-    pub(crate) fn compared_with<'a>(&'a self, history: &'a TimelineHistory) -> Comparison<'a> {
-        Comparison {
-            data: &self.report.resource.data,
-            is_own_wal: !self.data.fingerprints.unknown,
-            history,
-        }
     }
 
     /// Checks the server against the goal at every poll, and stops it if it must not run. Returns
@@ -265,64 +303,8 @@ impl Driver {
 
     /// Stops a rogue primary. It is marked first, so its data is distrusted even if the stop fails.
     pub(crate) async fn stop_rogue_primary(&mut self, why: &str) {
-        self.mark_rogue_primary(why);
+        mark_rogue_primary(&self.setup, why);
         self.stop_unexpected_server(why).await;
-    }
-
-    fn mark_rogue_primary(&mut self, why: &str) {
-        let mark = rogue_marker_path(&self.setup.config.data_dir);
-        // Mark it even if it never wrote anything, because that cannot be verified.
-        if let Err(error) = os::write_durably(&mark, format!("{}: {why}\n", os::wall().rfc3339())) {
-            tracing::error!("{}: {error}", mark.display());
-        }
-    }
-
-    /// Marks a stopped data directory that was opened for writing outside the agent since this node
-    /// was last a standby.
-    pub(crate) async fn mark_if_opened(&mut self) -> Done {
-        let data_dir = self.setup.config.data_dir.clone();
-        self.find_data();
-        let pardoned = self.data.expected.borrow().pardoned;
-        if self.report.resource.data.stray || pardoned || data_dir.join("backup_label").exists() {
-            return Ok(());
-        }
-        let (line, own) = {
-            let expected = self.data.expected.borrow();
-            (expected.line.as_ref().map(|l| l.timeline), expected.own)
-        };
-        // Until the cluster has a timeline, there is nothing to diverge from.
-        if line.is_none() {
-            return Ok(());
-        }
-        if let Some(at) = resetwal::reset_lsn(&data_dir) {
-            self.reject_local_data(format!(
-                "the WAL was reset at {at} (pg_resetwal): earlier WAL is lost, and this node's \
-                 data is not accepted as the cluster's history"
-            ));
-            return Ok(());
-        }
-        let control = Control::read(&self.setup.programs, &data_dir).await?;
-        // Use the timeline of the WAL, not of the last checkpoint, which can come minutes after a
-        // promotion, whether automatic or manual.
-        let newest = self.report.resource.data.line.as_ref().map(|l| l.timeline);
-        let wrote = own.is_some() && own == newest;
-        if !control.was_standby() && !wrote {
-            self.reject_local_data(format!(
-                "the database was opened for writing, but not by this node as primary (control \
-                 file state {:?} on timeline {}; started manually, or a backup of a primary): \
-                 its data is not accepted as the cluster's history",
-                control.state,
-                newest.unwrap_or(control.checkpoint.timeline)
-            ));
-        }
-        Ok(())
-    }
-
-    pub(crate) fn reject_local_data(&mut self, why: String) {
-        tracing::error!("{why}");
-        self.mark_rogue_primary(&why);
-        self.report.note_found(why, "diverged WAL is saved when the node is rebuilt".into());
-        self.find_data();
     }
 
     pub(crate) async fn stop_unexpected_server(&mut self, why: &str) {
@@ -335,6 +317,49 @@ impl Driver {
                 format!("{why}, and the server cannot be stopped: {}", failure.0);
         }
         self.report.note_ended(failure.as_ref().map(|f| &f.0));
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
+    }
+
+    /// Stops the running server if it opened other files than the checked ones. Its own state
+    /// proves nothing, because the upstream's WAL may have overwritten the fingerprinted range.
+    pub(crate) async fn stop_if_data_replaced(&mut self) -> Done {
+        let Some((server, _)) = &self.server.exit else { return Ok(()) };
+        let judged = self.data.require_same_files(&processes::folder(*server));
+        if judged.is_err() {
+            self.stop_rogue_primary(EXCHANGED).await;
+        }
+        judged
+    }
+}
+
+pub(crate) fn require_tablespaces(setup: &Setup) -> Done {
+    let (data_dir, major) = (&setup.config.data_dir, setup.programs.major);
+    match files::missing_tablespace(data_dir, major) {
+        None => Ok(()),
+        Some(what) => failed(format!(
+            "{what}: mount the volume, or bring the node back with an empty data directory; \
+             the server is not started, because it would run as if the tablespace were empty"
+        )),
+    }
+}
+
+/// Fails if the data volume is not mounted. Data cloned into the bare mount point would be
+/// hidden once the volume is mounted again.
+pub(crate) fn require_volume(setup: &Setup) -> Done {
+    let Some(volume) = setup.ours.missing_volume() else { return Ok(()) };
+    failed(format!(
+        "{} is empty, and its data was on the volume at {}, which is not mounted: mount it. \
+         To store the data here instead, remove {} and the node is cloned again",
+        setup.config.data_dir.display(),
+        volume.display(),
+        setup.ours.folders_file().display()
+    ))
+}
+
+fn mark_rogue_primary(setup: &Setup, why: &str) {
+    let mark = rogue_marker_path(&setup.config.data_dir);
+    // Mark it even if it never wrote anything, because that cannot be verified.
+    if let Err(error) = os::write_durably(&mark, format!("{}: {why}\n", os::wall().rfc3339())) {
+        tracing::error!("{}: {error}", mark.display());
     }
 }

@@ -10,7 +10,12 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::start::{NOT_STARTED, Queries};
-use crate::agent::adapter::postgres::{Done, Driver, Failed, PROMOTE_MAX, failed, files, sql};
+use super::stop;
+use crate::agent::adapter::postgres::connection::Connection;
+use crate::agent::adapter::postgres::parts::ServerProcess;
+use crate::agent::adapter::postgres::{
+    Done, Driver, Failed, PROMOTE_MAX, Setup, failed, files, sql,
+};
 use crate::agent::fencing::guard::Guard;
 use crate::model::{Epoch, Span, Timestamp};
 use crate::os;
@@ -33,25 +38,21 @@ fn is_guarded(state_dir: &Path) -> bool {
     armed.is_some_and(|armed| os::now() < armed.until)
 }
 
-impl Driver {
-    /// The requested settings that are lower in the files. A second promotion is an ordinary one.
-    pub(super) async fn take_lowering(&mut self) -> Result<Vec<&'static str>, Failed> {
-        let Ok(names) = std::fs::read_to_string(self.setup.state_dir.join(FILE)) else {
-            return Ok(vec![]);
-        };
-        withdraw(&self.setup.state_dir);
-        let running = sql::numbers(self.connection.session().await?, &files::DEMANDED).await?;
-        let mut lower = vec![];
-        for (name, running) in files::DEMANDED.into_iter().zip(running) {
-            if names.contains(name)
-                && self.users_value(name).await?.parse().is_ok_and(|own: u64| own < running)
-            {
-                lower.push(name);
-            }
+impl ServerProcess {
+    async fn pause_while_running(&mut self, setup: &Setup, until: Timestamp) -> Done {
+        if tokio::time::timeout(Duration::from_millis(5), self.exited()).await.is_ok() {
+            return failed(format!("{NOT_STARTED}: {}", self.last_words(setup,).await));
         }
-        Ok(lower)
+        if os::now() > until {
+            return failed(format!(
+                "the server was not promoted within {PROMOTE_MAX} of its restart"
+            ));
+        }
+        Ok(())
     }
+}
 
+impl Driver {
     /// Returns once the server is a primary with the lower values.
     pub(super) async fn restart_and_promote(&mut self, epoch: Epoch, lowered: &[&str]) -> Done {
         tracing::info!("restarting before the promotion, to lower {}", lowered.join(", "));
@@ -69,10 +70,10 @@ impl Driver {
         let recovers =
             |lock: String| lock.lines().nth(7).is_some_and(|status| status.trim() == "standby");
         while !os::read_text(data_dir.join("postmaster.pid")).is_ok_and(recovers) {
-            self.pause_while_running(until).await?;
+            self.server.pause_while_running(&self.setup, until).await?;
         }
         self.stop_if_data_replaced().await?;
-        self.recorded()?;
+        stop::record_server(&self.setup)?;
         files::place_timelines(&data_dir, files::newest_timeline(&data_dir).unwrap_or(0), epoch.0)?;
         let state_dir = self.setup.state_dir.clone();
         if !tokio::task::spawn_blocking(move || is_guarded(&state_dir)).await? {
@@ -82,22 +83,31 @@ impl Driver {
         std::fs::write(data_dir.join("promote"), "")?;
         os::signal(pid, Signal::USR1);
         while self.connection.session().await.is_err() {
-            self.pause_while_running(until).await?;
+            self.server.pause_while_running(&self.setup, until).await?;
         }
         Ok(())
     }
+}
 
-    async fn pause_while_running(&mut self, until: Timestamp) -> Done {
-        if tokio::time::timeout(Duration::from_millis(5), self.exited()).await.is_ok() {
-            return failed(format!("{NOT_STARTED}: {}", self.last_words().await));
+/// The requested settings that are lower in the files. A second promotion is an ordinary one.
+pub(crate) async fn take(
+    setup: &Setup,
+    connection: &mut Connection,
+) -> Result<Vec<&'static str>, Failed> {
+    let Ok(names) = std::fs::read_to_string(setup.state_dir.join(FILE)) else {
+        return Ok(vec![]);
+    };
+    withdraw(&setup.state_dir);
+    let running = sql::numbers(connection.session().await?, &files::DEMANDED).await?;
+    let mut lower = vec![];
+    for (name, running) in files::DEMANDED.into_iter().zip(running) {
+        if names.contains(name)
+            && setup.users_value(name).await?.parse().is_ok_and(|own: u64| own < running)
+        {
+            lower.push(name);
         }
-        if os::now() > until {
-            return failed(format!(
-                "the server was not promoted within {PROMOTE_MAX} of its restart"
-            ));
-        }
-        Ok(())
     }
+    Ok(lower)
 }
 
 #[cfg(test)]

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
+use super::lowering;
+use crate::agent::adapter::postgres::connection::Connection;
+use crate::agent::adapter::postgres::monitor::replay_block;
 use crate::agent::adapter::postgres::sql::Look;
 use crate::agent::adapter::postgres::{
     Done, Driver, Failed, POLL_INTERVAL, PROMOTE_MAX, failed, files, settings, sql,
@@ -53,7 +56,7 @@ impl Driver {
         }
         let expected = settings::sync_setting(sync);
         let mut waited_for = None;
-        let found = self.sync_in_force().await?;
+        let found = sync_in_force(&mut self.connection).await?;
         self.check_commits_wait(&found).await;
         if !recovery {
             // An earlier reload may have failed, leaving the old set in effect.
@@ -71,7 +74,7 @@ impl Driver {
         let mut until = os::now() + PROMOTE_MAX;
         let mut told = std::time::Instant::now();
         loop {
-            let found = self.sync_in_force().await?;
+            let found = sync_in_force(&mut self.connection).await?;
             if found == expected {
                 break;
             }
@@ -95,7 +98,10 @@ impl Driver {
             self.report.note_found("the synchronous set was changed".to_owned(), now);
         }
         if recovery {
-            self.unblock_replay("this node is being promoted").await?;
+            self.upstream
+                .replay_block
+                .remove(&mut self.connection, &mut self.report, "this node is being promoted")
+                .await?;
             if !self.upstream.replay_block.delay.is_empty() {
                 let what = format!(
                     "replay was configured with a delay of {}",
@@ -107,7 +113,7 @@ impl Driver {
             let mut asked = os::now();
             let mut shown = asked;
             let mut furthest = Lsn(0);
-            match self.take_lowering().await?.as_slice() {
+            match lowering::take(&self.setup, &mut self.connection).await?.as_slice() {
                 [] => {
                     _ = self
                         .connection
@@ -139,11 +145,16 @@ impl Driver {
                     self.tell().await;
                 }
                 if os::now() > until {
-                    return failed(self.why_not_promoted().await);
+                    return failed(why_not_promoted(&mut self.connection).await);
                 }
                 // Sessions that connected since the last poll may block replay too.
                 if os::now().since(asked) >= UNBLOCK_INTERVAL {
-                    self.terminate_replay_blockers("this node is being promoted").await?;
+                    replay_block::terminate_blockers(
+                        &mut self.connection,
+                        &mut self.report,
+                        "this node is being promoted",
+                    )
+                    .await?;
                     asked = os::now();
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -191,28 +202,6 @@ impl Driver {
         }
         self.downstream.unproved_set = false;
         Ok(())
-    }
-
-    /// The message for a promotion timeout. It mentions `recovery_end_command` if that is set,
-    /// because a promotion waits for it.
-    async fn why_not_promoted(&mut self) -> String {
-        let sql = "SELECT current_setting('recovery_end_command') <> ''";
-        let command = match self.connection.session().await {
-            Ok(client) => client.query_one(sql, &[]).await.is_ok_and(|row| row.get(0)),
-            Err(_) => false,
-        };
-        let waits = if command {
-            "; promotion waits for recovery_end_command, which is set on this node: fix the \
-             command or remove the setting"
-        } else {
-            ""
-        };
-        format!("the server was not promoted within {PROMOTE_MAX}{waits}")
-    }
-
-    async fn sync_in_force(&mut self) -> Result<String, Failed> {
-        let sql = "SELECT current_setting('synchronous_standby_names')";
-        Ok(self.connection.session().await?.query_one(sql, &[]).await?.get(0))
     }
 
     /// Waits until a changed synchronous set is in effect: every walsender has applied it and a
@@ -264,6 +253,28 @@ impl Driver {
             tokio::time::sleep(POLL_INTERVAL / 4).await;
         }
     }
+}
+
+async fn sync_in_force(connection: &mut Connection) -> Result<String, Failed> {
+    let sql = "SELECT current_setting('synchronous_standby_names')";
+    Ok(connection.session().await?.query_one(sql, &[]).await?.get(0))
+}
+
+/// The message for a promotion timeout. It mentions `recovery_end_command` if that is set,
+/// because a promotion waits for it.
+async fn why_not_promoted(connection: &mut Connection) -> String {
+    let sql = "SELECT current_setting('recovery_end_command') <> ''";
+    let command = match connection.session().await {
+        Ok(client) => client.query_one(sql, &[]).await.is_ok_and(|row| row.get(0)),
+        Err(_) => false,
+    };
+    let waits = if command {
+        "; promotion waits for recovery_end_command, which is set on this node: fix the \
+         command or remove the setting"
+    } else {
+        ""
+    };
+    format!("the server was not promoted within {PROMOTE_MAX}{waits}")
 }
 
 /// Describes a promotion at which recovery ended before the known end of WAL. The vote and the

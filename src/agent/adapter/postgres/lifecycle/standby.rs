@@ -7,9 +7,14 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::choice::{self, First, Node, Running};
+use super::data_identity;
+use crate::agent::adapter::postgres::connection::Connection;
+use crate::agent::adapter::postgres::monitor::replay_block;
+use crate::agent::adapter::postgres::parts::UpstreamLink;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::settings::Moving;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, Reached, archive, failed, files, session, settings, sql,
+    Done, Driver, Failed, Reached, Setup, archive, failed, files, session, settings, sql,
 };
 use crate::agent::machine::Upstream;
 use crate::config::agent::{PostgresConfig, Route};
@@ -41,6 +46,59 @@ const JOINING: &str = "quorate-joining";
 /// Time for a WAL receiver to reconnect under its new name, unless replay is blocked.
 const RENAMED_MAX: Span = Span::secs(1);
 
+impl Setup {
+    /// The connection string for `node`, with `name` as `application_name`. The primary identifies
+    /// synchronous standbys by that name, so only the standby itself may use this node's name.
+    pub(crate) fn conninfo(&self, node: &NodeId, name: &str) -> Option<String> {
+        conninfo(&self.config, &self.routes, node, name)
+    }
+}
+
+impl UpstreamLink {
+    /// Whether the local WAL was compared with this upstream's. This also holds if the upstream now
+    /// has a later epoch, or had not been promoted yet.
+    fn is_compared(&self, upstream: &Upstream) -> bool {
+        self.following.as_ref().is_some_and(|known| {
+            let promoted = known.epoch == upstream.epoch && known.history.is_none();
+            known.node == upstream.node && (known.history == upstream.history || promoted)
+        })
+    }
+
+    /// Whether the WAL receiver is reconnecting under this node's name. During that moment the
+    /// standby still counts as streaming from its upstream.
+    pub(crate) fn is_renaming_receiver(&self) -> bool {
+        self.joining.is_some_and(|(_, since)| os::now().since(since) < RENAMED_MAX)
+    }
+
+    /// Terminates sessions that delay the renaming of the WAL receiver. The new name takes effect
+    /// when replay next requests WAL, and the standby acknowledges no commits until then. Any such
+    /// session is no older than this server.
+    pub(crate) async fn check_receiver_rename(
+        &mut self,
+        connection: &mut Connection,
+        report: &mut Report,
+        receiver: Option<u32>,
+        streams: bool,
+    ) {
+        let Some((named, since)) = self.joining else { return };
+        let late = os::now().since(since) >= RENAMED_MAX;
+        if receiver != Some(named) {
+            self.joining = self.joining.filter(|_| !streams && !late);
+        } else if late {
+            self.joining = Some((named, os::now()));
+            if let Err(failure) = replay_block::terminate_blockers(
+                connection,
+                report,
+                "this standby must acknowledge commits",
+            )
+            .await
+            {
+                report.note(failure.0);
+            }
+        }
+    }
+}
+
 impl Driver {
     /// Makes the server a standby of `upstream`, or a detached standby for `None`.
     pub(crate) async fn stand_by(
@@ -71,7 +129,7 @@ impl Driver {
             }
             // Before anything replays, rewinds or copies into an empty mount point.
             if !runs {
-                self.require_tablespaces()?;
+                data_identity::require_tablespaces(&self.setup)?;
             }
         }
         // A server that cannot start is not polled.
@@ -87,7 +145,7 @@ impl Driver {
         let node = Node { runs, has_data: files::has_data(&data_dir), needs_copy, may_init };
         let first = choice::first(node, upstream.filter(|u| u.history.is_some()));
         if matches!(first, First::Copy(_) | First::Initialise | First::Wait) {
-            self.require_volume()?;
+            data_identity::require_volume(&self.setup)?;
         }
         match first {
             First::Replace(source) => return self.reclone(source).await.map(|()| Reached::Goal),
@@ -105,7 +163,7 @@ impl Driver {
     }
 
     fn wait_for_data(&mut self) {
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         self.report.resource.position = None;
         self.report.facts.position = Default::default();
         self.report.resource.stopped = None;
@@ -127,16 +185,16 @@ impl Driver {
             self.stop_unexpected_server(super::stop::STARTED_BY_OTHERS).await;
         }
         if files::has_data(&data_dir) {
-            self.note_files();
-            self.mark_if_opened().await?;
-            self.verify_wal();
+            self.data.note_files(&self.setup, &mut self.report);
+            self.data.mark_if_opened(&self.setup, &mut self.report).await?;
+            self.data.verify_wal(&self.setup);
             self.drop_histories_it_left().await?;
         }
         if let Some(upstream) = upstream
             && let Err(why) = self.make_followable(upstream).await
         {
             // If the files were replaced, the next attempt must check them before a start.
-            self.require_same_files(&data_dir)?;
+            self.data.require_same_files(&data_dir)?;
             return Err(match self.start(None).await {
                 Ok(()) => why,
                 Err(also) => Failed(format!("{}; {}", why.0, also.0)),
@@ -192,7 +250,7 @@ impl Driver {
     /// Such a server is restarted, because this node's vote would otherwise wait for its recovery.
     async fn detach_while_starting(&mut self) -> Done {
         if self.upstream.without_upstream.is_some()
-            && self.upstream.without_upstream == self.server.exit.as_ref().map(|(pid, _)| *pid)
+            && self.upstream.without_upstream == self.server.pid()
         {
             self.report.resource.deaf = true;
             self.tell().await;
@@ -206,9 +264,9 @@ impl Driver {
     }
 
     pub(crate) fn settings(&self, upstream: Option<&Upstream>) -> Moving {
-        let compared = upstream.is_some_and(|u| self.is_compared(u));
+        let compared = upstream.is_some_and(|u| self.upstream.is_compared(u));
         let name = if compared { self.setup.me.as_str() } else { JOINING };
-        let conninfo = upstream.and_then(|u| self.conninfo(&u.node, name));
+        let conninfo = upstream.and_then(|u| self.setup.conninfo(&u.node, name));
         let mut conninfo = conninfo.unwrap_or_default();
         if !conninfo.is_empty() && self.carries_slots() {
             conninfo = in_database(&conninfo, &self.setup.config.database);
@@ -225,39 +283,6 @@ impl Driver {
         }
     }
 
-    /// Whether the local WAL was compared with this upstream's. This also holds if the upstream now
-    /// has a later epoch, or had not been promoted yet.
-    fn is_compared(&self, upstream: &Upstream) -> bool {
-        self.upstream.following.as_ref().is_some_and(|known| {
-            let promoted = known.epoch == upstream.epoch && known.history.is_none();
-            known.node == upstream.node && (known.history == upstream.history || promoted)
-        })
-    }
-
-    /// Whether the WAL receiver is reconnecting under this node's name. During that moment the
-    /// standby still counts as streaming from its upstream.
-    pub(crate) fn is_renaming_receiver(&self) -> bool {
-        self.upstream.joining.is_some_and(|(_, since)| os::now().since(since) < RENAMED_MAX)
-    }
-
-    /// Terminates sessions that delay the renaming of the WAL receiver. The new name takes effect
-    /// when replay next requests WAL, and the standby acknowledges no commits until then. Any such
-    /// session is no older than this server.
-    pub(crate) async fn check_receiver_rename(&mut self, receiver: Option<u32>, streams: bool) {
-        let Some((named, since)) = self.upstream.joining else { return };
-        let late = os::now().since(since) >= RENAMED_MAX;
-        if receiver != Some(named) {
-            self.upstream.joining = self.upstream.joining.filter(|_| !streams && !late);
-        } else if late {
-            self.upstream.joining = Some((named, os::now()));
-            if let Err(failure) =
-                self.terminate_replay_blockers("this standby must acknowledge commits").await
-            {
-                self.report.note(failure.0);
-            }
-        }
-    }
-
     /// The `restore_command` to set. Version 13 changes it only at a restart, so there the wrapper
     /// is always set, and returns nothing while the standby is detached.
     pub(crate) fn restore_command(&self) -> String {
@@ -269,16 +294,11 @@ impl Driver {
         }
     }
 
-    /// The connection string for `node`, with `name` as `application_name`. The primary identifies
-    /// synchronous standbys by that name, so only the standby itself may use this node's name.
-    pub(crate) fn conninfo(&self, node: &NodeId, name: &str) -> Option<String> {
-        conninfo(&self.setup.config, &self.setup.routes, node, name)
-    }
-
     /// The connection string for tools that need a database on `node`. If the configured one was
     /// dropped there, they use `template1`.
     pub(crate) fn tool_conninfo(&self, node: &NodeId) -> Result<String, Failed> {
-        let Some(conninfo) = self.conninfo(node, crate::agent::adapter::postgres::rebuild::TOOL)
+        let Some(conninfo) =
+            self.setup.conninfo(node, crate::agent::adapter::postgres::rebuild::TOOL)
         else {
             return failed(format!("no address is configured for {node}"));
         };
@@ -444,7 +464,7 @@ impl Driver {
             let position = self.wait_for_wal_end().await?;
             self.archive_is_quiet();
             self.keep_backlog(history).await;
-            if self.compared_with(history).running(position) == Running::Rejoin {
+            if self.data.compared_with(&self.report, history).running(position) == Running::Rejoin {
                 self.rejoin(upstream, position).await?;
                 return Ok(Reached::Rebuilt);
             }
@@ -452,7 +472,7 @@ impl Driver {
             self.leave_unfilled();
         }
         // The local WAL is part of the upstream's history, so its acknowledgements are valid.
-        let joined = !self.is_compared(upstream);
+        let joined = !self.upstream.is_compared(upstream);
         self.upstream.following = Some(upstream.clone());
         self.reload_if_new(self.settings(Some(upstream)))?;
         if joined {
@@ -493,7 +513,7 @@ impl Driver {
 /// minutes on one transaction. A role's statement timeouts must not cancel a clone or a query.
 const SENDER: &str = "-c wal_sender_timeout=5s -c statement_timeout=0 -c lock_timeout=0";
 
-/// [`Driver::conninfo`] without a driver; `None` if `node` has no usable route.
+/// [`Setup::conninfo`] without a setup; `None` if `node` has no usable route.
 pub(crate) fn conninfo(
     config: &PostgresConfig,
     routes: &BTreeMap<NodeId, Route>,

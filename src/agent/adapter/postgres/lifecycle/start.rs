@@ -5,16 +5,17 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
-use super::partial_wal;
 use super::programs::{ProgramError, Programs};
+use super::{data_identity, partial_wal};
 use crate::agent::adapter::postgres::archive::Fetching;
 use crate::agent::adapter::postgres::files::Control;
-use crate::agent::adapter::postgres::monitor::readiness;
+use crate::agent::adapter::postgres::monitor::readiness::PeerProbes;
 use crate::agent::adapter::postgres::monitor::server_log::LogEnds;
+use crate::agent::adapter::postgres::monitor::{readiness, server_log};
 use crate::agent::adapter::postgres::rebuild::unfinished;
 use crate::agent::adapter::postgres::upgrade::debian;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, POLL_INTERVAL, archive, failed, files, settings,
+    Done, Driver, Failed, POLL_INTERVAL, Setup, archive, failed, files, settings,
 };
 use crate::agent::machine::Upstream;
 use crate::config::agent::PostgresConfig;
@@ -57,6 +58,33 @@ pub(super) enum Queries<'a> {
     },
 }
 
+impl Setup {
+    /// The value of a setting in the user's configuration files.
+    pub(crate) async fn users_value(&self, name: &str) -> Result<String, Failed> {
+        Ok(users_value(&self.programs, &self.config, name).await?)
+    }
+
+    /// The fixed settings for any run of `postgres` on this data, with the owner's values wherever
+    /// they count.
+    pub(crate) async fn server_arguments(&self, control: &Control) -> Result<Vec<String>, Failed> {
+        let mut values = BTreeMap::new();
+        for setting in settings::known(self.programs.major).filter(|s| s.asks_user()) {
+            let own = self.users_value(setting.name).await?;
+            let value = match own.parse::<usize>() {
+                Ok(own) if setting.name == "max_replication_slots" => (own
+                    + crate::agent::adapter::postgres::replication::slots::needed(
+                        self.default_sync.len(),
+                    ))
+                .to_string(),
+                _ => at_least(&own, control.demands(setting.name)),
+            };
+            values.insert(setting.name, value);
+        }
+        let value = |name: &str| Some(values.get(name).cloned().unwrap_or_default());
+        Ok(fixed_arguments(&self.programs, &self.config, value))
+    }
+}
+
 impl Driver {
     /// Starts the server as a standby, whatever its previous role, and waits until it accepts
     /// connections. A rewound server needs WAL from its upstream before it does.
@@ -68,9 +96,9 @@ impl Driver {
         loop {
             tokio::select! {
                 _ = checked.tick() => self.check_startup_stall(upstream).await?,
-                () = self.exited() => {
+                () = self.server.exited() => {
                     self.server.exit = None;
-                    let last = self.last_words().await;
+                    let last = self.server.last_words(&self.setup, ).await;
                     return failed(format!("{NOT_STARTED}: {last}"));
                 }
                 () = tokio::time::sleep(Duration::from_millis(10)) => {
@@ -91,7 +119,7 @@ impl Driver {
         if major != self.setup.programs.major {
             let found = Programs::of_version(&self.setup.config, major).map_err(Failed)?;
             self.setup.programs = found.of_agent(&self.setup.state_dir);
-            self.upstream.probes = self.start_peer_probes();
+            self.upstream.probes = PeerProbes::start(&self.setup);
             self.checks.installed = readiness::watch_installed(&self.setup.programs);
         }
         Ok(())
@@ -115,7 +143,7 @@ impl Driver {
             return failed(misfit);
         }
         // Check again: the directory may have changed, for example through a clone.
-        self.require_tablespaces()?;
+        data_identity::require_tablespaces(&self.setup)?;
         self.kill_previous_server().await?;
         self.setup.programs.end_leftovers().await.map_err(Failed)?;
         debian::follow(&config, self.setup.programs.major);
@@ -129,7 +157,7 @@ impl Driver {
             // The last value on the command line counts.
             arguments.extend(["-c".into(), "hot_standby=off".into()]);
             for setting in settings::TABLE.iter().filter(|one| lowered.contains(&one.name)) {
-                let value = setting.value(&config, &self.users_value(setting.name).await?);
+                let value = setting.value(&config, &self.setup.users_value(setting.name).await?);
                 arguments.extend([
                     "-c".into(),
                     format!("{}={}", setting.name, value.unwrap_or_default()),
@@ -137,18 +165,18 @@ impl Driver {
             }
         }
         std::fs::create_dir_all(&config.socket_dir)?;
-        self.create_stats_directory().await?;
-        let locale = locale_variables(&self.users_value("lc_messages").await?);
+        create_stats_directory(&self.setup).await?;
+        let locale = locale_variables(&self.setup.users_value("lc_messages").await?);
         self.state(ResourceState::Starting);
         // The end of WAL is unknown until the new server reports it.
         (self.report.resource.stopped, self.report.resource.position) = (None, None);
-        let log = self.log_path();
+        let log = server_log::path(&self.setup.config, &self.setup.state_dir);
         // Mode 0600: the log contains statements and their data.
         let file = std::fs::OpenOptions::new().create(true).append(true).mode(0o600).open(&log);
         let log =
             file.map_err(|e| Failed(format!("cannot open server log {}: {e}", log.display())))?;
         // Ignore the log output of earlier starts.
-        self.server.starting.log = self.log_ends();
+        self.server.starting.log = server_log::ends(&self.setup);
         let mut command = os::child::without_secrets(self.setup.programs.path("postgres"));
         command
             .arg("-D")
@@ -168,21 +196,13 @@ impl Driver {
         let pid = child.id();
         std::thread::spawn(move || child.wait());
         if !self.watch(pid) {
-            return failed(format!("{NOT_STARTED}: {}", self.last_words().await));
+            return failed(format!(
+                "{NOT_STARTED}: {}",
+                self.server.last_words(&self.setup,).await
+            ));
         }
         self.upstream.without_upstream = upstream.is_none().then_some(pid);
         Ok(pid)
-    }
-
-    /// Creates `stats_temp_directory` (up to version 14), without which the server does not start.
-    /// Debian puts it where every reboot removes it, and `pg_ctlcluster` recreates it at each
-    /// start.
-    async fn create_stats_directory(&self) -> Done {
-        if self.setup.programs.major < 15 {
-            let directory = self.users_value("stats_temp_directory").await?;
-            std::fs::create_dir_all(self.setup.config.data_dir.join(directory))?;
-        }
-        Ok(())
     }
 
     /// Fails if startup has stalled. A server that is not consistent and replays nothing is waiting
@@ -208,7 +228,7 @@ impl Driver {
             return Ok(());
         }
         self.server.starting.reset_stall_timer();
-        let last = self.last_words().await;
+        let last = self.server.last_words(&self.setup).await;
         let Some(upstream) = upstream.filter(|u| u.history.is_some()) else {
             return failed(format!(
                 "the server accepts no connections and has made no progress for {still}: if it \
@@ -262,8 +282,8 @@ impl Driver {
         files::uncover_user_values(&config.data_dir)?;
         let control = Control::read(&self.setup.programs, &config.data_dir).await?;
         self.server.starting.segment_bytes = control.segment_bytes;
-        let arguments = self.server_arguments(&control).await?;
-        let restore_command = self.users_value("restore_command").await?;
+        let arguments = self.setup.server_arguments(&control).await?;
+        let restore_command = self.setup.users_value("restore_command").await?;
         self.found_archive(by_system, restore_command, control.segment_bytes)?;
         // A starting server tries the archive before `pg_wal` for every segment, so a hung archive
         // would block startup. Segments restored earlier are already in `pg_wal`.
@@ -275,31 +295,17 @@ impl Driver {
         self.settings.managed.record(moving, os::now());
         Ok(arguments)
     }
+}
 
-    /// The fixed settings for any run of `postgres` on this data, with the owner's values wherever
-    /// they count.
-    pub(crate) async fn server_arguments(&self, control: &Control) -> Result<Vec<String>, Failed> {
-        let mut values = BTreeMap::new();
-        for setting in settings::known(self.setup.programs.major).filter(|s| s.asks_user()) {
-            let own = self.users_value(setting.name).await?;
-            let value = match own.parse::<usize>() {
-                Ok(own) if setting.name == "max_replication_slots" => (own
-                    + crate::agent::adapter::postgres::replication::slots::needed(
-                        self.setup.default_sync.len(),
-                    ))
-                .to_string(),
-                _ => at_least(&own, control.demands(setting.name)),
-            };
-            values.insert(setting.name, value);
-        }
-        let value = |name: &str| Some(values.get(name).cloned().unwrap_or_default());
-        Ok(fixed_arguments(&self.setup.programs, &self.setup.config, value))
+/// Creates `stats_temp_directory` (up to version 14), without which the server does not start.
+/// Debian puts it where every reboot removes it, and `pg_ctlcluster` recreates it at each
+/// start.
+async fn create_stats_directory(setup: &Setup) -> Done {
+    if setup.programs.major < 15 {
+        let directory = setup.users_value("stats_temp_directory").await?;
+        std::fs::create_dir_all(setup.config.data_dir.join(directory))?;
     }
-
-    /// The value of a setting in the user's configuration files.
-    pub(crate) async fn users_value(&self, name: &str) -> Result<String, Failed> {
-        Ok(users_value(&self.setup.programs, &self.setup.config, name).await?)
-    }
+    Ok(())
 }
 
 /// The server logs in English unless `lc_messages` says otherwise. Translated messages need a

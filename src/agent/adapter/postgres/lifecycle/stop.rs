@@ -9,9 +9,11 @@ use tokio::task::JoinSet;
 
 use super::data_identity::{ended_cleanly, is_shut_down};
 use super::programs::Programs;
+use crate::agent::adapter::postgres::monitor::replay_block::ReplayBlock;
+use crate::agent::adapter::postgres::parts::ServerProcess;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{
-    Done, Driver, FAST_STOP_MAX, Failed, IMMEDIATE_STOP_MAX, exited, files, sql,
+    Done, Driver, FAST_STOP_MAX, Failed, IMMEDIATE_STOP_MAX, Setup, exited, files, sql,
 };
 use crate::agent::fencing::managed_server::Stopped;
 use crate::agent::machine::Goal;
@@ -67,6 +69,16 @@ pub(in crate::agent) async fn end_for_restart(pid: u32, config: PostgresConfig) 
     tracing::error!(pid, "cannot restart the server: it does not exit");
 }
 
+impl ServerProcess {
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.exit.as_ref().map(|(pid, _)| *pid)
+    }
+
+    pub(crate) async fn exited(&self) {
+        exited(self.exit.as_ref()).await;
+    }
+}
+
 impl Driver {
     /// Finds the running server and monitors it. A server that the agent did not start is not
     /// adopted, because it lacks the agent's command-line settings.
@@ -86,7 +98,7 @@ impl Driver {
     pub(crate) fn watch(&mut self, pid: u32) -> bool {
         self.server.exit = os::watch_exit(pid).map(|gone| (pid, gone));
         self.report.resource.ended = false;
-        self.watch_files();
+        self.checks.watch_files(&self.setup);
         self.checks.liveness.start(
             pid,
             &self.setup.config,
@@ -102,16 +114,6 @@ impl Driver {
             );
         }
         self.server.exit.is_some()
-    }
-
-    /// Saves the record of the running server to disk, which a promotion requires.
-    pub(crate) fn recorded(&self) -> Done {
-        self.setup.ours.save().map_err(|error| {
-            Failed(format!(
-                "cannot record the server process in the state directory ({error}), so the server \
-                 is not promoted: free disk space there, or repair the disk"
-            ))
-        })
     }
 
     /// Kills the server if its data directory was renamed, replaced or removed, and returns true if
@@ -149,47 +151,7 @@ impl Driver {
                 "killed before the agent started its own server".into(),
             );
         }
-        self.remove_stale_locks()
-    }
-
-    /// Removes stale lock files. PostgreSQL refuses to start if the PID in a lock file exists
-    /// (`CreateLockFile`, `miscinit.c`), even if it is a zombie, as in a container whose init does
-    /// not reap children, or has been reused. The caller has just verified that no server process
-    /// remains.
-    fn remove_stale_locks(&self) -> Done {
-        let config = &self.setup.config;
-        let socket = config.socket_dir.join(format!(".s.PGSQL.{}.lock", config.port));
-        for lock in [config.data_dir.join("postmaster.pid"), socket] {
-            if self.is_dead(&lock) {
-                tracing::info!("removing stale lock file {}", lock.display());
-                std::fs::remove_file(lock)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn is_dead(&self, lock: &Path) -> bool {
-        let Ok(text) = os::read_text(lock) else { return false };
-        let mut lines = text.lines();
-        let Some(pid) = lines.next().and_then(|pid| pid.trim().parse::<i32>().ok()) else {
-            // A power failure interrupted the write.
-            let written = std::fs::metadata(lock).and_then(|found| found.modified());
-            let age = written.ok().and_then(|at| at.elapsed().ok());
-            return text.trim().is_empty() && age.is_some_and(|age| age > WRITTEN_WITHIN);
-        };
-        let pid = pid.unsigned_abs();
-        let its = lines.next().map(Path::new).map(real);
-        if its != Some(real(&self.setup.config.data_dir)) || os::state_of(pid).is_none() {
-            return false;
-        }
-        // In a container, another container's server may be invisible, so leave it to PostgreSQL.
-        let memory = os::memory::segment_of(&self.setup.config.data_dir, pid);
-        let is_used = || memory.is_some_and(|of| !os::memory::attached_to(of).is_empty());
-        !os::runs(pid) || processes::are_all_seen() && !is_used()
-    }
-
-    pub(crate) async fn exited(&self) {
-        exited(self.server.exit.as_ref()).await;
+        remove_stale_locks(&self.setup)
     }
 
     /// Reports a primary's exit early: its standbys need not wait for the stop evidence.
@@ -205,7 +167,7 @@ impl Driver {
     /// Handles a postmaster exit: kills any remaining processes and records the evidence.
     pub(crate) async fn note_death(&mut self, goal: &Goal) {
         self.report_exit().await;
-        let why = self.crash_cause();
+        let why = self.server.crash_cause(&self.setup);
         let how = match goal {
             Goal::Stopped(_) => "stopped".to_owned(),
             Goal::Standby { .. }
@@ -216,20 +178,13 @@ impl Driver {
             }
         };
         if is_shut_down(&self.setup.config.data_dir) {
-            self.end_bystanders().await;
+            end_bystanders(&self.setup).await;
         }
         if self.kill(&how).await.is_err() {
             self.state(ResourceState::Hung);
         } else {
             self.note_clean_end();
         }
-    }
-
-    async fn end_bystanders(&self) {
-        let server = self.setup.ours.clone();
-        let until = os::now() + BYSTANDERS_MAX;
-        // The next check finds any survivors.
-        let _ = tokio::task::spawn_blocking(move || server.end_bystanders(until)).await;
     }
 
     /// Records the end of WAL from the control file after a clean shutdown from outside (`pg_ctl
@@ -262,8 +217,7 @@ impl Driver {
         self.report.facts.receiving_from = None;
         self.report.facts.check = CheckTimes::default();
         self.report.facts.sessions = 0;
-        self.upstream.replay_block =
-            crate::agent::adapter::postgres::monitor::readiness::ReplayBlock::default();
+        self.upstream.replay_block = ReplayBlock::default();
         self.downstream.slots.forget_server();
         self.settings.unreadable.clear();
         self.downstream.receivers =
@@ -313,7 +267,7 @@ impl Driver {
         (self.report.resource.doubt, self.report.resource.excluded) = (None, vec![]);
         self.report.facts.strain.late_poll = false;
         self.downstream.inserted = None;
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         self.report.resource.newest_timeline =
             self.report.resource.data.line.as_ref().map(|l| l.timeline);
         self.report.resource.stopped = Some(evidence.clone());
@@ -341,7 +295,7 @@ impl Driver {
             .await;
         }
         self.connection.close();
-        let Some(pid) = self.server.exit.as_ref().map(|(pid, _)| *pid) else {
+        let Some(pid) = self.server.pid() else {
             return self.kill("kill").await;
         };
         let directory = self.setup.config.data_dir.clone();
@@ -363,13 +317,13 @@ impl Driver {
         let programs = self.setup.programs.clone();
         let fast = async {
             tokio::select! {
-                () = self.exited() => return,
+                () = self.server.exited() => return,
                 () = has_sent_all(all_senders, &directory, pid) => {}
             }
             // Report early, so the standbys are detached while the server frees its memory.
             self.report.resource.ended = self.report.resource.writable;
             self.tell().await;
-            self.exited().await;
+            self.server.exited().await;
         };
         let (ended, cut_short) = tokio::select! {
             ended = tokio::time::timeout(FAST_STOP_MAX.std(), fast) => (ended.is_ok(), false),
@@ -381,13 +335,13 @@ impl Driver {
             how = "immediate";
             os::signal(pid, Signal::QUIT);
             // Any remaining processes are killed below.
-            let _ = tokio::time::timeout(IMMEDIATE_STOP_MAX.std(), self.exited()).await;
+            let _ = tokio::time::timeout(IMMEDIATE_STOP_MAX.std(), self.server.exited()).await;
         }
         consumers.abort_all();
         self.report_exit().await;
         let mut gone = self.setup.ours.is_gone();
         if gone.is_none() {
-            self.end_bystanders().await;
+            end_bystanders(&self.setup).await;
             gone = self.setup.ours.is_gone();
         }
         let Some(found) = gone else { return self.kill(how).await };
@@ -408,6 +362,59 @@ impl Driver {
         self.stopped(how, found, end);
         Ok(())
     }
+}
+
+/// Saves the record of the running server to disk, which a promotion requires.
+pub(crate) fn record_server(setup: &Setup) -> Done {
+    setup.ours.save().map_err(|error| {
+        Failed(format!(
+            "cannot record the server process in the state directory ({error}), so the server \
+             is not promoted: free disk space there, or repair the disk"
+        ))
+    })
+}
+
+async fn end_bystanders(setup: &Setup) {
+    let server = setup.ours.clone();
+    let until = os::now() + BYSTANDERS_MAX;
+    // The next check finds any survivors.
+    let _ = tokio::task::spawn_blocking(move || server.end_bystanders(until)).await;
+}
+
+/// Removes stale lock files. PostgreSQL refuses to start if the PID in a lock file exists
+/// (`CreateLockFile`, `miscinit.c`), even if it is a zombie, as in a container whose init does
+/// not reap children, or has been reused. The caller has just verified that no server process
+/// remains.
+fn remove_stale_locks(setup: &Setup) -> Done {
+    let config = &setup.config;
+    let socket = config.socket_dir.join(format!(".s.PGSQL.{}.lock", config.port));
+    for lock in [config.data_dir.join("postmaster.pid"), socket] {
+        if is_stale_lock(setup, &lock) {
+            tracing::info!("removing stale lock file {}", lock.display());
+            std::fs::remove_file(lock)?;
+        }
+    }
+    Ok(())
+}
+
+fn is_stale_lock(setup: &Setup, lock: &Path) -> bool {
+    let Ok(text) = os::read_text(lock) else { return false };
+    let mut lines = text.lines();
+    let Some(pid) = lines.next().and_then(|pid| pid.trim().parse::<i32>().ok()) else {
+        // A power failure interrupted the write.
+        let written = std::fs::metadata(lock).and_then(|found| found.modified());
+        let age = written.ok().and_then(|at| at.elapsed().ok());
+        return text.trim().is_empty() && age.is_some_and(|age| age > WRITTEN_WITHIN);
+    };
+    let pid = pid.unsigned_abs();
+    let its = lines.next().map(Path::new).map(real);
+    if its != Some(real(&setup.config.data_dir)) || os::state_of(pid).is_none() {
+        return false;
+    }
+    // In a container, another container's server may be invisible, so leave it to PostgreSQL.
+    let memory = os::memory::segment_of(&setup.config.data_dir, pid);
+    let is_used = || memory.is_some_and(|of| !os::memory::attached_to(of).is_empty());
+    !os::runs(pid) || processes::are_all_seen() && !is_used()
 }
 
 /// Returns once the server has written its shutdown checkpoint and all WAL senders have exited,

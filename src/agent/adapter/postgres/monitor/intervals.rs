@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::net::unix::pipe;
 
 use crate::agent::adapter::postgres::lifecycle::data_identity::is_in_production;
+use crate::agent::adapter::postgres::parts::{HealthChecks, ServerProcess};
 use crate::agent::adapter::postgres::{Driver, Setup, WriteChecks};
 use crate::agent::machine::{Goal, MARK_INTERVAL};
 use crate::model::observation::ResourceState;
@@ -202,6 +203,31 @@ fn files(setup: &Setup) -> [PathBuf; 3] {
     ]
 }
 
+impl HealthChecks {
+    /// Checks the files and the postmaster's process state before a poll.
+    pub(crate) fn note_due(&mut self, setup: &Setup, server: &ServerProcess) {
+        let glance = file_state(setup);
+        self.schedule.files_changed(os::now(), glance);
+        let pid = server.pid();
+        self.schedule.was_accepting = pid.is_some_and(processes::waits_for_callers);
+        let state = pid.filter(|_| !self.schedule.was_accepting).and_then(processes::state_of);
+        let odd = self.schedule.needs_connection_check(state);
+        self.liveness.set_steady(self.schedule.steady && !odd);
+        self.schedule.polled_at = Some(tokio::time::Instant::now());
+    }
+
+    /// Starts watching the server's files.
+    pub(crate) fn watch_files(&mut self, setup: &Setup) {
+        self.schedule.events = Events::of(&files(setup), &setup.config.data_dir);
+    }
+
+    /// Switches to fast polling after a goal was reached or failed.
+    pub(crate) fn poll_quickly(&mut self) {
+        self.schedule.start_fast_polling(os::now());
+        self.liveness.set_steady(false);
+    }
+}
+
 impl Driver {
     /// Waits until the next poll is due.
     pub(crate) async fn until_due(&self) {
@@ -229,7 +255,7 @@ impl Driver {
             self.checks.schedule.polled_at.map_or_else(tokio::time::Instant::now, |at| at + pause);
         let news = async {
             let Some(events) = events else { return std::future::pending().await };
-            while self.file_state() == self.checks.schedule.seen {
+            while file_state(&self.setup) == self.checks.schedule.seen {
                 events.next().await;
             }
         };
@@ -237,41 +263,6 @@ impl Driver {
             () = tokio::time::sleep_until(due) => {}
             () = news => {}
         }
-    }
-
-    fn file_state(&self) -> FileState {
-        let config = &self.setup.config;
-        let [lock, auto, main] = files(&self.setup);
-        // Changes to these would otherwise wait for the slower periodic checks.
-        let [rules, included] = ["pg_hba.conf", "conf.d"].map(|name| main.with_file_name(name));
-        let socket = config.socket_dir.join(format!(".s.PGSQL.{}", config.port));
-        let [slots, logs] =
-            ["pg_replslot", "current_logfiles"].map(|name| config.data_dir.join(name));
-        FileState::of(&[lock, auto, main, rules, included, socket, slots, logs], &config.data_dir)
-    }
-
-    /// Checks the files and the postmaster's process state before a poll.
-    pub(crate) fn note_due(&mut self) {
-        let glance = self.file_state();
-        self.checks.schedule.files_changed(os::now(), glance);
-        let pid = self.server.exit.as_ref().map(|(pid, _)| *pid);
-        self.checks.schedule.was_accepting = pid.is_some_and(processes::waits_for_callers);
-        let state =
-            pid.filter(|_| !self.checks.schedule.was_accepting).and_then(processes::state_of);
-        let odd = self.checks.schedule.needs_connection_check(state);
-        self.checks.liveness.set_steady(self.checks.schedule.steady && !odd);
-        self.checks.schedule.polled_at = Some(tokio::time::Instant::now());
-    }
-
-    /// Starts watching the server's files.
-    pub(crate) fn watch_files(&mut self) {
-        self.checks.schedule.events = Events::of(&files(&self.setup), &self.setup.config.data_dir);
-    }
-
-    /// Switches to fast polling after a goal was reached or failed.
-    pub(crate) fn poll_quickly(&mut self) {
-        self.checks.schedule.start_fast_polling(os::now());
-        self.checks.liveness.set_steady(false);
     }
 
     /// Chooses the polling pace after a poll, once the goal has been reached.
@@ -303,6 +294,16 @@ impl Driver {
         let data_dir = &self.setup.config.data_dir;
         self.rest.note(events.is_some_and(|events| events.watch_log(data_dir, rests)));
     }
+}
+
+fn file_state(setup: &Setup) -> FileState {
+    let config = &setup.config;
+    let [lock, auto, main] = files(setup);
+    // Changes to these would otherwise wait for the slower periodic checks.
+    let [rules, included] = ["pg_hba.conf", "conf.d"].map(|name| main.with_file_name(name));
+    let socket = config.socket_dir.join(format!(".s.PGSQL.{}", config.port));
+    let [slots, logs] = ["pg_replslot", "current_logfiles"].map(|name| config.data_dir.join(name));
+    FileState::of(&[lock, auto, main, rules, included, socket, slots, logs], &config.data_dir)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //!
 //! `poll` queries the server over a persistent session, at times set by `PollSchedule`, and updates
 //! the facts that the `Driver` reports. `LivenessMonitor` runs in its own task and tests new
-//! connections and, on a primary, writes; lease renewal depends on its results. `readiness` and
-//! `libraries` check whether a standby could take over.
+//! connections and, on a primary, writes; lease renewal depends on its results. `readiness`,
+//! `replay_block` and `libraries` check whether a standby could take over.
 //!
 //! `WalFingerprints` and `wal_records` read `pg_wal` to verify that it is this node's WAL and to
 //! find where it ends. `test_write` measures whether clients can commit, `write_proof` verifies a plan,
@@ -27,6 +27,7 @@ pub(super) mod liveness;
 pub(super) mod poll;
 pub(super) mod progress;
 pub(super) mod readiness;
+pub(super) mod replay_block;
 pub(super) mod server_log;
 pub(super) mod test_write;
 pub(super) mod wal_fingerprint;

@@ -1,9 +1,8 @@
 //! Polls the running server for its role, its WAL position and its health.
 
-use std::path::PathBuf;
-
 use super::progress::Awaited;
 use super::wal_records;
+use crate::agent::adapter::postgres::parts::HealthChecks;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{
     CANNOT_CONNECT_NOW, Look, LookError, PrimaryLook, StandbyLook,
@@ -17,13 +16,22 @@ use crate::os;
 /// steady server.
 const LIVENESS_MAX_AGE: Span = Span::secs(6);
 
+impl HealthChecks {
+    /// The duration of the last write check, or how long the next one is overdue if that is longer.
+    fn write_latency(&self) -> Option<Span> {
+        let signs = self.liveness.signs();
+        let overdue = os::now().since(self.liveness.write_ok()?);
+        Some(signs.write_took?.max(Span(overdue.0.saturating_sub(signs.pause.0))))
+    }
+}
+
 impl Driver {
     /// Records a poll of a standby and returns the end of its WAL. `certain`: only a WAL receiver
     /// could add more, so this poll shows the end. `None` if the end is not certain, or needs a
     /// second poll.
     pub(crate) fn note_standby(&mut self, poll: &StandbyLook, certain: bool) -> Option<Position> {
         let lsn = poll.received.unwrap_or_default().max(poll.replayed);
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         let line = self.report.resource.data.line.clone().unwrap_or_default();
         let place = |lsn| Position { timeline: line.timeline_at(lsn), lsn };
         let mut position = certain.then_some(place(lsn));
@@ -59,8 +67,8 @@ impl Driver {
             // position, so a stale end would make valid data look like an older copy.
             self.report.resource.position =
                 self.report.resource.position.filter(|end| *end >= ends);
-            self.compare_log(replayed);
-            self.take_fingerprint();
+            self.data.compare_wal(&self.setup, &mut self.report, &self.server, replayed);
+            self.data.take_fingerprint(&self.setup, &mut self.report);
         }
         if certain {
             self.report.resource.position = position.filter(|_| poll.syncs);
@@ -72,10 +80,11 @@ impl Driver {
         self.report.facts.upstream_age = poll.upstream_age;
         self.report.facts.sessions = poll.sessions;
         let is_connected = |pid: &u32| {
-            poll.streaming || self.upstream.stall.has_streamed(*pid) && self.is_upstream_busy()
+            poll.streaming || self.upstream.stall.has_streamed(*pid) && self.upstream.is_busy()
         };
         let receiver = poll.receiver.filter(is_connected);
-        let streams = self.upstream.stall.sees(receiver, os::now()) || self.is_renaming_receiver();
+        let streams =
+            self.upstream.stall.sees(receiver, os::now()) || self.upstream.is_renaming_receiver();
         self.report.facts.receiving_from =
             self.upstream.following.as_ref().filter(|_| streams).map(|u| u.node.clone());
         self.report.facts.standbys.clear();
@@ -92,7 +101,7 @@ impl Driver {
 
     pub(crate) fn note_primary(&mut self, poll: &PrimaryLook) {
         let position = Position { timeline: poll.timeline, lsn: poll.written };
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         self.note_flushed(poll.timeline, poll.inserted, poll.flushed);
         self.checks.liveness.progress.note_flushed(poll.flushed);
         self.report.facts.position = position;
@@ -107,13 +116,6 @@ impl Driver {
         self.report.resource.writable = true;
         self.report.resource.position = Some(position);
         self.state(ResourceState::Primary);
-    }
-
-    /// The duration of the last write check, or how long the next one is overdue if that is longer.
-    fn write_latency(&self) -> Option<Span> {
-        let signs = self.checks.liveness.signs();
-        let overdue = os::now().since(self.checks.liveness.write_ok()?);
-        Some(signs.write_took?.max(Span(overdue.0.saturating_sub(signs.pause.0))))
     }
 
     /// Applies the liveness results, because the polling session keeps working even when new
@@ -147,7 +149,7 @@ impl Driver {
                 let received = poll.received.is_some() && !self.archive_may_run();
                 self.note_standby(poll, poll.exhausted || received);
                 self.report.resource.writable = false;
-                self.server.recovering = self.server.exit.as_ref().map(|(pid, _)| *pid);
+                self.server.recovering = self.server.pid();
                 self.check_standby(poll).await;
             }
             Ok(Look::Primary(poll)) => {
@@ -155,7 +157,7 @@ impl Driver {
                 self.note_primary(poll);
                 self.report.resource.written = Some((self.report.facts.position, started));
                 self.report.facts.check.ready = Some(took);
-                self.report.facts.check.deep = self.write_latency();
+                self.report.facts.check.deep = self.checks.write_latency();
                 self.check_primary(poll).await;
             }
             // The server responds, so it is not hung. Keep the last state until it accepts
@@ -240,12 +242,6 @@ impl Driver {
                 self.tell().await;
             }
         }
-    }
-
-    /// The path of the server log: the configured file, else a file next to the data directory,
-    /// else one in the state directory if that location is not writable.
-    pub(crate) fn log_path(&self) -> PathBuf {
-        super::server_log::path(&self.setup.config, &self.setup.state_dir)
     }
 }
 

@@ -1,7 +1,5 @@
-//! Checks, before any failure, whether this standby could take over: what blocks its replay, and
-//! whether it could replicate from each peer. A replay block is treated as intentional until this
-//! node is promoted or cannot follow its upstream. Then the agent removes the block and reports
-//! that.
+//! Checks, before any failure, whether this node could take over, and whether it could replicate from
+//! each peer.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::process::Stdio;
@@ -9,17 +7,15 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::agent::adapter::postgres::files::{Control, DEMANDED};
+use super::replay_block::ReplayBlock;
 use crate::agent::adapter::postgres::lifecycle::programs::Programs;
 use crate::agent::adapter::postgres::lifecycle::standby;
 use crate::agent::adapter::postgres::settings::pending;
-use crate::agent::adapter::postgres::sql::StandbyLook;
-use crate::agent::adapter::postgres::{Done, Driver, rebuild, settings, sql};
+use crate::agent::adapter::postgres::{Driver, Setup, rebuild, settings, sql};
 use crate::agent::machine::Goal;
 use crate::model::backoff::Backoff;
-use crate::model::observation::{Certificate, LockWaits};
-use crate::model::readiness::{ArchiveFails, Held, Reach, Sender, Serving};
-use crate::model::text::counted;
+use crate::model::observation::Certificate;
+use crate::model::readiness::{ArchiveFails, Reach, Sender, Serving};
 use crate::model::{NodeId, Span, Timestamp};
 use crate::os;
 use crate::wire::credentials::certificate_in;
@@ -29,10 +25,6 @@ const SENDERS: &str = "SELECT DISTINCT application_name, \
     CASE WHEN client_addr IS NOT NULL THEN ssl OR encrypted END FROM pg_stat_replication \
     LEFT JOIN pg_stat_ssl USING (pid) LEFT JOIN pg_stat_gssapi USING (pid) \
     WHERE state <> 'startup' ORDER BY 2, 1 LIMIT 100";
-/// Shorter recovery conflicts are normal on a standby and are not reported.
-pub(crate) const CONFLICT_MIN: Span = Span::secs(2);
-/// How often to look up what is blocking replay.
-const ASK_INTERVAL: Span = Span::secs(1);
 /// The pause between restarts of a standby that is broken or has too low settings.
 const RESTART_BACKOFF: Backoff = Backoff::steep(Span::secs(60), Span::secs(600));
 /// The pause after a refused test connection.
@@ -56,54 +48,6 @@ const SCRIPT_MAX: u64 = 1 << 20;
 const TRY_MAX: Duration = Duration::from_secs(4);
 /// How long a switchover waits for all test connections.
 const RETEST_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// What is blocking replay, and since when.
-#[derive(Debug, Default)]
-pub(crate) struct ReplayBlock {
-    since: Option<Timestamp>,
-    asked: Option<Timestamp>,
-    by: String,
-    mend: String,
-    fatal: bool,
-    paused: bool,
-    /// `recovery_min_apply_delay`; empty: none.
-    pub(crate) delay: String,
-    /// Replay as the one waiter, and the first session that it waits for.
-    pub(crate) wait: Option<LockWaits>,
-}
-
-impl ReplayBlock {
-    /// Whether anything is blocking replay.
-    pub(crate) fn is_any(&self) -> bool {
-        self.since.is_some()
-    }
-}
-
-/// What blocks replay on a standby that was paused, and how to fix it.
-pub(crate) fn manual_pause(node: &NodeId) -> (String, String) {
-    let hint =
-        format!("SELECT pg_wal_replay_resume() on {node}, once the pause is no longer needed");
-    ("a manual pause (pg_wal_replay_pause)".into(), hint)
-}
-
-/// The same for a recovery conflict. `wait` gets the first of the sessions.
-pub(crate) fn held_by_sessions(
-    holders: &[sql::Holder],
-    node: &NodeId,
-    wait: &mut Option<LockWaits>,
-) -> (String, String) {
-    let Some(first) = holders.first() else {
-        return ("a conflict that has ended or is not visible".into(), String::new());
-    };
-    *wait = Some(LockWaits { sessions: 1, blocker: Some((first.pid, first.who.clone())) });
-    let who: Vec<&str> = holders.iter().take(3).map(|h| h.who.as_str()).collect();
-    let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
-    let hint = match pids[..] {
-        [pid] => format!("SELECT pg_terminate_backend({pid}) on {node}"),
-        _ => format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {node}"),
-    };
-    (format!("{} ({})", counted(holders.len(), "session"), who.join("; ")), hint)
-}
 
 /// The latest results of the test replication connections to the peers.
 #[derive(Clone, Debug, Default)]
@@ -141,42 +85,9 @@ impl PeerProbes {
         // A peer that does not respond keeps its previous result.
         let _ = tokio::time::timeout(RETEST_TIMEOUT, all).await;
     }
-}
 
-/// The delay before the next test. It grows with the number of consecutive refusals.
-fn pause(refused: u32) -> Duration {
-    match refused {
-        0 => TRY_INTERVAL,
-        _ => PROBE_BACKOFF.pause(refused).std(),
-    }
-}
-
-/// Tracks the installed version, which the next start would run. It has its own task, because disk
-/// access may block during an upgrade.
-pub(crate) fn watch_installed(programs: &Programs) -> watch::Receiver<String> {
-    let programs = programs.clone();
-    let (out, installed) = watch::channel(String::new());
-    os::tasks::spawn(async move {
-        let mut asked = None;
-        while !out.is_closed() {
-            let file = tokio::fs::metadata(programs.path("postgres")).await.ok();
-            // A wrapper script may run another binary without changing, so always ask it again.
-            let file = file.filter(|m| m.len() > SCRIPT_MAX).map(|m| (m.ino(), m.ctime()));
-            if file.is_none() || file != asked || out.borrow().is_empty() {
-                asked = file;
-                out.send_replace(programs.installed().await.unwrap_or_default());
-            }
-            let pause = if out.borrow().is_empty() { RETRY_INTERVAL } else { TRY_INTERVAL };
-            tokio::time::sleep(pause).await;
-        }
-    });
-    installed
-}
-
-impl Driver {
     /// Starts one task per peer that tests whether this node could stream from it.
-    pub(crate) fn start_peer_probes(&self) -> PeerProbes {
-        let setup = self.setup.clone();
+    pub(crate) fn start(setup: &Setup) -> Self {
         let asked = watch::Sender::new(Timestamp(0));
         let mut all = vec![];
         for node in &setup.default_sync {
@@ -229,20 +140,42 @@ impl Driver {
         }
         PeerProbes { tried: all, asked: Some(asked) }
     }
+}
 
+/// The delay before the next test. It grows with the number of consecutive refusals.
+fn pause(refused: u32) -> Duration {
+    match refused {
+        0 => TRY_INTERVAL,
+        _ => PROBE_BACKOFF.pause(refused).std(),
+    }
+}
+
+/// Tracks the installed version, which the next start would run. It has its own task, because disk
+/// access may block during an upgrade.
+pub(crate) fn watch_installed(programs: &Programs) -> watch::Receiver<String> {
+    let programs = programs.clone();
+    let (out, installed) = watch::channel(String::new());
+    os::tasks::spawn(async move {
+        let mut asked = None;
+        while !out.is_closed() {
+            let file = tokio::fs::metadata(programs.path("postgres")).await.ok();
+            // A wrapper script may run another binary without changing, so always ask it again.
+            let file = file.filter(|m| m.len() > SCRIPT_MAX).map(|m| (m.ino(), m.ctime()));
+            if file.is_none() || file != asked || out.borrow().is_empty() {
+                asked = file;
+                out.send_replace(programs.installed().await.unwrap_or_default());
+            }
+            let pause = if out.borrow().is_empty() { RETRY_INTERVAL } else { TRY_INTERVAL };
+            tokio::time::sleep(pause).await;
+        }
+    });
+    installed
+}
+
+impl Driver {
     /// The readiness section of the report.
     pub(crate) fn serving(&self) -> Serving {
         let now = os::now();
-        let least = if self.upstream.replay_block.fatal { Span::ZERO } else { CONFLICT_MIN };
-        let held = self.upstream.replay_block.since.filter(|since| now.since(*since) >= least).map(
-            |since| Held {
-                by: self.upstream.replay_block.by.clone(),
-                lasts: now.since(since),
-                mend: self.upstream.replay_block.mend.clone(),
-                fatal: self.upstream.replay_block.fatal,
-                is_paused: self.upstream.replay_block.paused && !self.upstream.replay_block.fatal,
-            },
-        );
         let reach = |tried: &watch::Receiver<PeerProbeResult>| {
             let PeerProbeResult { node, ended, refused, no_session, .. } = tried.borrow().clone();
             Some(Reach { node, age: now.since(ended), refused: refused?, no_session })
@@ -255,7 +188,7 @@ impl Driver {
             .map_or(86_400, |at| now.since(at).as_millis() / 10_000 * 10);
         Serving {
             age: Some(Span::secs(age)),
-            held: held.filter(|h| !h.by.is_empty()),
+            held: self.upstream.replay_block.held(now),
             apply_delay: if self.report.resource.writable {
                 String::new()
             } else {
@@ -347,7 +280,7 @@ impl Driver {
         if let Ok(client) = self.connection.session().await
             && let Ok(file) = sql::certificate(client).await
         {
-            self.checks.certificates = self.certificates_of(&file);
+            self.checks.certificates = certificates_of(&self.setup, &file);
         }
         if let Ok(client) = self.connection.session().await
             && let Ok(offers) = sql::offers(client).await
@@ -387,19 +320,6 @@ impl Driver {
         self.poll_archiver().await;
     }
 
-    /// PostgreSQL's server and replication certificates. Connections that verify them fail once
-    /// they expire.
-    fn certificates_of(&self, server: &str) -> Vec<Certificate> {
-        let options = self.setup.config.replication_options.as_deref().unwrap_or_default();
-        let client = options.split_whitespace().find_map(|option| option.strip_prefix("sslcert="));
-        let both = [("PostgreSQL", server), ("replication", client.unwrap_or_default())];
-        let read = |(what, file): (&str, &str)| {
-            let path = self.setup.config.data_dir.join(file.trim_matches('\''));
-            certificate_in(&path, what, os::wall()).ok()
-        };
-        both.into_iter().filter(|(_, file)| !file.is_empty()).filter_map(read).collect()
-    }
-
     /// Reports, once each, the settings in the configuration files that the command line overrides.
     /// They have no effect, which their author may not know.
     async fn report_overridden_settings(&mut self) {
@@ -425,67 +345,6 @@ impl Driver {
             overruled.push(what);
         }
         self.settings.overruled = overruled;
-    }
-
-    /// Updates the replay block from a poll of a standby.
-    pub(crate) async fn update_replay_block(&mut self, poll: &StandbyLook) {
-        if !poll.paused && !poll.conflicts && poll.delay.is_empty() {
-            self.upstream.replay_block = ReplayBlock::default();
-            return;
-        }
-        let now = os::now();
-        self.upstream.replay_block.since.get_or_insert(now);
-        self.upstream.replay_block.paused = poll.paused;
-        self.upstream.replay_block.delay.clone_from(&poll.delay);
-        if self.upstream.replay_block.asked.is_some_and(|at| now.since(at) < ASK_INTERVAL) {
-            return;
-        }
-        self.upstream.replay_block.asked = Some(now);
-        let found = self.find_replay_blocker(poll).await.unwrap_or_else(|failure| {
-            (format!("an unknown cause (lookup failed): {}", failure.0), String::new(), false)
-        });
-        (
-            self.upstream.replay_block.by,
-            self.upstream.replay_block.mend,
-            self.upstream.replay_block.fatal,
-        ) = found;
-    }
-
-    /// Returns what is blocking replay, how to fix it, and whether a promotion would make the
-    /// server exit.
-    async fn find_replay_blocker(
-        &mut self,
-        poll: &StandbyLook,
-    ) -> Result<(String, String, bool), crate::agent::adapter::postgres::Failed> {
-        let me = self.setup.me.clone();
-        self.upstream.replay_block.wait = None;
-        if poll.paused {
-            let control = Control::read(&self.setup.programs, &self.setup.config.data_dir).await?;
-            let here = sql::numbers(self.connection.session().await?, &DEMANDED).await?;
-            let short: Vec<String> = DEMANDED
-                .iter()
-                .zip(here)
-                .zip(control.demands)
-                .filter(|((_, here), demanded)| here < demanded)
-                .map(|((name, here), demanded)| format!("{name} = {here} (primary: {demanded})"))
-                .collect();
-            if !short.is_empty() {
-                let by = format!("settings lower than the primary's: {}", short.join(", "));
-                return Ok((by, format!("a restart of {me}'s database by its agent"), true));
-            }
-            let (by, hint) = manual_pause(&me);
-            return Ok((by, hint, false));
-        }
-        if poll.conflicts {
-            let holders = sql::holders(self.connection.session().await?).await?;
-            let (by, hint) = held_by_sessions(&holders, &me, &mut self.upstream.replay_block.wait);
-            return Ok((by, hint, false));
-        }
-        let by = format!("recovery_min_apply_delay = {}", poll.delay);
-        let hint = format!(
-            "ALTER SYSTEM SET recovery_min_apply_delay = 0; SELECT pg_reload_conf() on {me}"
-        );
-        Ok((by, hint, false))
     }
 
     /// Restarts a standby that paused replay because its settings are lower than the primary's, and
@@ -531,35 +390,19 @@ impl Driver {
         self.report.note_found(what, "restarted".into());
         true
     }
+}
 
-    /// Resumes paused replay and terminates blocking sessions, if a poll has seen a replay block.
-    pub(crate) async fn unblock_replay(&mut self, why: &str) -> Done {
-        if self.upstream.replay_block.since.is_none() {
-            return Ok(());
-        }
-        if self.upstream.replay_block.paused && !self.upstream.replay_block.fatal {
-            sql::resume_replay(self.connection.session().await?).await?;
-            tracing::warn!("replay was paused: resumed because {why}");
-            self.report.note_found("replay was paused".into(), format!("resumed because {why}"));
-        }
-        self.terminate_replay_blockers(why).await
-    }
-
-    /// Terminates the sessions that block replay. A promotion itself ends a pause or an apply
-    /// delay.
-    pub(crate) async fn terminate_replay_blockers(&mut self, why: &str) -> Done {
-        let holders = sql::holders(self.connection.session().await?).await?;
-        if holders.is_empty() {
-            return Ok(());
-        }
-        let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
-        sql::end_sessions(self.connection.session().await?, &pids).await?;
-        let who: Vec<String> = holders.into_iter().map(|h| h.who).collect();
-        let what = format!("{} sessions blocked replay: {}", who.len(), who.join("; "));
-        tracing::warn!("{what}: terminated because {why}");
-        self.report.note_found(what, format!("terminated because {why}"));
-        Ok(())
-    }
+/// PostgreSQL's server and replication certificates. Connections that verify them fail once
+/// they expire.
+fn certificates_of(setup: &Setup, server: &str) -> Vec<Certificate> {
+    let options = setup.config.replication_options.as_deref().unwrap_or_default();
+    let client = options.split_whitespace().find_map(|option| option.strip_prefix("sslcert="));
+    let both = [("PostgreSQL", server), ("replication", client.unwrap_or_default())];
+    let read = |(what, file): (&str, &str)| {
+        let path = setup.config.data_dir.join(file.trim_matches('\''));
+        certificate_in(&path, what, os::wall()).ok()
+    };
+    both.into_iter().filter(|(_, file)| !file.is_empty()).filter_map(read).collect()
 }
 
 /// Connects as a WAL receiver or a rebuild would. Only `replication=true` matches the `replication`

@@ -3,8 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::agent::adapter::postgres::Driver;
+use crate::agent::adapter::postgres::Setup;
+use crate::agent::adapter::postgres::parts::ServerProcess;
 use crate::agent::adapter::postgres::rebuild::unfinished;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::config::agent::PostgresConfig;
 use crate::os;
@@ -25,33 +27,10 @@ pub(crate) struct LogEnds {
     collected: Option<(PathBuf, u64)>,
 }
 
-impl Driver {
-    /// The current sizes of the server logs.
-    pub(crate) fn log_ends(&self) -> LogEnds {
-        let size = |file: &Path| file.metadata().map_or(0, |m| m.len());
-        let collected = collected(&self.setup.config.data_dir);
-        let collected = collected.map(|file| (file.clone(), size(&file)));
-        LogEnds { own: size(&self.log_path()), collected }
-    }
-
-    fn log_since(&self, ends: &LogEnds) -> String {
-        let mut message = os::end_of(&self.log_path(), ends.own);
-        // The collector takes over after the first lines, possibly in a new file.
-        if let Some(file) = collected(&self.setup.config.data_dir) {
-            let before = ends.collected.as_ref().filter(|(path, _)| *path == file);
-            let end = os::end_of(&file, before.map_or(0, |(_, size)| *size));
-            if file.extension().is_some_and(|form| form == "csv" || form == "json") {
-                message.extend(end.lines().filter_map(as_text).map(|line| line + "\n"));
-            } else {
-                message.push_str(&end);
-            }
-        }
-        message
-    }
-
+impl ServerProcess {
     /// Why the server failed to start or is stalled, according to its log since the start.
-    pub(crate) async fn last_words(&self) -> String {
-        let log = self.log_since(&self.server.starting.log);
+    pub(crate) async fn last_words(&self, setup: &Setup) -> String {
+        let log = log_since(setup, &self.starting.log);
         if let Some(message) = translated(&log) {
             return without_secrets(&message);
         }
@@ -59,67 +38,78 @@ impl Driver {
             let where_ = config_file_error(&log).map_or(String::new(), |line| format!(" ({line})"));
             return without_secrets(&format!("{message}{where_}"));
         }
-        if self.logs_only_to_syslog().await { ELSEWHERE } else { "no log output" }.into()
+        if logs_only_to_syslog(setup).await { ELSEWHERE } else { "no log output" }.into()
     }
 
     /// Which process crashed the server, according to its log; `None` if the log does not show it.
-    pub(crate) fn crash_cause(&self) -> Option<String> {
-        died(&self.log_since(&self.server.starting.log)).map(without_secrets)
+    pub(crate) fn crash_cause(&self, setup: &Setup) -> Option<String> {
+        died(&log_since(setup, &self.starting.log)).map(without_secrets)
     }
+}
 
-    /// Saves the logs in the data directory before a rebuild replaces them with the upstream's,
-    /// because they show why this server failed. Never waits for disk space.
-    pub(crate) fn save_server_logs(&mut self) {
-        let (data_dir, state_dir) = (&self.setup.config.data_dir, &self.setup.state_dir);
-        let newest = collected(data_dir).filter(|_| !unfinished::is_here(&self.setup));
-        let inside = |directory: &&Path| directory.starts_with(data_dir) && directory != data_dir;
-        let Some(directory) = newest.as_deref().and_then(Path::parent).filter(inside) else {
-            return;
-        };
-        let kept = state_dir.join(KEPT);
-        let most = KEPT_MAX.min(os::disk(state_dir).0 / 4);
-        let done = match copy_newest(directory, &kept, most) {
-            Ok(()) => format!(
-                "up to {} MiB of the newest logs were saved in {}",
-                most >> 20,
-                kept.display()
-            ),
-            Err(error) => format!("could not save them in {}: {error}", kept.display()),
-        };
-        self.report.note_found(
-            format!("a rebuild replaces the server logs in {}", directory.display()),
-            done,
-        );
-    }
+/// Why archiving last failed; empty if the log does not show it.
+pub(crate) async fn archiver_error(setup: &Setup) -> String {
+    let mut message = os::end_of(&path(&setup.config, &setup.state_dir), 0);
+    message.extend(collected(&setup.config.data_dir).map(|file| os::end_of(&file, 0)));
+    let message = without_secrets(&archivers(&message));
+    if message.is_empty() && logs_only_to_syslog(setup).await { ELSEWHERE.into() } else { message }
+}
 
-    /// Whether the server logs only to syslog, which the agent cannot read.
-    async fn logs_only_to_syslog(&self) -> bool {
-        let to = self.users_value("log_destination").await.unwrap_or_default();
-        let read = ["stderr", "csvlog", "jsonlog"];
-        to.contains("syslog") && !read.iter().any(|form| to.contains(form))
-    }
+/// Why the WAL receiver last exited after `since`; empty if the log does not show it.
+pub(crate) async fn receiver_error(setup: &Setup, since: &LogEnds) -> String {
+    let message = without_secrets(receivers(&log_since(setup, since)));
+    if message.is_empty() && logs_only_to_syslog(setup).await { ELSEWHERE.into() } else { message }
+}
 
-    /// Why the WAL receiver last exited after `since`; empty if the log does not show it.
-    pub(crate) async fn receiver_error(&self, since: &LogEnds) -> String {
-        let message = without_secrets(receivers(&self.log_since(since)));
-        if message.is_empty() && self.logs_only_to_syslog().await {
-            ELSEWHERE.into()
+/// Saves the logs in the data directory before a rebuild replaces them with the upstream's,
+/// because they show why this server failed. Never waits for disk space.
+pub(crate) fn save(setup: &Setup, report: &mut Report) {
+    let (data_dir, state_dir) = (&setup.config.data_dir, &setup.state_dir);
+    let newest = collected(data_dir).filter(|_| !unfinished::is_here(setup));
+    let inside = |directory: &&Path| directory.starts_with(data_dir) && directory != data_dir;
+    let Some(directory) = newest.as_deref().and_then(Path::parent).filter(inside) else {
+        return;
+    };
+    let kept = state_dir.join(KEPT);
+    let most = KEPT_MAX.min(os::disk(state_dir).0 / 4);
+    let done = match copy_newest(directory, &kept, most) {
+        Ok(()) => {
+            format!("up to {} MiB of the newest logs were saved in {}", most >> 20, kept.display())
+        }
+        Err(error) => format!("could not save them in {}: {error}", kept.display()),
+    };
+    report
+        .note_found(format!("a rebuild replaces the server logs in {}", directory.display()), done);
+}
+
+/// The current sizes of the server logs.
+pub(crate) fn ends(setup: &Setup) -> LogEnds {
+    let size = |file: &Path| file.metadata().map_or(0, |m| m.len());
+    let collected = collected(&setup.config.data_dir);
+    let collected = collected.map(|file| (file.clone(), size(&file)));
+    LogEnds { own: size(&path(&setup.config, &setup.state_dir)), collected }
+}
+
+/// Whether the server logs only to syslog, which the agent cannot read.
+async fn logs_only_to_syslog(setup: &Setup) -> bool {
+    let to = setup.users_value("log_destination").await.unwrap_or_default();
+    let read = ["stderr", "csvlog", "jsonlog"];
+    to.contains("syslog") && !read.iter().any(|form| to.contains(form))
+}
+
+fn log_since(setup: &Setup, ends: &LogEnds) -> String {
+    let mut message = os::end_of(&path(&setup.config, &setup.state_dir), ends.own);
+    // The collector takes over after the first lines, possibly in a new file.
+    if let Some(file) = collected(&setup.config.data_dir) {
+        let before = ends.collected.as_ref().filter(|(path, _)| *path == file);
+        let end = os::end_of(&file, before.map_or(0, |(_, size)| *size));
+        if file.extension().is_some_and(|form| form == "csv" || form == "json") {
+            message.extend(end.lines().filter_map(as_text).map(|line| line + "\n"));
         } else {
-            message
+            message.push_str(&end);
         }
     }
-
-    /// Why archiving last failed; empty if the log does not show it.
-    pub(crate) async fn archiver_error(&self) -> String {
-        let mut message = os::end_of(&self.log_path(), 0);
-        message.extend(collected(&self.setup.config.data_dir).map(|file| os::end_of(&file, 0)));
-        let message = without_secrets(&archivers(&message));
-        if message.is_empty() && self.logs_only_to_syslog().await {
-            ELSEWHERE.into()
-        } else {
-            message
-        }
-    }
+    message
 }
 
 pub(crate) fn path(config: &PostgresConfig, state_dir: &Path) -> PathBuf {

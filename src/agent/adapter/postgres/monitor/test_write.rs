@@ -12,9 +12,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::liveness::Liveness;
+use crate::agent::adapter::postgres::connection::Connection;
+use crate::agent::adapter::postgres::parts::HealthChecks;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{self, LookError};
-use crate::agent::adapter::postgres::{Driver, without_secrets};
+use crate::agent::adapter::postgres::{Setup, without_secrets};
 use crate::agent::adapter::write_log::WriteLog;
 use crate::config::agent::PostgresConfig;
 use crate::model::observation::{Blocked, ResourceState};
@@ -44,20 +47,25 @@ pub(crate) struct TestWriter {
     may_connect: Arc<AtomicBool>,
 }
 
-impl Driver {
+impl HealthChecks {
     /// Runs the test writes for as long as the server is primary under the lease.
-    pub(crate) fn tend_test_writes(&mut self) {
-        let rounds = self.checks.liveness.rounds_as_primary();
-        let writer = &mut self.checks.test_writer;
-        let is_full = matches!(self.report.facts.blocked, Some(Blocked::Full { .. }));
-        writer.may_connect.store(self.connection.is_kept() && !is_full, Ordering::Relaxed);
+    pub(crate) fn tend_test_writes(
+        &mut self,
+        setup: &Setup,
+        connection: &Connection,
+        report: &Report,
+    ) {
+        let rounds = self.liveness.rounds_as_primary();
+        let writer = &mut self.test_writer;
+        let is_full = matches!(report.facts.blocked, Some(Blocked::Full { .. }));
+        writer.may_connect.store(connection.is_kept() && !is_full, Ordering::Relaxed);
         match rounds {
             Some(rounds)
-                if writer.task.is_none() && self.report.facts.state == ResourceState::Primary =>
+                if writer.task.is_none() && report.facts.state == ResourceState::Primary =>
             {
                 writer.log.begin(os::now());
                 let writes = Writes {
-                    config: self.setup.config.clone(),
+                    config: setup.config.clone(),
                     log: writer.log.clone(),
                     may_connect: Arc::clone(&writer.may_connect),
                     session: None,

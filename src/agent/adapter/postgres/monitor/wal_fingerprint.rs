@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
 
-use crate::agent::adapter::postgres::{Done, Driver, failed, files};
+use crate::agent::adapter::postgres::parts::{DataState, ServerProcess};
+use crate::agent::adapter::postgres::report::Report;
+use crate::agent::adapter::postgres::{Done, Setup, failed, files};
 use crate::model::{LogPrint, Lsn, Position, Span, Timestamp};
 use crate::os;
-use crate::os::{FolderId, processes};
+use crate::os::FolderId;
 
 /// Bytes hashed, or fewer at the start of a segment, because the previous segment may already be
 /// recycled. Records carry a checksum and the position of the previous record (PostgreSQL,
@@ -18,7 +20,7 @@ use crate::os::{FolderId, processes};
 const LENGTH: u64 = 8_192;
 
 /// The error for a data directory that was replaced after it was checked.
-const EXCHANGED: &str = "the data directory was replaced while the agent was using it: the new \
+pub(crate) const EXCHANGED: &str = "the data directory was replaced while the agent was using it: the new \
                          contents were not compared with this node's data, and are not accepted \
                          as the cluster's history";
 
@@ -120,116 +122,114 @@ fn matches(data_dir: &Path, fingerprint: &LogPrint) -> Option<bool> {
     (!message.is_empty()).then(|| message.iter().any(|(_, hash)| *hash == fingerprint.hash))
 }
 
-impl Driver {
+impl DataState {
     /// Fingerprints the WAL at the flushed position, once a second while it advances.
-    pub(crate) fn take_fingerprint(&mut self) {
+    pub(crate) fn take_fingerprint(&mut self, setup: &Setup, report: &mut Report) {
         let now = os::now();
-        let data = &self.report.resource.data;
+        let data = &report.resource.data;
         if let Some(flushed) = data.flushed
             && data.print.is_none_or(|fingerprint| fingerprint.at != flushed)
-            && now.since(self.data.fingerprints.taken) >= INTERVAL
+            && now.since(self.fingerprints.taken) >= INTERVAL
         {
-            self.data.fingerprints.taken = now;
-            let fingerprint = take(&self.setup.config.data_dir, flushed);
-            self.report.resource.data.print = fingerprint.or(self.report.resource.data.print);
+            self.fingerprints.taken = now;
+            let fingerprint = take(&setup.config.data_dir, flushed);
+            report.resource.data.print = fingerprint.or(report.resource.data.print);
         }
     }
 
     /// Checks, once per server start, that the WAL matches this node's stored fingerprint.
-    pub(crate) fn compare_log(&mut self, replayed: Position) {
-        let server = self.server.exit.as_ref().map(|(pid, _)| *pid);
-        let Some(had) = self.data.expected.borrow().print else { return };
-        let line = self.report.resource.data.line.as_ref();
+    pub(crate) fn compare_wal(
+        &mut self,
+        setup: &Setup,
+        report: &mut Report,
+        server: &ServerProcess,
+        replayed: Position,
+    ) {
+        let server = server.pid();
+        let Some(had) = self.expected.borrow().print else { return };
+        let line = report.resource.data.line.as_ref();
         // Shorter WAL (an older copy) and another timeline (foreign data) are reported elsewhere.
         let comparable = line.is_some_and(|l| l.continues(had.at)) && replayed.lsn >= had.at.lsn;
         if server.is_none()
-            || self.data.fingerprints.compared == server
+            || self.fingerprints.compared == server
             || !comparable
-            || self.report.resource.data.stray
+            || report.resource.data.stray
         {
             return;
         }
-        self.data.fingerprints.compared = server;
-        let pardoned = self.data.expected.borrow().pardoned;
-        let data_dir = &self.setup.config.data_dir;
-        let rebuilt = self.data.fingerprints.over.is_some()
-            && self.data.fingerprints.over == control_file(data_dir).zip(Some(had));
+        self.fingerprints.compared = server;
+        let pardoned = self.expected.borrow().pardoned;
+        let data_dir = &setup.config.data_dir;
+        let rebuilt = self.fingerprints.over.is_some()
+            && self.fingerprints.over == control_file(data_dir).zip(Some(had));
         let differs =
-            self.data.fingerprints.unknown || !rebuilt && matches(data_dir, &had) == Some(false);
+            self.fingerprints.unknown || !rebuilt && matches(data_dir, &had) == Some(false);
         if !pardoned && differs {
-            self.reject_local_data(format!(
-                "the WAL is not the one this node had: its contents before {} differ (an older \
+            self.reject(
+                setup,
+                report,
+                format!(
+                    "the WAL is not the one this node had: its contents before {} differ (an older \
                  copy that was run manually, on the same timeline); this data is not accepted \
                  as the cluster's history",
-                had.at
-            ));
+                    had.at
+                ),
+            );
         }
     }
 
     /// Records which files are being checked. The server or a rewind must then open the same files.
-    pub(crate) fn note_files(&mut self) {
-        let data_dir = &self.setup.config.data_dir;
+    pub(crate) fn note_files(&mut self, setup: &Setup, report: &mut Report) {
+        let data_dir = &setup.config.data_dir;
         // On an overlay file system (a container image), a file changes identity when it is first
         // opened for writing. Trigger that now, before the server does.
         let _ = std::fs::File::options().write(true).open(data_dir.join("global/pg_control"));
         let found = control_file(data_dir);
-        if std::mem::replace(&mut self.data.fingerprints.judged, found) != found {
+        if std::mem::replace(&mut self.fingerprints.judged, found) != found {
             // These positions described the previous data.
-            (self.data.fingerprints.ends, self.data.fingerprints.gap) = (None, None);
-            (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);
+            (self.fingerprints.ends, self.fingerprints.gap) = (None, None);
+            (report.resource.data.flushed, report.resource.data.print) = (None, None);
         }
     }
 
     /// Accepts a complete clone by its own control file, not by whatever is later found at its
     /// destination.
-    pub(crate) fn note_copy(&mut self, copy: &Path) {
+    pub(crate) fn note_copy(&mut self, setup: &Setup, copy: &Path) {
         // The control file may already have been moved into the data directory.
-        self.data.fingerprints.judged =
-            control_file(copy).or(control_file(&self.setup.config.data_dir));
+        self.fingerprints.judged = control_file(copy).or(control_file(&setup.config.data_dir));
     }
 
     /// Fails if the checked files were replaced. `directory`: the data directory as seen by the
     /// process that uses it.
     pub(crate) fn require_same_files(&self, directory: &Path) -> Done {
-        match (self.data.fingerprints.judged, control_file(directory)) {
+        match (self.fingerprints.judged, control_file(directory)) {
             (Some(judged), Some(used)) if judged != used => failed(EXCHANGED),
             _ => Ok(()),
         }
     }
 
-    /// Stops the running server if it opened other files than the checked ones. Its own state
-    /// proves nothing, because the upstream's WAL may have overwritten the fingerprinted range.
-    pub(crate) async fn stop_if_data_replaced(&mut self) -> Done {
-        let Some((server, _)) = &self.server.exit else { return Ok(()) };
-        let judged = self.require_same_files(&processes::folder(*server));
-        if judged.is_err() {
-            self.stop_rogue_primary(EXCHANGED).await;
-        }
-        judged
-    }
-
-    /// Verifies the WAL before a server is started on these files.
-    pub(crate) fn verify_wal(&mut self) {
-        self.data.fingerprints.unknown = !self.is_known_wal();
-    }
-
     /// Whether the WAL is verified to be this node's. A rewind requires that, because it keeps
     /// everything before the point of divergence unchecked. The result is cached for these files,
     /// since recovery may recycle the fingerprinted segment.
-    pub(crate) fn is_known_wal(&mut self) -> bool {
+    pub(crate) fn is_known_wal(&mut self, setup: &Setup) -> bool {
         let had = {
-            let expected = self.data.expected.borrow();
+            let expected = self.expected.borrow();
             expected.print.filter(|_| !expected.pardoned)
         };
         let Some(had) = had else { return true };
-        let data_dir = &self.setup.config.data_dir;
+        let data_dir = &setup.config.data_dir;
         let of = control_file(data_dir).zip(Some(had));
-        if of.is_some() && self.data.fingerprints.proved == of {
+        if of.is_some() && self.fingerprints.proved == of {
             return true;
         }
         let known = matches(data_dir, &had) == Some(true);
-        self.data.fingerprints.proved = of.filter(|_| known);
+        self.fingerprints.proved = of.filter(|_| known);
         known
+    }
+
+    /// Verifies the WAL before a server is started on these files.
+    pub(crate) fn verify_wal(&mut self, setup: &Setup) {
+        self.fingerprints.unknown = !self.is_known_wal(setup);
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::destinations::{Destinations, INSIDE, SPACES, has_space, spaces};
 use super::unfinished::{self, Exchange, Unfinished};
 use super::{configuration, destinations};
+use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::control_file;
 use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, files, rebuild};
 use crate::agent::machine::Upstream;
@@ -100,7 +101,7 @@ impl Driver {
         }
         self.relink_clone(&mut places)?;
         disks.flush()?;
-        self.save_server_logs();
+        server_log::save(&self.setup, &mut self.report);
         let cut_short = unfinished::is_here(&self.setup);
         let main = self.setup.config.current_config_file();
         configuration::keep(&data_dir, main.as_deref(), &self.setup.state_dir, cut_short)?;
@@ -134,7 +135,7 @@ impl Driver {
         data_dir: &Path,
         places: &Destinations,
     ) -> Done {
-        let Some(source) = self.conninfo(&upstream.node, rebuild::TOOL) else {
+        let Some(source) = self.setup.conninfo(&upstream.node, rebuild::TOOL) else {
             return failed("no route to the upstream is configured");
         };
         if self.adopt() {
@@ -214,7 +215,7 @@ impl Driver {
 
     fn exchange(&mut self, mut exchange: Exchange) -> Done {
         nothing_mounted(&exchange.folders)?;
-        self.note_copy(&self.setup.config.data_dir.join(NEXT));
+        self.data.note_copy(&self.setup, &self.setup.config.data_dir.join(NEXT));
         let disks = Disks::of(&exchange.folders)?;
         if exchange.out {
             if let Some(away) = exchange.folders.iter().find(|f| !f.join(NEXT).exists()) {

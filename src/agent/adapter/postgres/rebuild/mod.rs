@@ -64,7 +64,7 @@ impl Driver {
         self.keep_backlog(history).await;
         let control = Control::read(&self.setup.programs, &data_dir).await?;
         let newest = files::newest_history(&data_dir);
-        match self.compared_with(history).stopped(&control, newest.as_ref()) {
+        match self.data.compared_with(&self.report, history).stopped(&control, newest.as_ref()) {
             Stopped::Start => Ok(()),
             Stopped::Rejoin => self.rewind(upstream, history, &control).await,
             Stopped::Replace => {
@@ -142,10 +142,10 @@ impl Driver {
         self.report.facts.trouble = format!("rewinding to follow {}", upstream.node);
         self.report.resource.stopped = None;
         self.tell().await;
-        self.find_data();
+        self.data.identify(&self.setup, &mut self.report);
         self.save_diverged_wal(history, control)?;
-        let is_own_wal = !self.data.fingerprints.unknown && self.is_known_wal();
-        let local = Comparison { is_own_wal, ..self.compared_with(history) };
+        let is_own_wal = !self.data.fingerprints.unknown && self.data.is_known_wal(&self.setup);
+        let local = Comparison { is_own_wal, ..self.data.compared_with(&self.report, history) };
         let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir);
         if local.rejoin(control, has_own_files) == Rejoin::Replace {
             self.save_rogue_wal(control)?;
@@ -166,7 +166,7 @@ impl Driver {
             return Ok(());
         };
         // If the data was replaced in the meantime, it must be checked before it is overwritten.
-        self.require_same_files(&self.setup.config.data_dir)?;
+        self.data.require_same_files(&self.setup.config.data_dir)?;
         tracing::warn!("pg_rewind failed: {}; cloning instead", why.0);
         self.report
             .note_found_once(format!("pg_rewind failed: {}", why.0), "cloning instead".into());
@@ -197,7 +197,7 @@ impl Driver {
 
     async fn run_crash_recovery(&mut self, control: &Control) -> Done {
         let data_dir = self.setup.config.data_dir.clone();
-        let arguments = self.server_arguments(control).await?;
+        let arguments = self.setup.server_arguments(control).await?;
         let _ = std::fs::remove_file(data_dir.join(files::STANDBY_SIGNAL));
         let doing = "running crash recovery before the rewind";
         let recovers = self.run_shown("postgres", doing, |c| {

@@ -36,10 +36,9 @@ impl Driver {
         let path = self.setup.state_dir.join(FILE);
         let age = || path.metadata().ok()?.modified().ok()?.elapsed().ok();
         let is_taken = age().is_some_and(|age| age < VALID_FOR)
-            && upstream
-                .history
-                .as_ref()
-                .is_some_and(|history| !self.compared_with(history).has_diverged())
+            && upstream.history.as_ref().is_some_and(|history| {
+                !self.data.compared_with(&self.report, history).has_diverged()
+            })
             && std::fs::remove_file(&path).is_ok();
         if is_taken {
             self.rebuilds.needs_copy = true;

@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 use super::clone::{self, SHOWN_EVERY};
 use super::unfinished::{self, Unfinished};
 use super::{configuration, unreadable_files};
+use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::{Done, Driver, Failed, ProgramError, failed};
 use crate::agent::machine::Upstream;
 use crate::model::{NodeId, Span, Timestamp};
@@ -34,9 +35,9 @@ impl Driver {
         let arguments = self.rewind_arguments(upstream)?;
         if self.data.fingerprints.judged.is_none() {
             // This data was started by an earlier agent process.
-            self.note_files();
+            self.data.note_files(&self.setup, &mut self.report);
         }
-        self.save_server_logs();
+        server_log::save(&self.setup, &mut self.report);
         let cut_short = unfinished::is_here(&self.setup);
         let (config, state_dir) = (&self.setup.config, &self.setup.state_dir);
         let main = config.current_config_file();
@@ -82,7 +83,7 @@ impl Driver {
         ended??;
         // If the data was swapped, pg_rewind compared the wrong WAL, and only a clone can repair
         // that.
-        self.require_same_files(&self.setup.config.data_dir)?;
+        self.data.require_same_files(&self.setup.config.data_dir)?;
         configuration::put_back(&self.setup.config.data_dir, &self.setup.state_dir)?;
         unfinished::remove(&self.setup)?;
         tracing::info!("rewind completed");

@@ -8,9 +8,10 @@ use std::time::Duration;
 use crate::agent::adapter::postgres::archive::Fetching;
 use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::lifecycle::standby;
+use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::monitor::server_log::LogEnds;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, Programs, STREAMING_STALL_MAX, archive, failed, rebuild,
+    Done, Driver, Failed, Programs, STREAMING_STALL_MAX, Setup, archive, failed, rebuild,
 };
 use crate::agent::machine::{Goal, Upstream};
 use crate::config::agent::{PostgresConfig, Route};
@@ -207,7 +208,7 @@ impl Driver {
             return false;
         }
         if self.upstream.stall.since.is_none() {
-            self.upstream.stall.log = self.log_ends();
+            self.upstream.stall.log = server_log::ends(&self.setup);
         }
         let since = *self.upstream.stall.since.get_or_insert(now);
         // The WAL receiver's error is only in the server's log, and commits may be waiting.
@@ -227,16 +228,18 @@ impl Driver {
             // The startup process requests WAL only while replay is not blocked. If no upstream is
             // reachable, a long query or a pause does no harm and is left alone.
             let why = "the standby cannot otherwise follow its upstream";
-            if let Err(failure) = self.unblock_replay(why).await {
+            if let Err(failure) =
+                self.upstream.replay_block.remove(&mut self.connection, &mut self.report, why).await
+            {
                 self.report.note(format!("could not unblock replay: {}", failure.0));
             }
         }
         match gone {
             // The upstream is reachable and has the WAL, so the cause is something else.
             Ok(false) => {
-                let message = match self.foreign_history(upstream) {
+                let message = match foreign_history(&self.setup, upstream) {
                     Some(cause) => cause,
-                    None => self.receiver_error(&self.upstream.stall.log).await,
+                    None => server_log::receiver_error(&self.setup, &self.upstream.stall.log).await,
                 };
                 if !message.is_empty() {
                     self.report.note(format!("not streaming from {}: {message}", upstream.node));
@@ -252,21 +255,6 @@ impl Driver {
                 false
             }
         }
-    }
-
-    /// A history file for a later timeline than the primary's makes the standby wait for that one.
-    fn foreign_history(&self, upstream: &Upstream) -> Option<String> {
-        let here =
-            crate::agent::adapter::postgres::files::newest_history(&self.setup.config.data_dir)?
-                .timeline;
-        let theirs = upstream.history.as_ref()?.timeline;
-        (here > theirs).then(|| {
-            format!(
-                "pg_wal/{here:08X}.history here is for timeline {here}, but the primary is on \
-                 timeline {theirs}; hint: remove that file, then quorate node restart {}",
-                self.setup.me
-            )
-        })
     }
 
     /// Whether `upstream` has removed the WAL that this standby needs next.
@@ -406,6 +394,20 @@ impl Driver {
             )),
         }
     }
+}
+
+/// A history file for a later timeline than the primary's makes the standby wait for that one.
+fn foreign_history(setup: &Setup, upstream: &Upstream) -> Option<String> {
+    let here =
+        crate::agent::adapter::postgres::files::newest_history(&setup.config.data_dir)?.timeline;
+    let theirs = upstream.history.as_ref()?.timeline;
+    (here > theirs).then(|| {
+        format!(
+            "pg_wal/{here:08X}.history here is for timeline {here}, but the primary is on \
+             timeline {theirs}; hint: remove that file, then quorate node restart {}",
+            setup.me
+        )
+    })
 }
 
 #[cfg(test)]

@@ -15,10 +15,11 @@ use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
 use crate::agent::adapter::postgres::archive::Archive;
 use crate::agent::adapter::postgres::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog};
 use crate::agent::adapter::postgres::monitor::commit_waits::CommitWaits;
+use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{LookError, PrimaryLook, StandbyLook};
-use crate::agent::adapter::postgres::{Done, Driver, archive, files, sql};
+use crate::agent::adapter::postgres::{Done, Driver, Failed, archive, files, sql};
 use crate::agent::adapter::stalls::Stalls;
 use crate::agent::machine::{Goal, Upstream};
 use crate::model::loss::Suspicion;
@@ -327,7 +328,14 @@ impl Driver {
         self.revert_managed_settings(&poll.moving).await;
         self.check_commits_wait(&poll.moving.sync).await;
         self.adjust_receiver_timeout();
-        self.check_receiver_rename(poll.receiver, poll.streaming).await;
+        self.upstream
+            .check_receiver_rename(
+                &mut self.connection,
+                &mut self.report,
+                poll.receiver,
+                poll.streaming,
+            )
+            .await;
         let of_a_primary = self.upstream.following.as_ref().is_some_and(|u| u.history.is_some());
         if poll.streaming && of_a_primary && self.settings.monitor.doubt.why().is_some() {
             // The standby now streams from a primary, so WAL that only this node had is either on
@@ -338,7 +346,7 @@ impl Driver {
         let read_only = poll.read_only.clone();
         self.settings.monitor.blocked = read_only.map(|source| Blocked::ReadOnly { source });
         self.track_sessions(poll).await;
-        self.update_replay_block(poll).await;
+        self.upstream.replay_block.update(&self.setup, &mut self.connection, poll).await;
         self.run_periodic_checks().await;
         if !poll.syncs {
             self.report.note(
@@ -586,9 +594,7 @@ impl Driver {
 
     /// Stops fetching WAL from the archive. Returns true if WAL already fetched may still be
     /// replayed.
-    pub(crate) fn close_archive(
-        &mut self,
-    ) -> Result<bool, crate::agent::adapter::postgres::Failed> {
+    pub(crate) fn close_archive(&mut self) -> Result<bool, Failed> {
         if self.archiving.archive.accepts.is_some() {
             let closed = Archive { accepts: None, ..self.archiving.archive.clone() };
             closed.save(&self.setup.state_dir)?;
@@ -626,7 +632,10 @@ impl Driver {
         let Ok(client) = self.connection.session().await else { return };
         let Ok(logging) = sql::logging(client).await else { return };
         self.settings.monitor.logging_at = os::now();
-        let file = logging.readable(&self.setup.config.data_dir, self.log_path());
+        let file = logging.readable(
+            &self.setup.config.data_dir,
+            server_log::path(&self.setup.config, &self.setup.state_dir),
+        );
         let rest = self.settings.monitor.log.point_at(file);
         self.settings.monitor.counted += u32::try_from(rest).unwrap_or(u32::MAX);
     }

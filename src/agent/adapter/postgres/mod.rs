@@ -206,6 +206,7 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
     driver.checks.test_writer.log = shared.writes;
     driver.rebuilds.rule = shared.copies;
     driver.upstream.busy_peers = shared.busy_peers;
+    driver.archiving.archive = archive::Archive::recall(&driver.setup, &mut driver.report);
     driver.recall();
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = server_log::ends(&driver.setup);

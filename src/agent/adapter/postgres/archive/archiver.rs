@@ -4,9 +4,12 @@
 
 use std::path::Path;
 
+use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::monitor::server_log;
+use crate::agent::adapter::postgres::parts::Archiving;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::sql::Archiver;
-use crate::agent::adapter::postgres::{Driver, ServerEnvironment, files, sql};
+use crate::agent::adapter::postgres::{ServerEnvironment, Setup, files, sql};
 use crate::model::Span;
 use crate::model::readiness::ArchiveFails;
 use crate::os;
@@ -38,42 +41,45 @@ impl Archiver {
     }
 }
 
-impl Driver {
+impl Archiving {
     /// Updates the archiver status for the report, and records an event when a failure starts or
     /// ends.
-    pub(crate) async fn poll_archiver(&mut self) {
-        let Ok(client) = self.connection.session().await else { return };
+    pub(crate) async fn poll_archiver(
+        &mut self,
+        setup: &Setup,
+        connection: &mut Connection,
+        report: &mut Report,
+    ) {
+        let Ok(client) = connection.session().await else { return };
         let Ok(archiver) = sql::archiver(client).await else { return };
         let now = os::now();
         let archives = archiver.is_some();
         if archives {
-            self.archiving
-                .timeline_gaps
-                .inspect(ServerEnvironment::of(&self.setup.config), &self.setup.state_dir);
+            self.timeline_gaps.inspect(ServerEnvironment::of(&setup.config), &setup.state_dir);
         }
         // Time that WAL waited before the promotion does not count against this archiver.
         let mut fails = archiver.and_then(|found| {
-            let took = found.took.min(now.since(self.archiving.promoted));
-            Archiver { took, ..found }.trouble(&self.setup.config.data_dir)
+            let took = found.took.min(now.since(self.promoted));
+            Archiver { took, ..found }.trouble(&setup.config.data_dir)
         });
         if let Some(fails) = fails.as_mut().filter(|fails| !fails.hangs()) {
-            fails.said = server_log::archiver_error(&self.setup).await;
+            fails.said = server_log::archiver_error(setup).await;
         }
-        match (&self.archiving.failure, &fails) {
+        match (&self.failure, &fails) {
             (None, Some(ArchiveFails { said: message, .. })) => {
                 let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
                 let what = format!("WAL archiving is failing{why}");
-                self.report.note_found_once(
+                report.note_found_once(
                     what,
                     "WAL is retained on this node until archiving succeeds".into(),
                 );
             }
             (Some(_), None) if archives => {
-                self.report.note_found_once("WAL archiving was failing".into(), "recovered".into());
+                report.note_found_once("WAL archiving was failing".into(), "recovered".into());
             }
             _ => {}
         }
-        self.archiving.failure = fails.map(|fails| (now, fails));
+        self.failure = fails.map(|fails| (now, fails));
     }
 }
 

@@ -15,13 +15,16 @@ use rustix::process::Signal;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
+use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::files::Control;
+use crate::agent::adapter::postgres::parts::DataState;
 use crate::agent::adapter::postgres::rebuild::clone::remove;
 use crate::agent::adapter::postgres::rebuild::diverged_wal;
 use crate::agent::adapter::postgres::replication::slots::KEPT_ANYWAY;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::{
-    Driver, Failed, ServerEnvironment, Setup, archive, failed, files,
+    Done, Driver, Failed, ServerEnvironment, Setup, archive, failed, files,
 };
 use crate::model::readiness::Owed;
 use crate::model::{Span, TimelineHistory, Timestamp};
@@ -61,6 +64,44 @@ impl Backlog {
     /// remain after a stop.
     pub(crate) fn interrupt(&mut self) {
         (self.round, self.tried) = Default::default();
+    }
+
+    /// Updates the backlog status and starts a round if one is due. Called periodically while the
+    /// server runs.
+    pub(crate) async fn update(&mut self, setup: &Setup, connection: &mut Connection) {
+        if let Some(ended) = self.round.try_join_next() {
+            self.message = ended.ok().flatten().unwrap_or_default();
+        }
+        let owed = owed(&setup.state_dir, &setup.config.data_dir);
+        self.owed = owed.first().map(|(aside, name)| Owed {
+            files: owed.len(),
+            first: log(aside, name).display().to_string(),
+            said: self.message.clone(),
+        });
+        if owed.is_empty() {
+            return;
+        }
+        let sql = "SELECT CASE WHEN current_setting('archive_mode') = 'off' \
+            OR current_setting('archive_library', true) <> '' THEN '' \
+            ELSE current_setting('archive_command') END";
+        let Ok(client) = connection.session().await else { return };
+        let Ok(command) = client.query_one(sql, &[]).await.map(|row| row.get::<_, String>(0))
+        else {
+            return;
+        };
+
+        let now = os::now();
+        if command != self.tried.0 {
+            self.interrupt();
+        }
+        // A command that finds the file by name alone might report success without archiving
+        // anything.
+        if !command.contains("%p") {
+            self.message = "no archive_command with %p is in effect on this node".into();
+        } else if self.round.is_empty() && now >= self.tried.1 {
+            self.tried = (command.clone(), now + PAUSE);
+            self.round.spawn(round(setup.clone(), command, owed));
+        }
     }
 }
 
@@ -149,104 +190,71 @@ impl Driver {
         }
     }
 
-    pub(crate) async fn set_backlog_aside(
-        &mut self,
-        history: &TimelineHistory,
-    ) -> Result<(), Failed> {
-        let data_dir = self.setup.config.data_dir.clone();
-        let Some(own) = self.data.expected.borrow().own else { return Ok(()) };
-        let mut names = files::unarchived(&data_dir);
-        if names.is_empty() {
-            return Ok(());
+    pub(crate) async fn set_backlog_aside(&mut self, history: &TimelineHistory) -> Done {
+        if set_all_aside(&self.setup, &mut self.report, &self.data, history).await? {
+            // The periodic checks archive it.
+            self.downstream.slots.checked = None;
         }
-        let Control { segment_bytes: size, redo, .. } =
-            Control::read(&self.setup.programs, &data_dir).await?;
-        names.retain(|name| is_part_of(history, own, name, size) && log(&data_dir, name).exists());
-        // With archive_mode = always, the standbys have archived these files too.
-        if names.is_empty() || self.setup.users_value("archive_mode").await? != "on" {
-            return Ok(());
-        }
-        // A manually promoted server may have written different WAL under the same names.
-        if !self.data.compared_with(&self.report, history).is_related() {
-            return failed(format!(
-                "WAL starting at {} is not archived, and the local data is not proven to be part \
-                 of the cluster's history",
-                names[0]
-            ));
-        }
-        let began = os::now();
-        let places = diverged_wal::directories(&self.setup.state_dir, &data_dir);
-        for name in &names {
-            if os::now().since(began) > ASIDE_MAX {
-                return failed(format!(
-                    "WAL starting at {name} was not set aside within {ASIDE_MAX}"
-                ));
-            }
-            // The server does not need a file that the last checkpoint would have removed once
-            // archived.
-            let old = files::begins(name, size).is_some_and(|at| at + size + KEPT_ANYWAY <= redo.0);
-            let moved = |diverged: &PathBuf| {
-                set_aside(&data_dir, &diverged.join(DIRECTORY), name, false).is_ok()
-            };
-            if !(old && places.iter().any(moved)) {
-                set_aside(
-                    &data_dir,
-                    &self.diverged_wal_directory(size + DIVERGED_WAL_RESERVE)?.join(DIRECTORY),
-                    name,
-                    true,
-                )?;
-            }
-            // Do not make a vote wait for all the files.
-            tokio::task::yield_now().await;
-        }
-        self.downstream.slots.checked = None;
-        self.report.note_found(
-            format!(
-                "{} WAL files were not archived when this node stopped being primary",
-                names.len()
-            ),
-            "kept until archive_command succeeds".into(),
-        );
         Ok(())
     }
+}
 
-    /// Updates the backlog status and starts a round if one is due. Called periodically while the
-    /// server runs.
-    pub(crate) async fn update_backlog(&mut self) {
-        if let Some(ended) = self.archiving.backlog.round.try_join_next() {
-            self.archiving.backlog.message = ended.ok().flatten().unwrap_or_default();
-        }
-        let owed = owed(&self.setup.state_dir, &self.setup.config.data_dir);
-        self.archiving.backlog.owed = owed.first().map(|(aside, name)| Owed {
-            files: owed.len(),
-            first: log(aside, name).display().to_string(),
-            said: self.archiving.backlog.message.clone(),
-        });
-        if owed.is_empty() {
-            return;
-        }
-        let sql = "SELECT CASE WHEN current_setting('archive_mode') = 'off' \
-            OR current_setting('archive_library', true) <> '' THEN '' \
-            ELSE current_setting('archive_command') END";
-        let Ok(client) = self.connection.session().await else { return };
-        let Ok(command) = client.query_one(sql, &[]).await.map(|row| row.get::<_, String>(0))
-        else {
-            return;
-        };
-        let backlog = &mut self.archiving.backlog;
-        let now = os::now();
-        if command != backlog.tried.0 {
-            backlog.interrupt();
-        }
-        // A command that finds the file by name alone might report success without archiving
-        // anything.
-        if !command.contains("%p") {
-            backlog.message = "no archive_command with %p is in effect on this node".into();
-        } else if backlog.round.is_empty() && now >= backlog.tried.1 {
-            backlog.tried = (command.clone(), now + PAUSE);
-            backlog.round.spawn(round(self.setup.clone(), command, owed));
-        }
+/// Sets aside the WAL of `history` that is not archived. Returns whether there was any.
+async fn set_all_aside(
+    setup: &Setup,
+    report: &mut Report,
+    data: &DataState,
+    history: &TimelineHistory,
+) -> Result<bool, Failed> {
+    let data_dir = setup.config.data_dir.clone();
+    let Some(own) = data.expected.borrow().own else { return Ok(false) };
+    let mut names = files::unarchived(&data_dir);
+    if names.is_empty() {
+        return Ok(false);
     }
+    let Control { segment_bytes: size, redo, .. } =
+        Control::read(&setup.programs, &data_dir).await?;
+    names.retain(|name| is_part_of(history, own, name, size) && log(&data_dir, name).exists());
+    // With archive_mode = always, the standbys have archived these files too.
+    if names.is_empty() || setup.users_value("archive_mode").await? != "on" {
+        return Ok(false);
+    }
+    // A manually promoted server may have written different WAL under the same names.
+    if !data.compared_with(report, history).is_related() {
+        return failed(format!(
+            "WAL starting at {} is not archived, and the local data is not proven to be part \
+             of the cluster's history",
+            names[0]
+        ));
+    }
+    let began = os::now();
+    let places = diverged_wal::directories(&setup.state_dir, &data_dir);
+    for name in &names {
+        if os::now().since(began) > ASIDE_MAX {
+            return failed(format!("WAL starting at {name} was not set aside within {ASIDE_MAX}"));
+        }
+        // The server does not need a file that the last checkpoint would have removed once
+        // archived.
+        let old = files::begins(name, size).is_some_and(|at| at + size + KEPT_ANYWAY <= redo.0);
+        let moved = |diverged: &PathBuf| {
+            set_aside(&data_dir, &diverged.join(DIRECTORY), name, false).is_ok()
+        };
+        if !(old && places.iter().any(moved)) {
+            set_aside(
+                &data_dir,
+                &diverged_wal::directory_for(setup, size + DIVERGED_WAL_RESERVE)?.join(DIRECTORY),
+                name,
+                true,
+            )?;
+        }
+        // Do not make a vote wait for all the files.
+        tokio::task::yield_now().await;
+    }
+    report.note_found(
+        format!("{} WAL files were not archived when this node stopped being primary", names.len()),
+        "kept until archive_command succeeds".into(),
+    );
+    Ok(true)
 }
 
 /// Archives the files in order, and returns the first error.

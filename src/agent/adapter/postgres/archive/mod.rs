@@ -14,6 +14,7 @@
 
 pub(super) mod archiver;
 pub(super) mod backlog;
+mod recovery;
 pub(super) mod timeline_gaps;
 
 use std::path::{Path, PathBuf};

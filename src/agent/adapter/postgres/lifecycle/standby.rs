@@ -14,7 +14,7 @@ use crate::agent::adapter::postgres::parts::UpstreamLink;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::settings::Moving;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, Reached, Setup, archive, failed, files, session, settings, sql,
+    Done, Driver, Failed, Reached, Setup, failed, files, session, settings, sql,
 };
 use crate::agent::machine::Upstream;
 use crate::config::agent::{PostgresConfig, Route};
@@ -275,22 +275,11 @@ impl Driver {
             conninfo,
             slot: upstream.map_or(String::new(), |u| self.own_slot(u)),
             sync: settings::sync_setting(&self.downstream.sync),
-            restore: self.restore_command(),
+            restore: self.archiving.archive.restore_command(&self.setup),
             waited_for: self.downstream.slots.waited_for.clone(),
             retry: Some(settings::RETRY_SOON.into()),
             receiver_timeout: Some(settings::RECEIVER_TIMEOUT_USUAL.into()),
             unfilled: upstream.is_some() && os::now() < self.settings.managed.unfilled_until,
-        }
-    }
-
-    /// The `restore_command` to set. Version 13 changes it only at a restart, so there the wrapper
-    /// is always set, and returns nothing while the standby is detached.
-    pub(crate) fn restore_command(&self) -> String {
-        let always = self.setup.programs.major < 14;
-        if self.archiving.archive.exists() && (always || self.archiving.archive.accepts.is_some()) {
-            archive::wrapper(&self.setup.state_dir)
-        } else {
-            String::new()
         }
     }
 
@@ -341,7 +330,7 @@ impl Driver {
     pub(crate) fn stop_receiving_wal(&mut self) -> Result<bool, Failed> {
         self.upstream.following = None;
         self.report.facts.receiving_from = None;
-        let tail = self.close_archive()?;
+        let tail = self.archiving.archive.close(&self.setup)?;
         self.reload(self.settings(None))?;
         Ok(tail)
     }
@@ -420,7 +409,7 @@ impl Driver {
             } else if now.since(*quiet_since.get_or_insert(now)) >= Span::millis(8) {
                 self.discard_partial_segment(poll.replayed).await?;
                 if self.note_standby(&poll, true).is_some() {
-                    self.archive_is_quiet();
+                    self.archiving.archive.note_replayed(&self.setup);
                     if self.server.recovering.is_none() {
                         // This node may claim an epoch before the first poll.
                         self.track_sessions(&poll).await;
@@ -458,11 +447,11 @@ impl Driver {
 
     async fn follow(&mut self, upstream: &Upstream) -> Result<Reached, Failed> {
         if let Some(history) = &upstream.history {
-            if self.close_archive()? {
+            if self.archiving.archive.close(&self.setup)? {
                 self.reload(self.settings(None))?;
             }
             let position = self.wait_for_wal_end().await?;
-            self.archive_is_quiet();
+            self.archiving.archive.note_replayed(&self.setup);
             self.keep_backlog(history).await;
             if self.data.compared_with(&self.report, history).running(position) == Running::Rejoin {
                 self.rejoin(upstream, position).await?;
@@ -486,7 +475,7 @@ impl Driver {
     async fn wait_for_wal_end(&mut self) -> Result<Position, Failed> {
         let began = os::now();
         loop {
-            let tail = self.archive_may_run();
+            let tail = self.archiving.archive.tail;
             let client = self.connection.session().await?;
             let poll = sql::look_standby(client).await?;
             self.stop_if_promoted(&poll).await?;

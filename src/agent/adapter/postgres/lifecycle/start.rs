@@ -284,10 +284,15 @@ impl Driver {
         self.server.starting.segment_bytes = control.segment_bytes;
         let arguments = self.setup.server_arguments(&control).await?;
         let restore_command = self.setup.users_value("restore_command").await?;
-        self.found_archive(by_system, restore_command, control.segment_bytes)?;
+        self.archiving.archive.record_at_start(
+            &self.setup,
+            by_system,
+            restore_command,
+            control.segment_bytes,
+        )?;
         // A starting server tries the archive before `pg_wal` for every segment, so a hung archive
         // would block startup. Segments restored earlier are already in `pg_wal`.
-        self.close_archive()?;
+        self.archiving.archive.close(&self.setup)?;
         self.upstream.stall.starts();
         let moving = self.settings(upstream);
         files::write_moving(&config.data_dir, &moving)?;

@@ -146,7 +146,7 @@ impl Driver {
         match &poll {
             Ok(Look::Standby(poll)) => {
                 self.checks.schedule.note_loaded(started, poll.loaded);
-                let received = poll.received.is_some() && !self.archive_may_run();
+                let received = poll.received.is_some() && !self.archiving.archive.tail;
                 self.note_standby(poll, poll.exhausted || received);
                 self.report.resource.writable = false;
                 self.server.recovering = self.server.pid();

@@ -299,7 +299,7 @@ impl Driver {
         self.downstream.senders = rows.map(|rows| {
             rows.iter().map(|row| Sender { name: row.get(0), is_encrypted: row.get(1) }).collect()
         });
-        self.update_backlog().await;
+        self.archiving.backlog.update(&self.setup, &mut self.connection).await;
         self.data.diverged_bytes = self.prune_diverged_wal();
         self.report_overridden_settings().await;
         // The recorded collation version is replicated, so maintenance on the primary changes the
@@ -317,7 +317,7 @@ impl Driver {
         {
             self.settings.monitor.read_only = databases;
         }
-        self.poll_archiver().await;
+        self.archiving.poll_archiver(&self.setup, &mut self.connection, &mut self.report).await;
     }
 
     /// Reports, once each, the settings in the configuration files that the command line overrides.

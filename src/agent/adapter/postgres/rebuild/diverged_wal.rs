@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::monitor::wal_records::last_end;
-use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, files};
+use crate::agent::adapter::postgres::{Done, Driver, Failed, Setup, failed, files};
 use crate::model::{Lsn, Position, Span, TimelineHistory, WallTime};
 use crate::os;
 
@@ -164,7 +164,7 @@ impl Driver {
             }
             let segment_bytes = control.segment_bytes;
             let bytes = bytes_of(data_dir, timeline, from, segment_bytes);
-            let into = self.diverged_wal_directory(bytes)?;
+            let into = directory_for(&self.setup, bytes)?;
             let (directory, count) = keep(data_dir, &into, timeline, from, segment_bytes)?;
             tracing::warn!(
                 "saved {count} WAL segments of timeline {timeline}, starting at {from}, in {}",
@@ -209,29 +209,6 @@ impl Driver {
         }
     }
 
-    /// Chooses the directory for `log` bytes of diverged WAL: in the state directory if that leaves
-    /// space for the voter's state, and otherwise next to the data directory.
-    pub(crate) fn diverged_wal_directory(&self, log: u64) -> Result<PathBuf, Failed> {
-        let data_dir = &self.setup.config.data_dir;
-        let [own, beside] = directories(&self.setup.state_dir, data_dir);
-        let has_space = |directory: &Path| os::disk(directory).0 > log + FREE_SPACE_RESERVE;
-        let state = &self.setup.state_dir;
-        let parent = beside.parent().unwrap_or(data_dir);
-        if has_space(state) {
-            return Ok(own);
-        }
-        if has_space(parent) {
-            return Ok(beside);
-        }
-        failed(format!(
-            "local WAL must be saved before this node can follow: {} MiB are needed in {} or {}: \
-             free disk space there",
-            (log + FREE_SPACE_RESERVE) >> 20,
-            state.display(),
-            parent.display()
-        ))
-    }
-
     /// Saves the WAL of a rogue primary's timeline, which a rebuild would erase although its number
     /// also appears in the cluster's history.
     pub(crate) fn save_rogue_wal(&mut self, control: &Control) -> Done {
@@ -240,7 +217,7 @@ impl Driver {
         let dir = &self.setup.config.data_dir;
         let segment_bytes = control.segment_bytes;
         let diverged =
-            self.diverged_wal_directory(bytes_of(dir, line.timeline, from, segment_bytes))?;
+            directory_for(&self.setup, bytes_of(dir, line.timeline, from, segment_bytes))?;
         let (directory, count) = keep(dir, &diverged, line.timeline, from, segment_bytes)?;
         tracing::warn!("saved {count} WAL segments of a rogue timeline in {}", directory.display());
         let end =
@@ -248,6 +225,29 @@ impl Driver {
         self.note_diverged_wal(line.timeline, from, end, &directory, count);
         Ok(())
     }
+}
+
+/// Chooses the directory for `log` bytes of diverged WAL: in the state directory if that leaves
+/// space for the voter's state, and otherwise next to the data directory.
+pub(crate) fn directory_for(setup: &Setup, log: u64) -> Result<PathBuf, Failed> {
+    let data_dir = &setup.config.data_dir;
+    let [own, beside] = directories(&setup.state_dir, data_dir);
+    let has_space = |directory: &Path| os::disk(directory).0 > log + FREE_SPACE_RESERVE;
+    let state = &setup.state_dir;
+    let parent = beside.parent().unwrap_or(data_dir);
+    if has_space(state) {
+        return Ok(own);
+    }
+    if has_space(parent) {
+        return Ok(beside);
+    }
+    failed(format!(
+        "local WAL must be saved before this node can follow: {} MiB are needed in {} or {}: \
+         free disk space there",
+        (log + FREE_SPACE_RESERVE) >> 20,
+        state.display(),
+        parent.display()
+    ))
 }
 
 /// The end of the local WAL on `timeline`; `None` if unknown. `line` is the local timeline history,

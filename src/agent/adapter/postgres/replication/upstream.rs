@@ -273,7 +273,10 @@ impl Driver {
 
     async fn recover_missing_wal(&mut self, upstream: &Upstream) -> bool {
         let replayed = self.report.facts.replayed;
-        self.reread_restore_command().await;
+        self.archiving
+            .archive
+            .reread_command(&self.setup, &mut self.connection, &mut self.report)
+            .await;
         let fetching = Fetching::look(&self.setup.state_dir);
         if self.archiving.archive.exists()
             && let Some(history) = &upstream.history
@@ -305,7 +308,7 @@ impl Driver {
 
     /// Stops using the archive once the standby is streaming again.
     fn leave_archive(&mut self) {
-        let closed = self.close_archive().map(|_| ());
+        let closed = self.archiving.archive.close(&self.setup).map(|_| ());
         let ordered = self.upstream.following.clone();
         let reloaded = closed.and_then(|()| self.reload(self.settings(ordered.as_ref())));
         if let Err(failure) = reloaded {

@@ -12,14 +12,13 @@ use super::sync_active::SyncActivation;
 use super::unmonitored::Unmonitored;
 use super::{Moving, overrides, sync_setting};
 use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
-use crate::agent::adapter::postgres::archive::Archive;
 use crate::agent::adapter::postgres::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog};
 use crate::agent::adapter::postgres::monitor::commit_waits::CommitWaits;
 use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{LookError, PrimaryLook, StandbyLook};
-use crate::agent::adapter::postgres::{Done, Driver, Failed, archive, files, sql};
+use crate::agent::adapter::postgres::{Done, Driver, archive, files, sql};
 use crate::agent::adapter::stalls::Stalls;
 use crate::agent::machine::{Goal, Upstream};
 use crate::model::loss::Suspicion;
@@ -78,19 +77,6 @@ pub(crate) struct SettingsMonitor {
 impl Driver {
     /// Loads the state saved by an earlier agent process.
     pub(crate) fn recall(&mut self) {
-        self.archiving.archive = match Archive::read(&self.setup.state_dir) {
-            Ok(saved) => {
-                let saved = saved.unwrap_or_default();
-                Archive { tail: saved.tail && saved.exists(), ..saved }
-            }
-            // The server may still be replaying WAL from the archive.
-            Err(problem) => {
-                tracing::error!("{problem}");
-                let done = "a restore_command from ALTER SYSTEM is lost; set it again";
-                self.report.note_found(problem.to_string(), done.into());
-                Archive { tail: true, ..Archive::default() }
-            }
-        };
         let mut lost = vec![];
         self.settings.monitor.doubt = self.kept(WARNING_FILE, &mut lost);
         self.settings.monitor.standing = self.kept(STANDING, &mut lost);
@@ -472,7 +458,10 @@ impl Driver {
         }
         for (name, wanted, has) in &differs {
             if *name == "restore_command" && !archive::is_wrapper(has) {
-                self.record_restore_command(has).await;
+                self.archiving
+                    .archive
+                    .record_command(&self.setup, &mut self.connection, &mut self.report, has)
+                    .await;
                 continue;
             }
             let (has, wanted) = (without_secrets(has), without_secrets(wanted));
@@ -482,7 +471,8 @@ impl Driver {
             self.report
                 .note_found(format!("{name} was {has:?} instead of {wanted:?}"), "reverted".into());
         }
-        let moving = Moving { restore: self.restore_command(), ..ordered };
+        let moving =
+            Moving { restore: self.archiving.archive.restore_command(&self.setup), ..ordered };
         if let Err(failure) = self.reload(moving) {
             self.report.note(format!("could not revert managed settings: {}", failure.0));
         }
@@ -543,89 +533,14 @@ impl Driver {
         }
     }
 
-    /// Records a new `restore_command` from the user, which the agent wraps from now on.
-    async fn record_restore_command(&mut self, command: &str) {
-        let source = match self.connection.session().await {
-            Ok(client) => sql::source_of(client, "restore_command").await.unwrap_or_default(),
-            Err(_) => return,
-        };
-        let by_system = source.ends_with("postgresql.auto.conf");
-        self.archiving.archive.system = by_system.then(|| command.to_owned());
-        if !by_system {
-            command.clone_into(&mut self.archiving.archive.file);
-        }
-        let shown = without_secrets(command);
-        tracing::info!("restore_command {shown:?} now runs through the agent's wrapper");
-        if let Err(error) = self.archiving.archive.save(&self.setup.state_dir) {
-            self.report.note(format!("could not save restore_command: {error}"));
-        }
-    }
-
-    /// Rereads `restore_command` from the user's files. They may have changed since the start, and
-    /// the agent's own line hides their value.
-    pub(crate) async fn reread_restore_command(&mut self) {
-        let Ok(client) = self.connection.session().await else { return };
-        let Ok(file) = sql::restore_command_of_files(client).await else { return };
-        if !archive::is_wrapper(&file) && self.archiving.archive.file != file {
-            self.archiving.archive.file = file;
-            if let Err(error) = self.archiving.archive.save(&self.setup.state_dir) {
-                self.report.note(format!("could not save restore_command: {error}"));
-            }
-        }
-    }
-
-    /// Saves the user's `restore_command` as found at server start.
-    pub(crate) fn found_archive(
-        &mut self,
-        by_system: Option<String>,
-        file: String,
-        segment_bytes: u64,
-    ) -> Done {
-        if by_system.is_some() {
-            self.archiving.archive.system = by_system;
-        }
-        if !archive::is_wrapper(&file) {
-            self.archiving.archive.file = file;
-        }
-        self.archiving.archive.segment_bytes = segment_bytes;
-        self.archiving.archive.save(&self.setup.state_dir)?;
-        Ok(())
-    }
-
-    /// Stops fetching WAL from the archive. Returns true if WAL already fetched may still be
-    /// replayed.
-    pub(crate) fn close_archive(&mut self) -> Result<bool, Failed> {
-        if self.archiving.archive.accepts.is_some() {
-            let closed = Archive { accepts: None, ..self.archiving.archive.clone() };
-            closed.save(&self.setup.state_dir)?;
-            self.archiving.archive = closed;
-        }
-        Ok(self.archiving.archive.tail)
-    }
-
-    /// Allows fetching WAL from the archive, but only for the timelines in `history`.
+    /// Has the server fetch the WAL of `history` from the archive.
     pub(crate) fn open_archive(&mut self, history: &crate::model::TimelineHistory) -> Done {
-        self.archiving.archive.accepts = Some(history.clone());
-        self.archiving.archive.tail = true;
-        self.archiving.archive.save(&self.setup.state_dir)?;
+        self.archiving.archive.open(&self.setup, history)?;
         let Some(ordered) = self.settings.managed.written().cloned() else { return Ok(()) };
-        self.reload(Moving { restore: self.restore_command(), ..ordered })
-    }
-
-    pub(crate) fn archive_may_run(&self) -> bool {
-        self.archiving.archive.tail
-    }
-
-    /// Records that all WAL from the archive has been replayed and that no more will be fetched.
-    pub(crate) fn archive_is_quiet(&mut self) {
-        if self.archiving.archive.tail && self.archiving.archive.accepts.is_none() {
-            self.archiving.archive.tail = false;
-            if let Err(error) = self.archiving.archive.save(&self.setup.state_dir) {
-                // Harmless: the next agent process only waits for a replay that has already
-                // finished.
-                tracing::warn!("could not save the archive recovery state: {error}");
-            }
-        }
+        self.reload(Moving {
+            restore: self.archiving.archive.restore_command(&self.setup),
+            ..ordered
+        })
     }
 
     async fn locate_server_log(&mut self) {

@@ -156,8 +156,6 @@ struct Driver {
     connection: Connection,
     report: Report,
     rest: Rest,
-    /// Replaces `setup.unsynchronised` after a reload.
-    reloaded: tokio::sync::watch::Receiver<Option<Unsynchronised>>,
     server: ServerProcess,
     upstream: UpstreamLink,
     downstream: Downstream,
@@ -199,7 +197,6 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
         setup,
         out: port.seen,
         rest: port.rest,
-        reloaded: port.unsynchronised,
         backup: port.backup,
     };
     driver.checks.liveness.progress = shared.progress;
@@ -207,7 +204,8 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
     driver.rebuilds.rule = shared.copies;
     driver.upstream.busy_peers = shared.busy_peers;
     driver.archiving.archive = archive::Archive::recall(&driver.setup, &mut driver.report);
-    driver.recall();
+    driver.settings.monitor.reloaded = Some(port.unsynchronised);
+    driver.settings.monitor.recall(&driver.setup);
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = server_log::ends(&driver.setup);
     driver.upstream.probes = PeerProbes::start(&driver.setup);
@@ -384,7 +382,7 @@ impl Driver {
                         self.tell().await;
                         if again || self.must_rebuild(goal).await { break; }
                         self.back_off(goal, reached);
-                        self.fill_again();
+                        self.settings.managed.fill_again(&self.setup, &mut self.report, &self.server, &self.rest, );
                         self.note_pace(goal);
                     }
                 }
@@ -421,7 +419,7 @@ impl Driver {
             self.note_death(goal).await;
         }
         self.inspect().await;
-        self.fill_again();
+        self.settings.managed.fill_again(&self.setup, &mut self.report, &self.server, &self.rest);
         if matches!(goal, Goal::Standby { .. }) && self.report.resource.writable {
             // A writable server streams from no upstream, so it need not delay a vote even if it
             // cannot be killed.

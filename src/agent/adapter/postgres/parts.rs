@@ -11,7 +11,7 @@ use super::monitor::replay_block::ReplayBlock;
 use super::monitor::wal_fingerprint::WalFingerprints;
 use super::replication::receivers::Receivers;
 use super::replication::upstream::StreamingStall;
-use super::settings::reconcile::SettingsMonitor;
+use super::settings::warnings::SettingsMonitor;
 use super::{monitor, replication, settings};
 use crate::agent::adapter::Words;
 use crate::agent::machine::Upstream;
@@ -48,8 +48,6 @@ pub(crate) struct UpstreamLink {
     pub(super) following: Option<Upstream>,
     /// The PID of the WAL receiver that was told to switch to this node's name, and when.
     pub(super) joining: Option<(u32, Timestamp)>,
-    /// The PID of a server that was started without an upstream and has not been given one since.
-    pub(super) without_upstream: Option<u32>,
     /// Why a standby is not streaming, and the remedy in progress.
     pub(super) stall: StreamingStall,
     /// What is blocking WAL replay.

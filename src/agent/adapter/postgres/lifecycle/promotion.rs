@@ -57,19 +57,26 @@ impl Driver {
         let expected = settings::sync_setting(sync);
         let mut waited_for = None;
         let found = sync_in_force(&mut self.connection).await?;
-        self.check_commits_wait(&found).await;
+        self.settings.monitor.check_commits_wait(&self.setup, &found).await;
         if !recovery {
             // An earlier reload may have failed, leaving the old set in effect.
             self.downstream.unproved_set |= found != expected;
             let known = !found.is_empty() && !expected.is_empty();
             waited_for = Some(found.clone()).filter(|found| known && *found != expected);
             let before = settings::sync_setting(&before);
-            self.take_watch_up(epoch, &found, [&before, &expected]);
+            self.settings.monitor.resume(
+                &self.setup,
+                &mut self.report,
+                epoch,
+                &found,
+                [&before, &expected],
+                self.settings.managed.written().is_none(),
+            );
         }
         if recovery && found == expected {
-            self.reload_if_new(self.settings(None))?;
+            self.settings.managed.reload_if_new(&self.setup, &self.server, self.settings(None))?;
         } else {
-            self.reload(self.settings(None))?;
+            self.apply_settings(None)?;
         }
         let mut until = os::now() + PROMOTE_MAX;
         let mut told = std::time::Instant::now();
@@ -161,7 +168,16 @@ impl Driver {
             }
             self.report.resource.replays_first = None;
             self.archiving.promoted = os::now();
-            self.begin_watch(epoch).await;
+            self.settings
+                .monitor
+                .note_promotion(
+                    &self.setup,
+                    &mut self.connection,
+                    &mut self.report,
+                    &self.downstream.sync,
+                    epoch,
+                )
+                .await;
         }
         let Look::Primary(poll) = sql::look(self.connection.session().await?).await? else {
             return failed("the server is in recovery again");
@@ -192,7 +208,12 @@ impl Driver {
         }
         self.note_primary(&poll);
         if recovery {
-            self.check_after_promotion(&poll);
+            self.settings.monitor.check_after_promotion(
+                &self.setup,
+                &mut self.report,
+                &self.downstream.sync,
+                &poll,
+            );
         }
         self.report.resource.history = Some(history);
         self.checks.liveness.expect_writes(true);

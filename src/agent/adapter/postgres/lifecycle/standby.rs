@@ -25,8 +25,6 @@ use crate::os;
 
 /// How long to wait for a standby to replay its local WAL before reporting that and retrying.
 const WAL_END_TIMEOUT: Span = Span::secs(10);
-/// How long to wait for the end of WAL before suspecting that `restore_command` hides it.
-const RESTORE_LOOP_MAX: Span = Span::millis(200);
 
 /// How long a vote waits for the end of the local WAL to be known.
 const DETACH_TIMEOUT: Span = Span::secs(3);
@@ -210,7 +208,7 @@ impl Driver {
         if let Err(error) = self.connection.session().await {
             // Not consistent yet, perhaps because it needs WAL that only the upstream has.
             if let Some(upstream) = upstream.filter(|u| u.history.is_some()) {
-                self.reload(self.settings(Some(upstream)))?;
+                self.apply_settings(Some(upstream))?;
             } else if upstream.is_none() {
                 self.detach_while_starting().await?;
             }
@@ -249,8 +247,8 @@ impl Driver {
     /// streaming. If it was started with an upstream, it may stream until it rereads its settings.
     /// Such a server is restarted, because this node's vote would otherwise wait for its recovery.
     async fn detach_while_starting(&mut self) -> Done {
-        if self.upstream.without_upstream.is_some()
-            && self.upstream.without_upstream == self.server.pid()
+        if self.settings.managed.without_upstream.is_some()
+            && self.settings.managed.without_upstream == self.server.pid()
         {
             self.report.resource.deaf = true;
             self.tell().await;
@@ -302,36 +300,13 @@ impl Driver {
         Ok(in_database(&conninfo, database))
     }
 
-    pub(crate) fn reload(&mut self, moving: Moving) -> Done {
-        if !moving.conninfo.is_empty() {
-            self.upstream.without_upstream = None;
-        }
-        files::write_moving(&self.setup.config.data_dir, &moving)?;
-        self.settings.managed.record(moving, os::now());
-        if let Some((pid, _)) = &self.server.exit {
-            os::signal(*pid, Signal::HUP);
-        }
-        Ok(())
-    }
-
-    /// Reloads unless these settings were already requested and are still in the file. A reload
-    /// makes every server process reread all settings, while clients wait for the role change.
-    pub(crate) fn reload_if_new(&mut self, moving: Moving) -> Done {
-        if self.settings.managed.written() == Some(&moving)
-            && files::has_moving(&self.setup.config.data_dir, &moving)
-        {
-            return Ok(());
-        }
-        self.reload(moving)
-    }
-
     /// Tells the server to stop streaming and to stop restoring from the archive. Returns true if
     /// WAL from the archive may not be replayed yet.
     pub(crate) fn stop_receiving_wal(&mut self) -> Result<bool, Failed> {
         self.upstream.following = None;
         self.report.facts.receiving_from = None;
         let tail = self.archiving.archive.close(&self.setup)?;
-        self.reload(self.settings(None))?;
+        self.apply_settings(None)?;
         Ok(tail)
     }
 
@@ -360,7 +335,7 @@ impl Driver {
             if !cut && now.since(written) >= Span::millis(300) {
                 // A concurrent ALTER SYSTEM overwrote the change.
                 written = now;
-                self.reload(self.settings(None))?;
+                self.apply_settings(None)?;
             }
             let is_hung = |pid| os::runs(pid) && !self.checks.liveness.progress.excuses(pid, since);
             if cut && since >= RECEIVER_ENDS_MAX && poll.receiver.is_some_and(is_hung) {
@@ -405,28 +380,27 @@ impl Driver {
             }
             if !quiet {
                 quiet_since = None;
-                self.let_recovery_sleep(&poll, since);
+                self.settings.managed.let_recovery_sleep(&self.setup, &self.server, &poll, since);
             } else if now.since(*quiet_since.get_or_insert(now)) >= Span::millis(8) {
                 self.discard_partial_segment(poll.replayed).await?;
                 if self.note_standby(&poll, true).is_some() {
                     self.archiving.archive.note_replayed(&self.setup);
                     if self.server.recovering.is_none() {
                         // This node may claim an epoch before the first poll.
-                        self.track_sessions(&poll).await;
+                        self.settings
+                            .monitor
+                            .track_sessions(
+                                &self.setup,
+                                &mut self.connection,
+                                &mut self.report,
+                                &poll,
+                            )
+                            .await;
                     }
                     return Ok(());
                 }
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    }
-
-    /// The end of WAL shows only while the startup process sleeps between two attempts. PostgreSQL 13
-    /// keeps its `restore_command` until a restart, and never sleeps if running that takes longer than
-    /// the retry interval.
-    fn let_recovery_sleep(&mut self, poll: &sql::StandbyLook, waited: Span) {
-        if waited >= RESTORE_LOOP_MAX && !poll.moving.restore.is_empty() {
-            self.raise_retry_interval();
         }
     }
 
@@ -448,7 +422,7 @@ impl Driver {
     async fn follow(&mut self, upstream: &Upstream) -> Result<Reached, Failed> {
         if let Some(history) = &upstream.history {
             if self.archiving.archive.close(&self.setup)? {
-                self.reload(self.settings(None))?;
+                self.apply_settings(None)?;
             }
             let position = self.wait_for_wal_end().await?;
             self.archiving.archive.note_replayed(&self.setup);
@@ -458,12 +432,16 @@ impl Driver {
                 return Ok(Reached::Rebuilt);
             }
         } else {
-            self.leave_unfilled();
+            self.settings.managed.leave_unfilled(&self.setup);
         }
         // The local WAL is part of the upstream's history, so its acknowledgements are valid.
         let joined = !self.upstream.is_compared(upstream);
         self.upstream.following = Some(upstream.clone());
-        self.reload_if_new(self.settings(Some(upstream)))?;
+        self.settings.managed.reload_if_new(
+            &self.setup,
+            &self.server,
+            self.settings(Some(upstream)),
+        )?;
         if joined {
             let poll = sql::look_standby(self.connection.session().await?).await?;
             self.upstream.joining = poll.receiver.map(|receiver| (receiver, os::now()));
@@ -484,7 +462,12 @@ impl Driver {
             {
                 return Ok(end);
             }
-            self.let_recovery_sleep(&poll, os::now().since(began));
+            self.settings.managed.let_recovery_sleep(
+                &self.setup,
+                &self.server,
+                &poll,
+                os::now().since(began),
+            );
             if os::now().since(began) > WAL_END_TIMEOUT {
                 return failed(format!(
                     "the end of WAL is not known yet: the server is still replaying local WAL (at \

@@ -201,7 +201,7 @@ impl Driver {
                 self.server.last_words(&self.setup,).await
             ));
         }
-        self.upstream.without_upstream = upstream.is_none().then_some(pid);
+        self.settings.managed.without_upstream = upstream.is_none().then_some(pid);
         Ok(pid)
     }
 
@@ -296,7 +296,7 @@ impl Driver {
         self.upstream.stall.starts();
         let moving = self.settings(upstream);
         files::write_moving(&config.data_dir, &moving)?;
-        self.starts_taken_up(&moving.sync);
+        self.settings.monitor.note_start(&self.setup, &moving.sync);
         self.settings.managed.record(moving, os::now());
         Ok(arguments)
     }

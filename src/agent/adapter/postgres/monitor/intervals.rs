@@ -281,7 +281,8 @@ impl Driver {
             && self.report.facts.trouble.is_empty()
             && self.report.facts.setback.is_none()
             && self.report.resource.doubt.is_none()
-            && self.is_unhindered();
+            && self.settings.monitor.is_unhindered()
+            && !self.upstream.replay_block.is_any();
         let now = os::now();
         let at = self.report.facts.position.lsn;
         let idle = self.checks.schedule.has_checks_only(now, at, self.setup.write_checks);

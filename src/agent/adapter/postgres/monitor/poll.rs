@@ -197,7 +197,12 @@ impl Driver {
         }
         if let Err(error) = &poll {
             self.detect_writable_from_control_file(admits);
-            self.warn_if_unmonitored(error);
+            self.settings.monitor.warn_if_unmonitored(
+                &self.setup,
+                &mut self.report,
+                &self.checks.liveness,
+                error,
+            );
         }
         self.apply_liveness();
     }
@@ -234,7 +239,12 @@ impl Driver {
             if wait.is_overdue() {
                 self.report.facts.check.live = Some(wait.elapsed());
                 self.report.facts.upstream_age = None;
-                self.warn_if_unmonitored(&LookError::Silent);
+                self.settings.monitor.warn_if_unmonitored(
+                    &self.setup,
+                    &mut self.report,
+                    &self.checks.liveness,
+                    &LookError::Silent,
+                );
                 self.apply_liveness();
                 if self.report.facts.refuses.is_empty() {
                     self.report.facts.refuses = format!("poll: {}", LookError::Silent);

@@ -8,8 +8,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::replay_block::ReplayBlock;
+use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::lifecycle::programs::Programs;
 use crate::agent::adapter::postgres::lifecycle::standby;
+use crate::agent::adapter::postgres::parts::SettingsState;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::settings::pending;
 use crate::agent::adapter::postgres::{Driver, Setup, rebuild, settings, sql};
 use crate::agent::machine::Goal;
@@ -172,6 +175,40 @@ pub(crate) fn watch_installed(programs: &Programs) -> watch::Receiver<String> {
     installed
 }
 
+impl SettingsState {
+    /// Reports, once each, the settings in the configuration files that the command line overrides.
+    /// They have no effect, which their author may not know.
+    async fn report_overridden(
+        &mut self,
+        setup: &Setup,
+        connection: &mut Connection,
+        report: &mut Report,
+    ) {
+        let fixed = |s: &&settings::Setting| s.kind == settings::Kind::Fixed && s.is_of_words();
+        let rows: Vec<_> = settings::known(setup.programs.major).filter(fixed).collect();
+        let names: Vec<&str> = rows.iter().map(|s| s.name).collect();
+        let Ok(client) = connection.session().await else { return };
+        let Ok(found) = sql::of_files(client, &names).await else { return };
+        let mut overruled = vec![];
+        for (name, value, place) in found {
+            let Some(row) = rows.iter().find(|s| s.name == name) else { continue };
+            if row.is_right(&setup.config, &value) {
+                continue;
+            }
+            let what = format!("{name} = {value} is set in {place}");
+            if !self.overruled.contains(&what) {
+                let wanted = row.wanted(&setup.config);
+                report.note_found(
+                    what.clone(),
+                    format!("overridden: the server runs with {wanted} ({})", row.why),
+                );
+            }
+            overruled.push(what);
+        }
+        self.overruled = overruled;
+    }
+}
+
 impl Driver {
     /// The readiness section of the report.
     pub(crate) fn serving(&self) -> Serving {
@@ -218,11 +255,6 @@ impl Driver {
                 .clone()
                 .map(|(at, fails)| ArchiveFails { age: fails.age + os::now().since(at), ..fails }),
         }
-    }
-
-    /// Whether slots, configuration files and archiver were checked after `then`.
-    pub(crate) fn is_surveyed_since(&self, then: Timestamp) -> bool {
-        self.downstream.slots.checked > Some(then)
     }
 
     /// Whether those checks found no problem that an operator may be fixing now.
@@ -301,7 +333,7 @@ impl Driver {
         });
         self.archiving.backlog.update(&self.setup, &mut self.connection).await;
         self.data.diverged_bytes = self.prune_diverged_wal();
-        self.report_overridden_settings().await;
+        self.settings.report_overridden(&self.setup, &mut self.connection, &mut self.report).await;
         // The recorded collation version is replicated, so maintenance on the primary changes the
         // result here.
         let asked = self.checks.collations.0;
@@ -318,33 +350,6 @@ impl Driver {
             self.settings.monitor.read_only = databases;
         }
         self.archiving.poll_archiver(&self.setup, &mut self.connection, &mut self.report).await;
-    }
-
-    /// Reports, once each, the settings in the configuration files that the command line overrides.
-    /// They have no effect, which their author may not know.
-    async fn report_overridden_settings(&mut self) {
-        let fixed = |s: &&settings::Setting| s.kind == settings::Kind::Fixed && s.is_of_words();
-        let rows: Vec<_> = settings::known(self.setup.programs.major).filter(fixed).collect();
-        let names: Vec<&str> = rows.iter().map(|s| s.name).collect();
-        let Ok(client) = self.connection.session().await else { return };
-        let Ok(found) = sql::of_files(client, &names).await else { return };
-        let mut overruled = vec![];
-        for (name, value, place) in found {
-            let Some(row) = rows.iter().find(|s| s.name == name) else { continue };
-            if row.is_right(&self.setup.config, &value) {
-                continue;
-            }
-            let what = format!("{name} = {value} is set in {place}");
-            if !self.settings.overruled.contains(&what) {
-                let wanted = row.wanted(&self.setup.config);
-                self.report.note_found(
-                    what.clone(),
-                    format!("overridden: the server runs with {wanted} ({})", row.why),
-                );
-            }
-            overruled.push(what);
-        }
-        self.settings.overruled = overruled;
     }
 
     /// Restarts a standby that paused replay because its settings are lower than the primary's, and

@@ -4,11 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::agent::adapter::postgres::Driver;
 use crate::agent::adapter::postgres::parts::UpstreamLink;
-use crate::agent::adapter::postgres::settings::{
-    Moving, RECEIVER_TIMEOUT_BUSY, RECEIVER_TIMEOUT_USUAL,
-};
 use crate::model::observation::NodeReport;
 use crate::model::{NodeId, Span, Timestamp};
 use crate::os;
@@ -41,23 +37,6 @@ impl UpstreamLink {
     pub(crate) fn is_busy(&self) -> bool {
         let upstream = self.following.as_ref();
         upstream.is_some_and(|upstream| self.busy_peers.contains(&upstream.node, os::now()))
-    }
-}
-
-impl Driver {
-    pub(crate) fn adjust_receiver_timeout(&mut self) {
-        let wanted =
-            if self.upstream.is_busy() { RECEIVER_TIMEOUT_BUSY } else { RECEIVER_TIMEOUT_USUAL };
-        let written = self.settings.managed.written();
-        let Some(stale) = written.filter(|own| own.receiver_timeout.as_deref() != Some(wanted))
-        else {
-            return;
-        };
-        if let Err(failure) =
-            self.reload(Moving { receiver_timeout: Some(wanted.into()), ..stale.clone() })
-        {
-            tracing::debug!("could not change wal_receiver_timeout: {}", failure.0);
-        }
     }
 }
 

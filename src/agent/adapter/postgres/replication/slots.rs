@@ -175,7 +175,7 @@ impl Driver {
                 .await?
                 .is_empty()
         {
-            self.raise_retry_interval();
+            self.settings.managed.raise_retry_interval(&self.setup, &self.server);
         }
         Ok(())
     }
@@ -282,7 +282,7 @@ impl Driver {
             moving.retry =
                 self.settings.managed.written().and_then(|own| own.retry.clone()).or(moving.retry);
             if self.settings.managed.written() != Some(&moving) {
-                self.reload(moving)?;
+                self.settings.managed.reload(&self.setup, &self.server, moving)?;
             }
         }
         Ok(())

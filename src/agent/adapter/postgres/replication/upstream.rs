@@ -310,7 +310,7 @@ impl Driver {
     fn leave_archive(&mut self) {
         let closed = self.archiving.archive.close(&self.setup).map(|_| ());
         let ordered = self.upstream.following.clone();
-        let reloaded = closed.and_then(|()| self.reload(self.settings(ordered.as_ref())));
+        let reloaded = closed.and_then(|()| self.apply_settings(ordered.as_ref()));
         if let Err(failure) = reloaded {
             self.report.note(format!("could not stop restoring from the archive: {}", failure.0));
         }

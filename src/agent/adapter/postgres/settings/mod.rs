@@ -9,7 +9,7 @@
 //!   line. The agent writes their values (`Moving`) to `postgresql.auto.conf`, which overrides the
 //!   other files. At every poll, `reconcile` reverts any that differ.
 //! - Monitored (`Kind::Guarded`): checked, and reported if unsafe. An unsafe `synchronous_commit`
-//!   raises a durability warning (`monitored`, `durability`).
+//!   raises a durability warning (`warnings`, `monitored`, `durability`).
 //!
 //! `needed` has the settings that only some features depend on.
 
@@ -26,6 +26,7 @@ pub(super) mod running;
 mod startup_check;
 pub(super) mod sync_active;
 mod unmonitored;
+pub(super) mod warnings;
 
 use std::ops::RangeInclusive;
 

@@ -10,7 +10,6 @@ use super::stop::STARTED_BY_OTHERS;
 use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::EXCHANGED;
 use crate::agent::adapter::postgres::parts::DataState;
-use crate::agent::adapter::postgres::replication::slots;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, Setup, failed, files};
@@ -186,28 +185,12 @@ impl Driver {
             std::fs::remove_file(mark)?;
         }
         self.report.resource.data.rebuilt += 1;
-        self.report_lost_slots();
+        self.downstream.slots.report_lost(&mut self.report);
         (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);
         self.report.resource.position = None;
         self.data.fingerprints.rebuilt(self.data.expected.borrow().print);
         self.data.identify(&self.setup, &mut self.report);
         Ok(())
-    }
-
-    /// Reports the user's replication slots, which a clone or rewind drops. The agent recreates
-    /// only its own.
-    fn report_lost_slots(&mut self) {
-        let others =
-            self.downstream.slots.all.iter().filter(|s| !s.carried && !slots::are_ours(&s.name));
-        let names: Vec<&str> = others.map(|s| s.name.as_str()).collect();
-        if !names.is_empty() {
-            let what = format!(
-                "replication slots on this node were lost in the rebuild: {}",
-                names.join(", ")
-            );
-            let done = "point their consumers at the primary, or recreate the slots here";
-            self.report.note_found(what, done.into());
-        }
     }
 
     /// Fails if the data belongs to another cluster. Such data is never started, rewound or

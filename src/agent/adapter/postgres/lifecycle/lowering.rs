@@ -58,7 +58,7 @@ impl Driver {
         tracing::info!("restarting before the promotion, to lower {}", lowered.join(", "));
         let before = self.report.resource.clone();
         self.stop_gracefully().await?;
-        self.hold_consumers();
+        self.downstream.slots.hold_consumers(&self.setup, &self.downstream.sync);
         let pid = self.launch(None, Queries::AfterPromotion { lowered }).await?;
         // The WAL is unchanged, and so is what the voters were told about it.
         self.report.resource.position = before.position;

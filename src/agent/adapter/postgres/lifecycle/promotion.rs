@@ -50,7 +50,7 @@ impl Driver {
         self.server.promoting = recovery;
         if recovery {
             self.stop_if_data_replaced().await?;
-            self.hold_consumers();
+            self.downstream.slots.hold_consumers(&self.setup, &self.downstream.sync);
             let current = files::newest_timeline(&data_dir).unwrap_or(0);
             files::place_timelines(&data_dir, current, epoch.0)?;
         }

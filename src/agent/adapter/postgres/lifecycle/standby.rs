@@ -266,12 +266,14 @@ impl Driver {
         let name = if compared { self.setup.me.as_str() } else { JOINING };
         let conninfo = upstream.and_then(|u| self.setup.conninfo(&u.node, name));
         let mut conninfo = conninfo.unwrap_or_default();
-        if !conninfo.is_empty() && self.carries_slots() {
+        if !conninfo.is_empty() && self.downstream.slots.is_synchronised(&self.setup) {
             conninfo = in_database(&conninfo, &self.setup.config.database);
         }
         Moving {
             conninfo,
-            slot: upstream.map_or(String::new(), |u| self.own_slot(u)),
+            slot: upstream.map_or(String::new(), |u| {
+                self.downstream.slots.own_slot(&self.setup, &self.downstream.peer_receivers, u)
+            }),
             sync: settings::sync_setting(&self.downstream.sync),
             restore: self.archiving.archive.restore_command(&self.setup),
             waited_for: self.downstream.slots.waited_for.clone(),

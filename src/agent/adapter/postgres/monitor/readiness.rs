@@ -270,7 +270,8 @@ impl Driver {
     pub(crate) async fn run_periodic_checks(&mut self) {
         let now = os::now();
         // Also check often while writes are disabled, so that re-enabling them shows up promptly.
-        let soon = self.misses_a_receiver() || !self.settings.monitor.read_only.is_empty();
+        let soon = self.downstream.slots.misses_a_receiver(&self.setup, &self.report)
+            || !self.settings.monitor.read_only.is_empty();
         let rests = self.downstream.slots.checked.is_some_and(|at| self.rest.is_on_since(at));
         let usual = if rests { SLOTS_IDLE_INTERVAL } else { SLOTS_INTERVAL };
         let interval = if soon { MISSING_INTERVAL } else { usual };

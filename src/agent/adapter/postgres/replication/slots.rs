@@ -14,13 +14,16 @@ use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
 
+use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::logical::copies;
+use crate::agent::adapter::postgres::parts::PeerReports;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::sql::Kept;
-use crate::agent::adapter::postgres::{Done, Driver, sql};
+use crate::agent::adapter::postgres::{Done, Driver, Failed, Setup, sql};
 use crate::agent::machine::Upstream;
 use crate::model::observation::StandbyFacts;
 use crate::model::readiness::Slot;
-use crate::model::{Lsn, NodeId, Span, Timestamp};
+use crate::model::{Lsn, NodeId, Span, SyncSet, Timestamp};
 use crate::os;
 
 /// The prefix of the agent's slot names.
@@ -68,6 +71,175 @@ impl Slots {
     pub(crate) fn forget_server(&mut self) {
         self.checked = None;
         self.waited_for.iter_mut().for_each(String::clear);
+    }
+
+    /// Whether slot synchronization is on, which needs a database connection to the upstream.
+    pub(crate) fn is_synchronised(&self, setup: &Setup) -> bool {
+        self.carries && setup.programs.major >= 17
+    }
+
+    /// The slot on `upstream` that this standby must stream through; empty for none.
+    pub(crate) fn own_slot(
+        &self,
+        setup: &Setup,
+        peers: &PeerReports,
+        upstream: &Upstream,
+    ) -> String {
+        let words = peers.borrow();
+        let kept = words.get(&upstream.node).is_some_and(|w| w.keeps.contains(&setup.me));
+        let own = slot_names(setup).remove(&setup.me);
+        own.filter(|_| self.carries && kept).unwrap_or_default()
+    }
+
+    /// Whether logical consumers wait for other standbys than those that stream.
+    pub(crate) fn misses_a_receiver(&self, setup: &Setup, report: &Report) -> bool {
+        self.is_synchronised(setup) && self.receiving != peers_streaming(setup, report)
+    }
+
+    /// Makes logical consumers wait for the peers' slots if commits are synchronous. Used while no
+    /// peer is streaming, such as right after a promotion.
+    pub(crate) fn hold_consumers(&mut self, setup: &Setup, sync: &SyncSet) {
+        if self.is_synchronised(setup) {
+            let held = |node: &NodeId| sync.k > 0 && self.kept.contains(node);
+            let kept = slot_names(setup).into_iter().filter(|(node, _)| held(node));
+            let names: Vec<String> = kept.map(|(_, name)| name).collect();
+            self.waited_for = Some(names.join(","));
+        }
+    }
+
+    /// Chooses the slots that logical consumers wait for: those in use, or else those of the peers.
+    fn choose_waited_for(
+        &mut self,
+        setup: &Setup,
+        report: &Report,
+        sync: &SyncSet,
+        found: &[Kept],
+        is_managed: bool,
+    ) {
+        let active = found.iter().filter(|s| s.active && report.resource.writable);
+        let active: Vec<&str> = active.map(|s| s.name.as_str()).collect();
+        self.receiving = active.len();
+        self.waited_for = is_managed.then(|| active.join(","));
+        // A link can be added without a restart.
+        let has_link = self.all.iter().any(|slot| are_ours(&slot.name));
+        if active.is_empty()
+            && (setup.keeps_slots || has_link || peers_streaming(setup, report) == 0)
+        {
+            self.hold_consumers(setup, sync);
+        }
+    }
+
+    /// Reads the user's slots. Plans name those that would be lost, so a change is read at once.
+    /// Returns whether they were read.
+    async fn list(
+        &mut self,
+        setup: &Setup,
+        connection: &mut Connection,
+        is_due: bool,
+    ) -> Result<bool, Failed> {
+        let (data_dir, major) = (setup.config.data_dir.clone(), setup.programs.major);
+        let changed =
+            data_dir.join("pg_replslot").metadata().and_then(|found| found.modified()).ok();
+        let (read, known) = self.listed;
+        // A new slot becomes usable a moment after its directory appears.
+        let is_new = changed.and_then(|at| at.elapsed().ok()).is_some_and(|age| age.as_secs() < 5);
+        if !(is_due
+            || changed != known
+            || (self.carries || is_new) && os::now().since(read) >= Span::secs(1))
+        {
+            return Ok(false);
+        }
+        let mut slots = sql::slots(connection.session().await?, major).await?;
+        slots.iter_mut().for_each(|slot| slot.carried |= copies::is_usable(&data_dir, &slot.name));
+        (self.all, self.listed) = (slots, (os::now(), changed));
+        Ok(true)
+    }
+
+    /// Creates missing slots, advances each to its peer's flush position, and drops obsolete ones.
+    /// Returns whether the managed settings depend on the slots.
+    async fn maintain(
+        &mut self,
+        setup: &Setup,
+        connection: &mut Connection,
+        report: &mut Report,
+        sync: &SyncSet,
+        peers: &PeerReports,
+        upstream: Option<&Upstream>,
+    ) -> Result<bool, Failed> {
+        let found = sql::kept_slots(connection.session().await?).await?;
+        // pg_wal may be on a separate disk.
+        let disk = os::disk(&setup.config.data_dir.join("pg_wal"));
+        let names: Vec<(NodeId, String)> =
+            slot_names(setup).into_iter().map(|(node, name)| (node.clone(), name)).collect();
+        let has_node = |slot: &Kept| names.iter().any(|(_, name)| *name == slot.name);
+        for slot in found.iter().filter(|slot| is_obsolete(slot, has_node(slot))) {
+            sql::drop_slot(connection.session().await?, &slot.name).await?;
+        }
+        let mut kept = BTreeSet::new();
+        for (node, name) in names.clone() {
+            if node == setup.me {
+                continue;
+            }
+            let flushed = peers.borrow().get(&node).map(|w| w.flushed);
+            match upkeep(found.iter().find(|slot| slot.name == name), flushed, disk) {
+                Upkeep::Keep => {}
+                Upkeep::Advance(to) => {
+                    sql::move_slot(connection.session().await?, &name, to).await?
+                }
+                Upkeep::Release => {
+                    let what = format!("{node} is lagging and disk space is low");
+                    let done = "WAL is no longer retained for it: without an archive it must be \
+                                cloned again";
+                    report.note_found_once(what, done.into());
+                    sql::move_slot(connection.session().await?, &name, Lsn(u64::MAX)).await?;
+                }
+                Upkeep::Create => {
+                    let made = sql::make_slot(connection.session().await?, &name).await;
+                    let before = self.trouble.remove(&node);
+                    if let Err(why) = made {
+                        let words =
+                            format!("could not create a replication slot for {node}: {why}");
+                        if before.as_ref() != Some(&words) {
+                            tracing::warn!("{words}");
+                        }
+                        self.trouble.insert(node, words.clone());
+                        report.note(words);
+                        continue;
+                    }
+                }
+            }
+            kept.insert(node);
+        }
+        self.kept = kept;
+        if setup.programs.major < 17 {
+            self.carries = setup.keeps_slots;
+            return Ok(setup.keeps_slots);
+        }
+        let client = connection.session().await?;
+        let (carries, waited_for) =
+            (sql::carries_slots(client).await?, sql::waited_for(client).await?);
+        let is_managed = carries || are_ours(&waited_for);
+        self.carries = carries;
+        self.choose_waited_for(setup, report, sync, &found, is_managed);
+        if let Some(upstream) = upstream.filter(|u| carries && u.history.is_some()) {
+            drop_stale_failover_slots(connection, peers, upstream).await?;
+        }
+        Ok(is_managed)
+    }
+
+    /// Reports the user's replication slots, which a clone or rewind drops. The agent recreates
+    /// only its own.
+    pub(crate) fn report_lost(&self, report: &mut Report) {
+        let others = self.all.iter().filter(|s| !s.carried && !are_ours(&s.name));
+        let names: Vec<&str> = others.map(|s| s.name.as_str()).collect();
+        if !names.is_empty() {
+            let what = format!(
+                "replication slots on this node were lost in the rebuild: {}",
+                names.join(", ")
+            );
+            let done = "point their consumers at the primary, or recreate the slots here";
+            report.note_found(what, done.into());
+        }
     }
 }
 
@@ -125,48 +297,36 @@ pub fn are_ours(names: &str) -> bool {
 }
 
 impl Driver {
-    fn slot_names(&self) -> BTreeMap<&NodeId, String> {
-        names(self.setup.default_sync.iter().chain([&self.setup.me]))
-    }
-
-    /// The slot on `upstream` that this standby must stream through; empty for none.
-    pub(crate) fn own_slot(&self, upstream: &Upstream) -> String {
-        let words = self.downstream.peer_receivers.borrow();
-        let kept = words.get(&upstream.node).is_some_and(|w| w.keeps.contains(&self.setup.me));
-        let own = self.slot_names().remove(&self.setup.me);
-        own.filter(|_| self.downstream.slots.carries && kept).unwrap_or_default()
-    }
-
-    /// The number of streaming peers, excluding logical consumers and the user's own receivers.
-    fn peers_streaming(&self) -> usize {
-        let is_peer = |s: &&StandbyFacts| s.streams() && self.setup.default_sync.contains(&s.node);
-        self.report.facts.standbys.iter().filter(is_peer).count()
-    }
-
-    /// Whether logical consumers wait for other standbys than those that stream.
-    pub(crate) fn misses_a_receiver(&self) -> bool {
-        self.carries_slots() && self.downstream.slots.receiving != self.peers_streaming()
-    }
-
-    /// Reads the user's slots. Plans name those that would be lost, so a change is read at once.
-    pub(crate) async fn list_slots(&mut self, is_due: bool) -> Done {
-        let (data_dir, major) = (self.setup.config.data_dir.clone(), self.setup.programs.major);
-        let changed =
-            data_dir.join("pg_replslot").metadata().and_then(|found| found.modified()).ok();
-        let Slots { carries, listed: (read, known), .. } = self.downstream.slots;
-        // A new slot becomes usable a moment after its directory appears.
-        let is_new = changed.and_then(|at| at.elapsed().ok()).is_some_and(|age| age.as_secs() < 5);
-        if !(is_due
-            || changed != known
-            || (carries || is_new) && os::now().since(read) >= Span::secs(1))
-        {
-            return Ok(());
+    pub(crate) async fn keep_slots(&mut self) -> Done {
+        let upstream = self.upstream.following.clone();
+        let needs_settings = self
+            .downstream
+            .slots
+            .maintain(
+                &self.setup,
+                &mut self.connection,
+                &mut self.report,
+                &self.downstream.sync,
+                &self.downstream.peer_receivers,
+                upstream.as_ref(),
+            )
+            .await?;
+        if needs_settings && (upstream.is_some() || self.report.resource.writable) {
+            let mut moving = self.settings(upstream.as_ref());
+            moving.retry =
+                self.settings.managed.written().and_then(|own| own.retry.clone()).or(moving.retry);
+            if self.settings.managed.written() != Some(&moving) {
+                self.settings.managed.reload(&self.setup, &self.server, moving)?;
+            }
         }
-        let mut slots = sql::slots(self.connection.session().await?, major).await?;
-        slots.iter_mut().for_each(|slot| slot.carried |= copies::is_usable(&data_dir, &slot.name));
-        (self.downstream.slots.all, self.downstream.slots.listed) = (slots, (os::now(), changed));
+        Ok(())
+    }
+
+    pub(crate) async fn list_slots(&mut self, is_due: bool) -> Done {
+        let is_read = self.downstream.slots.list(&self.setup, &mut self.connection, is_due).await?;
         // The same interval restarts a subscription that fails.
-        if self.report.resource.writable
+        if is_read
+            && self.report.resource.writable
             && !self
                 .connection
                 .session()
@@ -179,131 +339,36 @@ impl Driver {
         }
         Ok(())
     }
+}
 
-    /// Makes logical consumers wait for the peers' slots if commits are synchronous. Used while no
-    /// peer is streaming, such as right after a promotion.
-    pub(crate) fn hold_consumers(&mut self) {
-        if self.carries_slots() {
-            let held = |node: &NodeId| {
-                self.downstream.sync.k > 0 && self.downstream.slots.kept.contains(node)
-            };
-            let kept = self.slot_names().into_iter().filter(|(node, _)| held(node));
-            let names: Vec<String> = kept.map(|(_, name)| name).collect();
-            self.downstream.slots.waited_for = Some(names.join(","));
-        }
+/// Drops a former primary's failover slots that now exist on the new primary. The old slots
+/// would prevent synchronizing them back.
+async fn drop_stale_failover_slots(
+    connection: &mut Connection,
+    peers: &PeerReports,
+    upstream: &Upstream,
+) -> Done {
+    let there = peers.borrow().get(&upstream.node).map(|w| w.logical.clone());
+    let left = sql::slots_of_before(connection.session().await?).await?;
+    for name in left.iter().filter(|n| there.as_ref().is_some_and(|there| there.contains(n))) {
+        tracing::info!(
+            "slot {name} has moved to {}: dropping the local slot to synchronize \
+                        it again",
+            upstream.node
+        );
+        sql::drop_slot(connection.session().await?, name).await?;
     }
+    Ok(())
+}
 
-    /// Whether slot synchronization is on, which needs a database connection to the upstream.
-    pub(crate) fn carries_slots(&self) -> bool {
-        self.downstream.slots.carries && self.setup.programs.major >= 17
-    }
+/// The number of streaming peers, excluding logical consumers and the user's own receivers.
+fn peers_streaming(setup: &Setup, report: &Report) -> usize {
+    let is_peer = |s: &&StandbyFacts| s.streams() && setup.default_sync.contains(&s.node);
+    report.facts.standbys.iter().filter(is_peer).count()
+}
 
-    /// Creates missing slots, advances each to its peer's flush position, and drops obsolete ones.
-    pub(crate) async fn keep_slots(&mut self) -> Done {
-        let found = sql::kept_slots(self.connection.session().await?).await?;
-        // pg_wal may be on a separate disk.
-        let disk = os::disk(&self.setup.config.data_dir.join("pg_wal"));
-        let names: Vec<(NodeId, String)> =
-            self.slot_names().into_iter().map(|(node, name)| (node.clone(), name)).collect();
-        let has_node = |slot: &Kept| names.iter().any(|(_, name)| *name == slot.name);
-        for slot in found.iter().filter(|slot| is_obsolete(slot, has_node(slot))) {
-            sql::drop_slot(self.connection.session().await?, &slot.name).await?;
-        }
-        let mut kept = BTreeSet::new();
-        for (node, name) in names.clone() {
-            if node == self.setup.me {
-                continue;
-            }
-            let flushed = self.downstream.peer_receivers.borrow().get(&node).map(|w| w.flushed);
-            match upkeep(found.iter().find(|slot| slot.name == name), flushed, disk) {
-                Upkeep::Keep => {}
-                Upkeep::Advance(to) => {
-                    sql::move_slot(self.connection.session().await?, &name, to).await?
-                }
-                Upkeep::Release => {
-                    let what = format!("{node} is lagging and disk space is low");
-                    let done = "WAL is no longer retained for it: without an archive it must be \
-                                cloned again";
-                    self.report.note_found_once(what, done.into());
-                    sql::move_slot(self.connection.session().await?, &name, Lsn(u64::MAX)).await?;
-                }
-                Upkeep::Create => {
-                    let made = sql::make_slot(self.connection.session().await?, &name).await;
-                    let before = self.downstream.slots.trouble.remove(&node);
-                    if let Err(why) = made {
-                        let words =
-                            format!("could not create a replication slot for {node}: {why}");
-                        if before.as_ref() != Some(&words) {
-                            tracing::warn!("{words}");
-                        }
-                        self.downstream.slots.trouble.insert(node, words.clone());
-                        self.report.note(words);
-                        continue;
-                    }
-                }
-            }
-            kept.insert(node);
-        }
-        self.downstream.slots.kept = kept;
-        if self.setup.programs.major >= 17 {
-            return self.update_slot_sync(&found).await;
-        }
-        self.downstream.slots.carries = self.setup.keeps_slots;
-        if self.setup.keeps_slots { self.apply_slot_settings() } else { Ok(()) }
-    }
-
-    async fn update_slot_sync(&mut self, found: &[Kept]) -> Done {
-        let client = self.connection.session().await?;
-        let (carries, waited_for) =
-            (sql::carries_slots(client).await?, sql::waited_for(client).await?);
-        self.downstream.slots.carries = carries;
-        let active = found.iter().filter(|s| s.active && self.report.resource.writable);
-        let active: Vec<&str> = active.map(|s| s.name.as_str()).collect();
-        let server = are_ours(&waited_for);
-        self.downstream.slots.receiving = active.len();
-        self.downstream.slots.waited_for = (carries || server).then(|| active.join(","));
-        // A link can be added without a restart.
-        let has_link = self.downstream.slots.all.iter().any(|slot| are_ours(&slot.name));
-        if active.is_empty() && (self.setup.keeps_slots || has_link || self.peers_streaming() == 0)
-        {
-            self.hold_consumers();
-        }
-        let upstream = self.upstream.following.clone();
-        if let Some(upstream) = upstream.as_ref().filter(|u| carries && u.history.is_some()) {
-            self.drop_stale_failover_slots(upstream).await?;
-        }
-        if carries || server { self.apply_slot_settings() } else { Ok(()) }
-    }
-
-    fn apply_slot_settings(&mut self) -> Done {
-        let upstream = self.upstream.following.clone();
-        if upstream.is_some() || self.report.resource.writable {
-            let mut moving = self.settings(upstream.as_ref());
-            moving.retry =
-                self.settings.managed.written().and_then(|own| own.retry.clone()).or(moving.retry);
-            if self.settings.managed.written() != Some(&moving) {
-                self.settings.managed.reload(&self.setup, &self.server, moving)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Drops a former primary's failover slots that now exist on the new primary. The old slots
-    /// would prevent synchronizing them back.
-    async fn drop_stale_failover_slots(&mut self, upstream: &Upstream) -> Done {
-        let there =
-            self.downstream.peer_receivers.borrow().get(&upstream.node).map(|w| w.logical.clone());
-        let left = sql::slots_of_before(self.connection.session().await?).await?;
-        for name in left.iter().filter(|n| there.as_ref().is_some_and(|there| there.contains(n))) {
-            tracing::info!(
-                "slot {name} has moved to {}: dropping the local slot to synchronize \
-                            it again",
-                upstream.node
-            );
-            sql::drop_slot(self.connection.session().await?, name).await?;
-        }
-        Ok(())
-    }
+fn slot_names(setup: &Setup) -> BTreeMap<&NodeId, String> {
+    names(setup.default_sync.iter().chain([&setup.me]))
 }
 
 #[cfg(test)]
@@ -345,5 +410,35 @@ mod tests {
         assert_eq!(names[&nodes[1]], "quorate_pg_dub_2");
         let distinct: BTreeSet<_> = names.values().filter(|name| name.len() <= NAME_MAX).collect();
         assert_eq!(distinct.len(), nodes.len(), "{names:?}");
+    }
+
+    #[test]
+    fn consumers_wait_for_the_streaming_peers_or_else_for_all_if_commits_do() {
+        let root = tempfile::tempdir().unwrap();
+        let setup = Setup::sample(root.path(), 17);
+        for (carries, writable, active, k, expected) in [
+            (true, true, true, 1, Some("quorate_b")),
+            (true, true, false, 1, Some("quorate_b,quorate_c")),
+            (true, false, true, 1, Some("quorate_b,quorate_c")),
+            (true, true, false, 0, Some("")),
+            (false, true, true, 1, None),
+        ] {
+            let mut slots =
+                Slots { carries, kept: ["b".into(), "c".into()].into(), ..Slots::default() };
+            let mut report = Report::default();
+            report.resource.writable = writable;
+            let found =
+                Kept { name: "quorate_b".into(), active, lost: false, stale: false, holds: 0 };
+            slots.choose_waited_for(
+                &setup,
+                &report,
+                &SyncSet { k, ..SyncSet::default() },
+                &[found],
+                carries,
+            );
+            assert_eq!(slots.waited_for.as_deref(), expected, "{carries} {writable} {active} {k}");
+            slots.forget_server();
+            assert_eq!(slots.waited_for.as_deref(), expected.map(|_| ""), "a clone has no slots");
+        }
     }
 }

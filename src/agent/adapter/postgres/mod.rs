@@ -3,8 +3,10 @@
 //!
 //! `run` builds a `Driver` from a `Setup`. The driver receives each `Goal` (stopped, standby or
 //! primary) through a `Port`, works until it is reached, and then polls the server. It sends every
-//! result back as `Seen`. A new goal cancels the work on the previous one. The submodules add
-//! methods to `Driver`, grouped by topic.
+//! result back as `Seen`. A new goal cancels the work on the previous one.
+//!
+//! `Driver` has only the steps that start, stop or poll the server, or that join several topics. Each
+//! topic's state has its own type, which borrows the `Setup`, the `Connection` and the `Report`.
 //!
 //! The server is never writable unless the goal is `Primary`: it always starts as a standby, and
 //! only a promotion makes it writable. A postmaster exit is detected immediately through a pidfd,

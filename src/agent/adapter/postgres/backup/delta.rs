@@ -6,9 +6,8 @@
 //! a clone does, and is moved into place like one.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use super::pgbackrest::{PgBackRest, Purpose, SWITCH};
+use super::pgbackrest::{PgBackRest, Purpose};
 use super::recovery;
 use super::server::{Server, private_directory};
 use crate::agent::adapter::postgres::lifecycle::choice::{self, NewData};
@@ -56,14 +55,6 @@ impl Driver {
         restored.is_ok()
     }
 
-    /// Creates a restore point, which only a working primary can. Returns it with its segment.
-    async fn mark_wal(&self, upstream: &Upstream) -> Result<(String, String), Failed> {
-        let name = format!("quorate-{}-{}", os::wall().0, std::process::id());
-        let create = format!("SELECT pg_walfile_name(pg_create_restore_point('{name}'))");
-        let output = self.psql(upstream, Duration::from_secs(30), &[&create, SWITCH]).await?;
-        Ok((name, output.lines().next().unwrap_or_default().into()))
-    }
-
     async fn restore_standby(
         &mut self,
         settings: &BackupSettings,
@@ -94,9 +85,10 @@ impl Driver {
         self.report.facts.trouble = "checking the backup repository".into();
         self.tell().await;
         self.set_backlog_aside(history).await?;
-        let (tool, label) = nearest_backup(&tool, &setup.region, &self.mark_wal(upstream).await?.1)
-            .await
-            .map_err(Failed)?;
+        let (tool, label) =
+            nearest_backup(&tool, &setup.region, &self.source(upstream).mark_wal().await?.1)
+                .await
+                .map_err(Failed)?;
         if control_file(data_dir) != found {
             return failed("the local data was replaced meanwhile");
         }
@@ -156,7 +148,7 @@ impl Driver {
         upstream: &Upstream,
         staged: &[PathBuf],
     ) -> Done {
-        let (point, last) = self.mark_wal(upstream).await?;
+        let (point, last) = self.source(upstream).mark_wal().await?;
         let target = format!(
             "recovery_target_name = '{point}'\nrecovery_target_action = shutdown\nwal_retrieve_retry_interval = 1s\n"
         );

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::{join_all, select_ok};
 
 use super::catalog::{self, Catalog, Stanza};
-
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{
     ProgramError, Programs, files, is_in_production, system_identifier, without_secrets,
@@ -36,7 +35,7 @@ const LIST_MAX: Duration = Duration::from_secs(4);
 pub(super) const COMMIT: &str = "SET synchronous_commit = local; \
     SELECT pg_logical_emit_message(true, 'quorate'::text, 'restore'::text)";
 /// Completes the current segment, and returns its name.
-pub(super) const SWITCH: &str = "SELECT pg_walfile_name(pg_switch_wal())";
+pub(crate) const SWITCH: &str = "SELECT pg_walfile_name(pg_switch_wal())";
 const ARCHIVING_MAX: crate::model::Span = crate::model::Span::secs(60);
 /// The last archived segment, and when it was completed. A segment that was archived late is older than its
 /// archiving time, and so is any that still waits. Those follow, because all but one repository may have them.

@@ -14,7 +14,7 @@ use crate::agent::adapter::postgres::parts::UpstreamLink;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::settings::Moving;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, Reached, Setup, failed, files, session, settings, sql,
+    Done, Driver, Failed, Reached, Setup, failed, files, rebuild, session, settings, sql,
 };
 use crate::agent::machine::Upstream;
 use crate::config::agent::{PostgresConfig, Route};
@@ -132,7 +132,7 @@ impl Driver {
         }
         // A server that cannot start is not polled.
         if let Some(upstream) = upstream.filter(|_| files::has_data(&data_dir)) {
-            self.take_rebuild_request(upstream);
+            self.rebuilds.take_request(&self.setup, &self.report, &self.data, upstream);
         }
         let needs_copy = std::mem::take(&mut self.rebuilds.needs_copy);
         if !runs {
@@ -186,7 +186,7 @@ impl Driver {
             self.data.note_files(&self.setup, &mut self.report);
             self.data.mark_if_opened(&self.setup, &mut self.report).await?;
             self.data.verify_wal(&self.setup);
-            self.drop_histories_it_left().await?;
+            rebuild::drop_histories_it_left(&self.setup).await?;
         }
         if let Some(upstream) = upstream
             && let Err(why) = self.make_followable(upstream).await
@@ -281,25 +281,6 @@ impl Driver {
             receiver_timeout: Some(settings::RECEIVER_TIMEOUT_USUAL.into()),
             unfilled: upstream.is_some() && os::now() < self.settings.managed.unfilled_until,
         }
-    }
-
-    /// The connection string for tools that need a database on `node`. If the configured one was
-    /// dropped there, they use `template1`.
-    pub(crate) fn tool_conninfo(&self, node: &NodeId) -> Result<String, Failed> {
-        let Some(conninfo) =
-            self.setup.conninfo(node, crate::agent::adapter::postgres::rebuild::TOOL)
-        else {
-            return failed(format!("no address is configured for {node}"));
-        };
-        let dropped = self
-            .downstream
-            .peer_receivers
-            .borrow()
-            .get(node)
-            .is_some_and(|word| word.database_missing);
-        let database =
-            if dropped { session::FALLBACK_DATABASE } else { &self.setup.config.database };
-        Ok(in_database(&conninfo, database))
     }
 
     /// Tells the server to stop streaming and to stop restoring from the archive. Returns true if

@@ -238,7 +238,7 @@ impl Driver {
         // Connections may fail for other reasons. Discard the data only if its control file
         // requires WAL that the upstream does not have.
         let control = Control::read(&self.setup.programs, &self.setup.config.data_dir).await?;
-        let answer = self.ask(upstream, control.checkpoint, control.segment_bytes).await?;
+        let answer = self.source(upstream).ask(control.checkpoint, control.segment_bytes).await?;
         let never_ends = control.awaits_backup_end && all;
         if !never_ends && control.consistent.lsn <= answer.end {
             return failed(format!(

@@ -12,6 +12,7 @@ use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::lifecycle::programs::Programs;
 use crate::agent::adapter::postgres::lifecycle::standby;
 use crate::agent::adapter::postgres::parts::SettingsState;
+use crate::agent::adapter::postgres::rebuild::diverged_wal;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::settings::pending;
 use crate::agent::adapter::postgres::{Driver, Setup, rebuild, settings, sql};
@@ -333,7 +334,7 @@ impl Driver {
             rows.iter().map(|row| Sender { name: row.get(0), is_encrypted: row.get(1) }).collect()
         });
         self.archiving.backlog.update(&self.setup, &mut self.connection).await;
-        self.data.diverged_bytes = self.prune_diverged_wal();
+        self.data.diverged_bytes = diverged_wal::prune(&self.setup, &mut self.report);
         self.settings.report_overridden(&self.setup, &mut self.connection, &mut self.report).await;
         // The recorded collation version is replicated, so maintenance on the primary changes the
         // result here.

@@ -15,7 +15,8 @@ use super::unfinished::{self, Exchange, Unfinished};
 use super::{configuration, destinations};
 use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::control_file;
-use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, files, rebuild};
+use crate::agent::adapter::postgres::parts::DataState;
+use crate::agent::adapter::postgres::{Done, Driver, Failed, Setup, failed, files, rebuild};
 use crate::agent::machine::Upstream;
 use crate::model::Span;
 use crate::model::observation::ResourceState;
@@ -56,6 +57,69 @@ const STALL_TIMEOUT: Span = Span::secs(900);
 /// How often progress is reported.
 pub(crate) const SHOWN_EVERY: Duration = Duration::from_secs(1);
 
+impl Exchange {
+    /// The exchange that an earlier agent process has begun, if its clone is still there.
+    fn interrupted(setup: &Setup) -> Result<Option<Self>, Failed> {
+        let Some(Unfinished::Exchange(exchange)) = unfinished::read(setup) else {
+            return Ok(None);
+        };
+        let data_dir = &setup.config.data_dir;
+        let places = [data_dir.join(NEXT), data_dir.clone()];
+        // An older agent did not record the clone's identity.
+        let begun = || !exchange.out || places[0].exists();
+        let is_copy =
+            |found: &FolderId| exchange.copy.map_or_else(begun, |copy| found.outlives(&copy));
+        if !places.iter().filter_map(|place| control_file(place)).any(|found| is_copy(&found)) {
+            // An empty directory may be a volume that is not mounted yet, so keep the marker in
+            // that case.
+            if files::has_data(data_dir) {
+                tracing::warn!(
+                    "the staged clone and its directory are gone: checking the existing data \
+                     instead"
+                );
+                unfinished::remove(setup)?;
+            }
+            return Ok(None);
+        }
+        Ok(Some(exchange))
+    }
+
+    /// Moves the old data out and the clone in.
+    fn complete(mut self, setup: &Setup, data: &mut DataState) -> Done {
+        nothing_mounted(&self.folders)?;
+        data.note_copy(setup, &setup.config.data_dir.join(NEXT));
+        let disks = Disks::of(&self.folders)?;
+        if self.out {
+            if let Some(away) = self.folders.iter().find(|f| !f.join(NEXT).exists()) {
+                return failed(format!(
+                    "part of the clone is missing from {}: is that volume mounted?",
+                    away.display()
+                ));
+            }
+            for directory in &self.folders {
+                let alone = *directory == setup.config.data_dir;
+                move_out(directory, &self.stays, alone)?;
+            }
+            disks.flush()?;
+            self.out = false;
+            unfinished::write(setup, &Unfinished::Exchange(self.clone()))?;
+        }
+        for directory in &self.folders {
+            move_in(directory)?;
+        }
+        configuration::put_back(&setup.config.data_dir, &setup.state_dir)?;
+        disks.flush()?;
+        super::super::corruption::clear(&setup.state_dir)?;
+        unfinished::remove(setup)?;
+        // The clone is in place. Leftover old data only uses disk space, and the next clone retries
+        // the removal.
+        if let Err(error) = sweep(&self.folders) {
+            tracing::warn!("could not remove the old data after the clone: {error}");
+        }
+        Ok(())
+    }
+}
+
 impl Driver {
     /// Clones `upstream`. Any incomplete clone is discarded, and the old data is removed only once
     /// the new clone is complete.
@@ -70,7 +134,7 @@ impl Driver {
         make_private(&data_dir)?;
         nothing_mounted(std::slice::from_ref(&data_dir))?;
         let doing = format!("cloning from {}: estimating the size", upstream.node);
-        let question = self.question(upstream, &[MAJOR, SPACES])?;
+        let question = self.source(upstream).question(&[MAJOR, SPACES])?;
         let asked = self.run_shown("psql", &doing, |c| _ = c.args(question));
         let Ok(message) = tokio::time::timeout(SIZES_MAX, asked).await else {
             return failed(format!(
@@ -99,7 +163,7 @@ impl Driver {
             has_space(&data_dir, &places, &theirs)?;
             self.stage_base_backup(upstream, &data_dir, &places).await?;
         }
-        self.relink_clone(&mut places)?;
+        relink_clone(&self.setup, &mut places)?;
         disks.flush()?;
         server_log::save(&self.setup, &mut self.report);
         let cut_short = unfinished::is_here(&self.setup);
@@ -119,7 +183,7 @@ impl Driver {
         let directories = places.directories(&data_dir);
         let exchange = Exchange { out: true, copy, folders: directories, stays };
         unfinished::write(&self.setup, &Unfinished::Exchange(exchange.clone()))?;
-        self.exchange(exchange)?;
+        exchange.complete(&self.setup, &mut self.data)?;
         tracing::info!(
             "{} {}",
             if is_restored { "restored a standby of" } else { "cloned" },
@@ -162,89 +226,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Points the clone's symbolic links at their final locations.
-    fn relink_clone(&self, places: &mut Destinations) -> Done {
-        let data_dir = &self.setup.config.data_dir;
-        let next = data_dir.join(NEXT);
-        // A tablespace dropped since the size query is not in the clone.
-        places.spaces.retain(|oid, _| next.join("pg_tblspc").join(oid).is_symlink());
-        for (oid, home) in &places.spaces {
-            let link = next.join("pg_tblspc").join(oid);
-            // A tablespace created since the size query was not copied to the right place.
-            std::fs::remove_file(&link)?;
-            symlink(&home.own, &link)?;
-            home.settle(data_dir, oid)?;
-        }
-        remove(&next.join(INSIDE))?;
-        if let Some(wal) = &places.wal {
-            std::fs::remove_file(next.join("pg_wal"))?;
-            if std::fs::symlink_metadata(data_dir.join("pg_wal")).is_err() {
-                symlink(wal, data_dir.join("pg_wal"))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Resumes moving a complete clone into place after an agent restart.
     pub(crate) async fn carry_on_exchange(&mut self) -> Done {
-        let Some(Unfinished::Exchange(exchange)) = unfinished::read(&self.setup) else {
-            return Ok(());
-        };
-        let data_dir = &self.setup.config.data_dir;
-        let places = [data_dir.join(NEXT), data_dir.clone()];
-        // An older agent did not record the clone's identity.
-        let begun = || !exchange.out || places[0].exists();
-        let is_copy =
-            |found: &FolderId| exchange.copy.map_or_else(begun, |copy| found.outlives(&copy));
-        if !places.iter().filter_map(|place| control_file(place)).any(|found| is_copy(&found)) {
-            // An empty directory may be a volume that is not mounted yet, so keep the marker in
-            // that case.
-            if files::has_data(data_dir) {
-                tracing::warn!(
-                    "the staged clone and its directory are gone: checking the existing data \
-                     instead"
-                );
-                unfinished::remove(&self.setup)?;
-            }
-            return Ok(());
-        }
+        let Some(exchange) = Exchange::interrupted(&self.setup)? else { return Ok(()) };
         self.kill_previous_server().await?;
-        self.exchange(exchange)?;
+        exchange.complete(&self.setup, &mut self.data)?;
         self.note_rebuilt()
-    }
-
-    fn exchange(&mut self, mut exchange: Exchange) -> Done {
-        nothing_mounted(&exchange.folders)?;
-        self.data.note_copy(&self.setup, &self.setup.config.data_dir.join(NEXT));
-        let disks = Disks::of(&exchange.folders)?;
-        if exchange.out {
-            if let Some(away) = exchange.folders.iter().find(|f| !f.join(NEXT).exists()) {
-                return failed(format!(
-                    "part of the clone is missing from {}: is that volume mounted?",
-                    away.display()
-                ));
-            }
-            for directory in &exchange.folders {
-                let alone = *directory == self.setup.config.data_dir;
-                move_out(directory, &exchange.stays, alone)?;
-            }
-            disks.flush()?;
-            exchange.out = false;
-            unfinished::write(&self.setup, &Unfinished::Exchange(exchange.clone()))?;
-        }
-        for directory in &exchange.folders {
-            move_in(directory)?;
-        }
-        configuration::put_back(&self.setup.config.data_dir, &self.setup.state_dir)?;
-        disks.flush()?;
-        super::super::corruption::clear(&self.setup.state_dir)?;
-        unfinished::remove(&self.setup)?;
-        // The clone is in place. Leftover old data only uses disk space, and the next clone retries
-        // the removal.
-        if let Err(error) = sweep(&exchange.folders) {
-            tracing::warn!("could not remove the old data after the clone: {error}");
-        }
-        Ok(())
     }
 
     /// Runs the usual health check on a server that keeps running during a clone.
@@ -297,6 +284,29 @@ impl Driver {
             }
         }
     }
+}
+
+/// Points the clone's symbolic links at their final locations.
+fn relink_clone(setup: &Setup, places: &mut Destinations) -> Done {
+    let data_dir = &setup.config.data_dir;
+    let next = data_dir.join(NEXT);
+    // A tablespace dropped since the size query is not in the clone.
+    places.spaces.retain(|oid, _| next.join("pg_tblspc").join(oid).is_symlink());
+    for (oid, home) in &places.spaces {
+        let link = next.join("pg_tblspc").join(oid);
+        // A tablespace created since the size query was not copied to the right place.
+        std::fs::remove_file(&link)?;
+        symlink(&home.own, &link)?;
+        home.settle(data_dir, oid)?;
+    }
+    remove(&next.join(INSIDE))?;
+    if let Some(wal) = &places.wal {
+        std::fs::remove_file(next.join("pg_wal"))?;
+        if std::fs::symlink_metadata(data_dir.join("pg_wal")).is_err() {
+            symlink(wal, data_dir.join("pg_wal"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Formats the progress, rate and remaining time from a `pg_basebackup` or `pg_rewind` line such as
@@ -561,5 +571,35 @@ mod tests {
         std::fs::remove_dir_all(&space).unwrap();
         std::fs::create_dir(&space).unwrap();
         assert!(move_in(&space).unwrap_err().to_string().contains("is its volume mounted"));
+    }
+
+    #[test]
+    fn an_interrupted_exchange_moves_nothing_until_every_volume_has_its_part() {
+        let root = tempfile::tempdir().unwrap();
+        let setup = Setup::sample(root.path(), 15);
+        let mut data = DataState::new(watch::channel(Default::default()).1);
+        let data_dir = &setup.config.data_dir;
+        let space = root.path().join("space");
+        std::fs::create_dir(&space).unwrap();
+        for (directory, contents) in [(data_dir.clone(), "old"), (data_dir.join(NEXT), "new")] {
+            std::fs::create_dir_all(directory.join("global")).unwrap();
+            std::fs::write(directory.join("global/pg_control"), contents).unwrap();
+        }
+        let copy = control_file(&data_dir.join(NEXT));
+        let begun = Exchange {
+            out: true,
+            copy,
+            folders: vec![data_dir.clone(), space.clone()],
+            stays: vec![],
+        };
+        unfinished::write(&setup, &Unfinished::Exchange(begun)).unwrap();
+        let mut resume = || {
+            let done = Exchange::interrupted(&setup).unwrap().unwrap().complete(&setup, &mut data);
+            (done.is_ok(), std::fs::read_to_string(data_dir.join("global/pg_control")).unwrap())
+        };
+        assert_eq!(resume(), (false, "old".into()));
+        std::fs::create_dir(space.join(NEXT)).unwrap();
+        assert_eq!(resume(), (true, "new".into()));
+        assert_eq!(Exchange::interrupted(&setup).unwrap(), None);
     }
 }

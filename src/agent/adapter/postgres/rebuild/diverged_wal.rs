@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::monitor::wal_records::last_end;
-use crate::agent::adapter::postgres::{Done, Driver, Failed, Setup, failed, files};
+use crate::agent::adapter::postgres::report::Report;
+use crate::agent::adapter::postgres::{Done, Failed, Setup, failed, files};
 use crate::model::{Lsn, Position, Span, TimelineHistory, WallTime};
 use crate::os;
 
@@ -111,119 +112,112 @@ fn surplus(saved: &[Fork], limit: u64, now: WallTime) -> &[Fork] {
     &saved[..goes]
 }
 
-impl Driver {
-    /// Returns the total size of the saved WAL, in bytes. If it exceeds the limit, removes at most
-    /// one copy in each call.
-    pub(crate) fn prune_diverged_wal(&mut self) -> u64 {
-        let config = &self.setup.config;
-        let saved = all(&self.setup.state_dir, &config.data_dir).unwrap_or_default();
-        let limit = config.forks_max_mb.saturating_mul(1 << 20);
-        if let Some(Fork { name, folder: directory, kept, .. }) =
-            surplus(&saved, limit, os::wall()).first()
-        {
-            // Rename first, because a rebuild may save the same WAL again during the removal.
-            let gone = directory.with_file_name("removed");
-            if std::fs::rename(directory, &gone).is_ok() {
-                let limit = limit >> 20;
-                self.report.note_found(
-                    format!("saved diverged WAL exceeded forks_max_mb ({limit} MiB)"),
-                    format!("removed the oldest copy: {name}, saved at {}", kept.rfc3339()),
-                );
-            }
-            // Removing very many files can take longer than a lease.
-            tokio::task::spawn_blocking(move || {
-                if let Err(error) = std::fs::remove_dir_all(&gone) {
-                    tracing::debug!("{}: {error}", gone.display());
-                }
-            });
-        }
-        saved.iter().map(|diverged| diverged.bytes).sum()
-    }
+/// Saves the WAL of a rogue primary's timeline, which a rebuild would erase although its number
+/// also appears in the cluster's history.
+pub(crate) fn save_rogue(setup: &Setup, report: &mut Report, control: &Control) -> Done {
+    let Some(line) = report.resource.data.line.clone() else { return Ok(()) };
+    let from = line.left.last().map_or(Lsn(0), |(_, at)| *at);
+    let dir = &setup.config.data_dir;
+    let segment_bytes = control.segment_bytes;
+    let diverged = directory_for(setup, bytes_of(dir, line.timeline, from, segment_bytes))?;
+    let (directory, count) = keep(dir, &diverged, line.timeline, from, segment_bytes)?;
+    tracing::warn!("saved {count} WAL segments of a rogue timeline in {}", directory.display());
+    let end = report.resource.position.filter(|p| p.timeline == line.timeline).map(|p| p.lsn);
+    note_diverged_wal(setup, report, line.timeline, from, end, &directory, count);
+    Ok(())
+}
 
-    /// Saves the WAL of each local timeline from the point where it diverges from `history`. A
-    /// timeline that is not in `history` is saved whole.
-    pub(crate) fn save_diverged_wal(
-        &mut self,
-        history: &TimelineHistory,
-        control: &Control,
-    ) -> Done {
-        let data_dir = &self.setup.config.data_dir.clone();
-        for timeline in files::timelines(data_dir).into_iter().filter(|t| *t != history.timeline) {
-            let began =
-                || self.report.resource.data.line.as_ref().and_then(|own| own.began_at(timeline));
-            let from = history.left_at(timeline).or_else(began).unwrap_or(Lsn(0));
-            let end = end_of(
-                timeline,
-                self.report.resource.data.line.as_ref(),
-                self.report.resource.position,
-            );
-            // A timeline that this node left where the cluster did has nothing of its own.
-            let start = Position { timeline, lsn: from };
-            if end == Some(from) && last_end(data_dir, start, Lsn(u64::MAX)) == start {
-                continue;
-            }
-            let segment_bytes = control.segment_bytes;
-            let bytes = bytes_of(data_dir, timeline, from, segment_bytes);
-            let into = directory_for(&self.setup, bytes)?;
-            let (directory, count) = keep(data_dir, &into, timeline, from, segment_bytes)?;
-            tracing::warn!(
-                "saved {count} WAL segments of timeline {timeline}, starting at {from}, in {}",
-                directory.display()
-            );
-            if end.is_none_or(|end| end > from) {
-                self.note_diverged_wal(timeline, from, end, &directory, count);
-            }
+/// Saves the WAL of each local timeline from the point where it diverges from `history`. A
+/// timeline that is not in `history` is saved whole.
+pub(crate) fn save(
+    setup: &Setup,
+    report: &mut Report,
+    history: &TimelineHistory,
+    control: &Control,
+) -> Done {
+    let data_dir = &setup.config.data_dir.clone();
+    for timeline in files::timelines(data_dir).into_iter().filter(|t| *t != history.timeline) {
+        let began = || report.resource.data.line.as_ref().and_then(|own| own.began_at(timeline));
+        let from = history.left_at(timeline).or_else(began).unwrap_or(Lsn(0));
+        let end = end_of(timeline, report.resource.data.line.as_ref(), report.resource.position);
+        // A timeline that this node left where the cluster did has nothing of its own.
+        let start = Position { timeline, lsn: from };
+        if end == Some(from) && last_end(data_dir, start, Lsn(u64::MAX)) == start {
+            continue;
         }
-        Ok(())
-    }
-
-    /// Records for the audit log which WAL diverged and where it is saved. A retried rebuild does
-    /// not repeat the record.
-    fn note_diverged_wal(
-        &mut self,
-        timeline: u32,
-        from: Lsn,
-        end: Option<Lsn>,
-        directory: &Path,
-        segments: usize,
-    ) {
-        let range = end.map_or_else(
-            || "to its end".to_owned(),
-            |end| format!("to {end}, {} B", end.bytes_since(from)),
-        );
-        let what = "diverged WAL was saved".to_owned();
-        let done = format!(
-            "it contains any writes that only this node had; see the role change's data-loss \
-             assessment for whether any were acknowledged (timeline {timeline} from {from} \
-             {range}; {segments} WAL file(s) in {}, quorate diverged-wal show)",
+        let segment_bytes = control.segment_bytes;
+        let bytes = bytes_of(data_dir, timeline, from, segment_bytes);
+        let into = directory_for(setup, bytes)?;
+        let (directory, count) = keep(data_dir, &into, timeline, from, segment_bytes)?;
+        tracing::warn!(
+            "saved {count} WAL segments of timeline {timeline}, starting at {from}, in {}",
             directory.display()
         );
-        self.report.note_found_once(what, done.clone());
-        let start = crate::model::Position { timeline, lsn: from };
-        let diverged = crate::agent::adapter::postgres::monitor::wal_records::commits(
-            &self.setup.config.data_dir,
-            start,
-        );
-        if let Some(found) = self.report.facts.found.iter_mut().rfind(|found| found.done == done) {
-            (found.diverged, found.saved_in) = (diverged, Some(directory.display().to_string()));
+        if end.is_none_or(|end| end > from) {
+            note_diverged_wal(setup, report, timeline, from, end, &directory, count);
         }
     }
+    Ok(())
+}
 
-    /// Saves the WAL of a rogue primary's timeline, which a rebuild would erase although its number
-    /// also appears in the cluster's history.
-    pub(crate) fn save_rogue_wal(&mut self, control: &Control) -> Done {
-        let Some(line) = self.report.resource.data.line.clone() else { return Ok(()) };
-        let from = line.left.last().map_or(Lsn(0), |(_, at)| *at);
-        let dir = &self.setup.config.data_dir;
-        let segment_bytes = control.segment_bytes;
-        let diverged =
-            directory_for(&self.setup, bytes_of(dir, line.timeline, from, segment_bytes))?;
-        let (directory, count) = keep(dir, &diverged, line.timeline, from, segment_bytes)?;
-        tracing::warn!("saved {count} WAL segments of a rogue timeline in {}", directory.display());
-        let end =
-            self.report.resource.position.filter(|p| p.timeline == line.timeline).map(|p| p.lsn);
-        self.note_diverged_wal(line.timeline, from, end, &directory, count);
-        Ok(())
+/// Returns the total size of the saved WAL, in bytes. If it exceeds the limit, removes at most
+/// one copy in each call.
+pub(crate) fn prune(setup: &Setup, report: &mut Report) -> u64 {
+    let config = &setup.config;
+    let saved = all(&setup.state_dir, &config.data_dir).unwrap_or_default();
+    let limit = config.forks_max_mb.saturating_mul(1 << 20);
+    if let Some(Fork { name, folder: directory, kept, .. }) =
+        surplus(&saved, limit, os::wall()).first()
+    {
+        // Rename first, because a rebuild may save the same WAL again during the removal.
+        let gone = directory.with_file_name("removed");
+        if std::fs::rename(directory, &gone).is_ok() {
+            let limit = limit >> 20;
+            report.note_found(
+                format!("saved diverged WAL exceeded forks_max_mb ({limit} MiB)"),
+                format!("removed the oldest copy: {name}, saved at {}", kept.rfc3339()),
+            );
+        }
+        // Removing very many files can take longer than a lease.
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = std::fs::remove_dir_all(&gone) {
+                tracing::debug!("{}: {error}", gone.display());
+            }
+        });
+    }
+    saved.iter().map(|diverged| diverged.bytes).sum()
+}
+
+/// Records for the audit log which WAL diverged and where it is saved. A retried rebuild does
+/// not repeat the record.
+fn note_diverged_wal(
+    setup: &Setup,
+    report: &mut Report,
+    timeline: u32,
+    from: Lsn,
+    end: Option<Lsn>,
+    directory: &Path,
+    segments: usize,
+) {
+    let range = end.map_or_else(
+        || "to its end".to_owned(),
+        |end| format!("to {end}, {} B", end.bytes_since(from)),
+    );
+    let what = "diverged WAL was saved".to_owned();
+    let done = format!(
+        "it contains any writes that only this node had; see the role change's data-loss \
+         assessment for whether any were acknowledged (timeline {timeline} from {from} \
+         {range}; {segments} WAL file(s) in {}, quorate diverged-wal show)",
+        directory.display()
+    );
+    report.note_found_once(what, done.clone());
+    let start = crate::model::Position { timeline, lsn: from };
+    let diverged = crate::agent::adapter::postgres::monitor::wal_records::commits(
+        &setup.config.data_dir,
+        start,
+    );
+    if let Some(found) = report.facts.found.iter_mut().rfind(|found| found.done == done) {
+        (found.diverged, found.saved_in) = (diverged, Some(directory.display().to_string()));
     }
 }
 

@@ -18,11 +18,9 @@ pub(super) mod state;
 pub(super) mod unfinished;
 pub mod unreadable_files;
 
-use std::ffi::OsString;
-
 use super::files::{self, Control};
 use super::lifecycle::choice::{Comparison, Rejoin, Stopped};
-use super::{Done, Driver, Failed};
+use super::{Done, Driver, Failed, Setup};
 use crate::agent::machine::Upstream;
 use crate::model::observation::ResourceState;
 use crate::model::{Position, TimelineHistory};
@@ -71,29 +69,10 @@ impl Driver {
                 tracing::warn!(
                     "the local data needs WAL that is not in its newest timeline history: cloning"
                 );
-                self.save_diverged_wal(history, &control)?;
+                diverged_wal::save(&self.setup, &mut self.report, history, &control)?;
                 self.reclone(upstream).await
             }
         }
-    }
-
-    /// Removes history files of timelines that this standby's WAL has diverged from and has no
-    /// segments of. They would prevent the server from starting and reporting its position. They
-    /// are fetched again later.
-    pub(super) async fn drop_histories_it_left(&mut self) -> Done {
-        let data_dir = self.setup.config.data_dir.clone();
-        let control = Control::read(&self.setup.programs, &data_dir).await?;
-        if control.was_standby() {
-            for timeline in
-                files::drop_histories(&data_dir, [control.checkpoint, control.consistent])?
-            {
-                tracing::warn!(
-                    "removed the history file of timeline {timeline}: it does not \
-                                match the local WAL"
-                );
-            }
-        }
-        Ok(())
     }
 
     /// Stops and rewinds a running standby that is past the switch point.
@@ -110,7 +89,7 @@ impl Driver {
         self.rebuilds.admit(upstream, os::now())?;
         // Detach it in the meantime, because its WAL does not match the upstream's.
         self.stop_receiving_wal()?;
-        if let failure @ Err(_) = self.checkpoint_at(upstream).await {
+        if let failure @ Err(_) = self.source(upstream).checkpoint_at().await {
             return self.rebuilds.record(upstream, os::now(), failure);
         }
         self.stop_gracefully().await?;
@@ -135,20 +114,20 @@ impl Driver {
         history: &TimelineHistory,
         control: &Control,
     ) -> Done {
-        self.same_system(upstream, control).await?;
+        self.source(upstream).same_system(control).await?;
         self.setup.programs.end_leftovers().await.map_err(Failed)?;
-        self.checkpoint_at(upstream).await?;
+        self.source(upstream).checkpoint_at().await?;
         self.state(ResourceState::Rebuilding);
         self.report.facts.trouble = format!("rewinding to follow {}", upstream.node);
         self.report.resource.stopped = None;
         self.tell().await;
         self.data.identify(&self.setup, &mut self.report);
-        self.save_diverged_wal(history, control)?;
+        diverged_wal::save(&self.setup, &mut self.report, history, control)?;
         let is_own_wal = !self.data.fingerprints.unknown && self.data.is_known_wal(&self.setup);
         let local = Comparison { is_own_wal, ..self.data.compared_with(&self.report, history) };
         let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir);
         if local.rejoin(control, has_own_files) == Rejoin::Replace {
-            self.save_rogue_wal(control)?;
+            diverged_wal::save_rogue(&self.setup, &mut self.report, control)?;
             return self.replace_data(upstream).await;
         }
         // pg_rewind needs a consistent state, so a crashed server must complete crash recovery
@@ -176,23 +155,10 @@ impl Driver {
     }
 
     async fn try_rewind(&mut self, upstream: &Upstream) -> Done {
-        let arguments = self.rewind_arguments(upstream)?;
+        let arguments = self.source(upstream).rewind_arguments()?;
         let doing = format!("rewinding to follow {}", upstream.node);
         let tried = self.run_shown("pg_rewind", &doing, |c| _ = c.args(arguments).arg("--dry-run"));
         tried.await.map(|_| ())
-    }
-
-    pub(super) fn rewind_arguments(&self, upstream: &Upstream) -> Result<Vec<OsString>, Failed> {
-        let source = self.tool_conninfo(&upstream.node)?;
-        let data_dir = self.setup.config.data_dir.clone();
-        Ok(vec![
-            "-D".into(),
-            data_dir.into(),
-            "--source-server".into(),
-            source.into(),
-            "--no-ensure-shutdown".into(),
-            "--progress".into(),
-        ])
     }
 
     async fn run_crash_recovery(&mut self, control: &Control) -> Done {
@@ -241,11 +207,29 @@ impl Driver {
     async fn replace_data(&mut self, upstream: &Upstream) -> Done {
         let data_dir = self.setup.config.data_dir.clone();
         match Control::read(&self.setup.programs, &data_dir).await {
-            Ok(control) => self.same_system(upstream, &control).await?,
+            Ok(control) => self.source(upstream).same_system(&control).await?,
             // Half-rewound: the system identifier was checked before the rewind.
             Err(_) if unfinished::is_here(&self.setup) => {}
             Err(error) => return Err(error.into()),
         }
         Box::pin(self.clone_from(upstream)).await
     }
+}
+
+/// Removes history files of timelines that this standby's WAL has diverged from and has no
+/// segments of. They would prevent the server from starting and reporting its position. They
+/// are fetched again later.
+pub(crate) async fn drop_histories_it_left(setup: &Setup) -> Done {
+    let data_dir = setup.config.data_dir.clone();
+    let control = Control::read(&setup.programs, &data_dir).await?;
+    if control.was_standby() {
+        for timeline in files::drop_histories(&data_dir, [control.checkpoint, control.consistent])?
+        {
+            tracing::warn!(
+                "removed the history file of timeline {timeline}: it does not \
+                            match the local WAL"
+            );
+        }
+    }
+    Ok(())
 }

@@ -3,7 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::agent::adapter::postgres::Driver;
+use super::state::Rebuilds;
+use crate::agent::adapter::postgres::Setup;
+use crate::agent::adapter::postgres::parts::DataState;
+use crate::agent::adapter::postgres::report::Report;
 use crate::agent::machine::Upstream;
 
 const FILE: &str = "rebuild-requested";
@@ -30,20 +33,57 @@ pub(in crate::agent) async fn make(state_dir: &Path) -> Result<(), String> {
     }
 }
 
-impl Driver {
+impl Rebuilds {
     /// Takes a request, unless the node has diverged WAL, which its ordinary rejoin saves first.
-    pub(crate) fn take_rebuild_request(&mut self, upstream: &Upstream) -> bool {
-        let path = self.setup.state_dir.join(FILE);
+    pub(crate) fn take_request(
+        &mut self,
+        setup: &Setup,
+        report: &Report,
+        data: &DataState,
+        upstream: &Upstream,
+    ) -> bool {
+        let path = setup.state_dir.join(FILE);
         let age = || path.metadata().ok()?.modified().ok()?.elapsed().ok();
         let is_taken = age().is_some_and(|age| age < VALID_FOR)
-            && upstream.history.as_ref().is_some_and(|history| {
-                !self.data.compared_with(&self.report, history).has_diverged()
-            })
+            && upstream
+                .history
+                .as_ref()
+                .is_some_and(|history| !data.compared_with(report, history).has_diverged())
             && std::fs::remove_file(&path).is_ok();
         if is_taken {
-            self.rebuilds.needs_copy = true;
-            self.rebuilds.reset_backoff();
+            self.needs_copy = true;
+            self.reset_backoff();
         }
         is_taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_fresh_request_is_taken_and_never_over_diverged_wal_or_without_a_primary() {
+        let root = tempfile::tempdir().unwrap();
+        let setup = Setup::sample(root.path(), 15);
+        let data = DataState::new(tokio::sync::watch::channel(Default::default()).1);
+        for (age, has_diverged, is_promoted, is_taken) in [
+            (1, false, true, true),
+            (11, false, true, false),
+            (1, true, true, false),
+            (1, false, false, false),
+        ] {
+            let path = setup.state_dir.join(FILE);
+            let made = std::time::SystemTime::now() - Duration::from_secs(age);
+            std::fs::File::create(&path).unwrap().set_modified(made).unwrap();
+            let mut report = Report::default();
+            report.resource.data.stray = has_diverged;
+            let history = is_promoted.then(Default::default);
+            let upstream =
+                Upstream { node: "b".into(), epoch: crate::model::Epoch(2), history, system: None };
+            let mut rebuilds = Rebuilds::default();
+            assert_eq!(rebuilds.take_request(&setup, &report, &data, &upstream), is_taken);
+            assert_eq!((rebuilds.needs_copy, path.exists()), (is_taken, !is_taken));
+        }
     }
 }

@@ -7,10 +7,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::clone::{self, SHOWN_EVERY};
+use super::state::Rebuilds;
 use super::unfinished::{self, Unfinished};
 use super::{configuration, unreadable_files};
 use crate::agent::adapter::postgres::monitor::server_log;
-use crate::agent::adapter::postgres::{Done, Driver, Failed, ProgramError, failed};
+use crate::agent::adapter::postgres::{Done, Driver, Failed, ProgramError, Setup, failed};
 use crate::agent::machine::Upstream;
 use crate::model::{NodeId, Span, Timestamp};
 use crate::os;
@@ -29,10 +30,19 @@ pub(crate) struct RunningRewind {
     task: JoinHandle<Result<String, ProgramError>>,
 }
 
+impl Rebuilds {
+    async fn give_up_rewind(&mut self, setup: &Setup) -> Done {
+        let Some(rewinding) = self.rewinding.take() else { return Ok(()) };
+        rewinding.task.abort();
+        setup.programs.end_leftovers().await.map_err(Failed)?;
+        failed(format!("the rewind from {} made no progress for {STALL_TIMEOUT}", rewinding.from))
+    }
+}
+
 impl Driver {
     /// Rewinds the data directory to follow `upstream`, and waits for completion.
     pub(crate) async fn rewind_to(&mut self, upstream: &Upstream) -> Done {
-        let arguments = self.rewind_arguments(upstream)?;
+        let arguments = self.source(upstream).rewind_arguments()?;
         if self.data.fingerprints.judged.is_none() {
             // This data was started by an earlier agent process.
             self.data.note_files(&self.setup, &mut self.report);
@@ -74,7 +84,7 @@ impl Driver {
                     self.tell().await;
                     let running = self.setup.programs.running();
                     if still.look(&running, 1, os::now()) > STALL_TIMEOUT {
-                        return self.give_up_rewind().await;
+                        return self.rebuilds.give_up_rewind(&self.setup, ).await;
                     }
                 }
             }
@@ -88,12 +98,5 @@ impl Driver {
         unfinished::remove(&self.setup)?;
         tracing::info!("rewind completed");
         self.note_rebuilt()
-    }
-
-    async fn give_up_rewind(&mut self) -> Done {
-        let Some(rewinding) = self.rebuilds.rewinding.take() else { return Ok(()) };
-        rewinding.task.abort();
-        self.setup.programs.end_leftovers().await.map_err(Failed)?;
-        failed(format!("the rewind from {} made no progress for {STALL_TIMEOUT}", rewinding.from))
     }
 }

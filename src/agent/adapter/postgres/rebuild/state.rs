@@ -54,6 +54,12 @@ impl Rebuilds {
         self.attempts.reset();
         self.last = None;
     }
+
+    /// Records that the node streams, which is what a rebuild is for.
+    pub(crate) fn note_streaming(&mut self) {
+        self.has_tried_repository = false;
+        self.reset_backoff();
+    }
 }
 
 #[cfg(test)]

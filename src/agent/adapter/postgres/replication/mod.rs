@@ -5,9 +5,10 @@
 //! - `receivers` verifies, on a primary, that each connection under a member's name really is that
 //!   member (`Receivers`). An unverified one raises a durability warning.
 //! - `upstream` finds out why a standby is not streaming (`StreamingStall`), and falls back to the
-//!   archive or a clone if the WAL it needs is gone.
+//!   archive or a clone if the WAL it needs is gone. `source` has its queries.
 
 pub(super) mod busy_upstream;
 pub(super) mod receivers;
 pub mod slots;
+pub(super) mod source;
 pub(super) mod upstream;

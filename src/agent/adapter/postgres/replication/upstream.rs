@@ -1,17 +1,14 @@
-//! Queries a standby's upstream for its system identifier and for whether it still has the WAL that
-//! the standby needs. The queries use `psql` over a replication connection, so the password file
-//! and TLS settings for replication apply.
+//! Finds out why a standby is not streaming, and whether its upstream still has the WAL that it needs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::agent::adapter::postgres::archive::Fetching;
-use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::lifecycle::standby;
 use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::monitor::server_log::LogEnds;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, Programs, STREAMING_STALL_MAX, Setup, archive, failed, rebuild,
+    Driver, Programs, STREAMING_STALL_MAX, Setup, archive, rebuild,
 };
 use crate::agent::machine::{Goal, Upstream};
 use crate::config::agent::{PostgresConfig, Route};
@@ -19,10 +16,7 @@ use crate::model::{Lsn, NodeId, Position, Span, TimelineHistory, Timestamp};
 use crate::os;
 
 /// Timeout for a query to the upstream.
-const ANSWER_MAX: Duration = Duration::from_secs(4);
-/// Timeout for a checkpoint on the upstream.
-const CHECKPOINT_MAX: Duration = Duration::from_secs(60);
-
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(4);
 /// The minimum interval between checks of the upstream.
 const ASK_INTERVAL: Span = Span::secs(10);
 
@@ -111,7 +105,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let mut identity = lines.next()?.split('|');
         Some(Self {
@@ -125,7 +119,11 @@ impl Answer {
 
 /// Builds the query that looks for the segment containing `needs`, on every timeline of `history`
 /// that can contain it.
-fn segment_query(history: &TimelineHistory, needs: Position, segment_bytes: u64) -> String {
+pub(super) fn segment_query(
+    history: &TimelineHistory,
+    needs: Position,
+    segment_bytes: u64,
+) -> String {
     let segment = needs.lsn.0 / segment_bytes;
     let per_file = 0x1_0000_0000 / segment_bytes;
     let lines: Vec<String> = history
@@ -193,15 +191,16 @@ impl Driver {
                 return false;
             }
         };
-        if self.take_rebuild_request(upstream) || self.server.exit.is_none() {
+        if self.rebuilds.take_request(&self.setup, &self.report, &self.data, upstream)
+            || self.server.exit.is_none()
+        {
             self.upstream.stall.since = None;
             return true;
         }
         let now = os::now();
         if self.upstream.stall.streams(now) {
             (self.upstream.stall.since, self.upstream.stall.given) = (None, None);
-            self.rebuilds.has_tried_repository = false;
-            self.rebuilds.reset_backoff();
+            self.rebuilds.note_streaming();
             if self.archiving.archive.accepts.is_some() {
                 self.leave_archive();
             }
@@ -223,7 +222,7 @@ impl Driver {
         if let Err(failure) = self.refresh_conninfo(upstream) {
             self.report.note(format!("primary_conninfo could not be updated: {}", failure.0));
         }
-        let gone = self.is_gone(upstream).await;
+        let gone = self.source(upstream).is_gone(self.report.facts.position).await;
         if gone.is_ok() {
             // The startup process requests WAL only while replay is not blocked. If no upstream is
             // reachable, a long query or a pause does no harm and is left alone.
@@ -255,20 +254,6 @@ impl Driver {
                 false
             }
         }
-    }
-
-    /// Whether `upstream` has removed the WAL that this standby needs next.
-    async fn is_gone(&mut self, upstream: &Upstream) -> Result<bool, Failed> {
-        let data_dir = self.setup.config.data_dir.clone();
-        let control = Control::read(&self.setup.programs, &data_dir).await?;
-        let answer = self.ask(upstream, self.report.facts.position, control.segment_bytes).await?;
-        if answer.system != control.system {
-            return Err(Failed(format!(
-                "the upstream belongs to another cluster (system identifier {}, local {})",
-                answer.system, control.system
-            )));
-        }
-        Ok(!answer.has && answer.end >= self.report.facts.position.lsn)
     }
 
     async fn recover_missing_wal(&mut self, upstream: &Upstream) -> bool {
@@ -313,88 +298,6 @@ impl Driver {
         let reloaded = closed.and_then(|()| self.apply_settings(ordered.as_ref()));
         if let Err(failure) = reloaded {
             self.report.note(format!("could not stop restoring from the archive: {}", failure.0));
-        }
-    }
-
-    /// Queries `upstream` for its identity and for whether it has the WAL at `needs`.
-    pub(crate) async fn ask(
-        &self,
-        upstream: &Upstream,
-        needs: Position,
-        segment_bytes: u64,
-    ) -> Result<Answer, Failed> {
-        let history = upstream.history.clone().unwrap_or_default();
-        let question = segment_query(&history, needs, segment_bytes);
-        let message = self.psql(upstream, ANSWER_MAX, &["IDENTIFY_SYSTEM", &question]).await?;
-        Answer::parse(&message)
-            .ok_or_else(|| Failed(format!("{} answered {message:?}", upstream.node)))
-    }
-
-    /// Fails if `upstream` has another system identifier. A rewind or clone must never replace the
-    /// local data with another cluster's.
-    pub(crate) async fn same_system(&self, upstream: &Upstream, control: &Control) -> Done {
-        let answer = self.ask(upstream, control.checkpoint, control.segment_bytes).await?;
-        if answer.system == control.system {
-            return Ok(());
-        }
-        failed(format!(
-            "the local database belongs to another cluster (system identifier {}; {} has {}): \
-             nothing was changed. If you do not need this data, stop the agent, move {} away \
-             and start the agent again: it then clones {}",
-            control.system,
-            upstream.node,
-            answer.system,
-            self.setup.config.data_dir.display(),
-            upstream.node
-        ))
-    }
-
-    /// Ensures that `upstream` has a checkpoint on its current timeline. Before version 16,
-    /// `pg_rewind` reads the source's timeline from its last checkpoint, and finds nothing to do if
-    /// that predates the promotion.
-    pub(crate) async fn checkpoint_at(&self, upstream: &Upstream) -> Done {
-        // A checkpoint that timed out in the previous attempt may have completed by now.
-        let line = "SELECT timeline_id FROM pg_control_checkpoint()";
-        let message = self.psql(upstream, ANSWER_MAX, &[line]).await?;
-        let wanted = upstream.history.as_ref().map(|h| h.timeline);
-        if message.trim().parse().ok().is_some_and(|line| Some(line) == wanted) {
-            return Ok(());
-        }
-        self.psql(upstream, CHECKPOINT_MAX, &["CHECKPOINT"]).await.map(|_| ())
-    }
-
-    /// The `psql` arguments that run `commands` on `upstream`.
-    pub(crate) fn question(
-        &self,
-        upstream: &Upstream,
-        commands: &[&str],
-    ) -> Result<Vec<String>, Failed> {
-        let way = self.tool_conninfo(&upstream.node)? + " replication=database";
-        let mut question = ["-X", "-A", "-t", "-w", "-v", "ON_ERROR_STOP=1", "-d", &way]
-            .map(ToOwned::to_owned)
-            .to_vec();
-        question.extend(
-            crate::agent::adapter::postgres::session::PSQL_SEARCH_PATH.map(ToOwned::to_owned),
-        );
-        question.extend(commands.iter().flat_map(|c| ["-c".to_owned(), (*c).to_owned()]));
-        Ok(question)
-    }
-
-    pub(crate) async fn psql(
-        &self,
-        upstream: &Upstream,
-        limit: Duration,
-        commands: &[&str],
-    ) -> Result<String, Failed> {
-        let question = self.question(upstream, commands)?;
-        let asked = self.setup.programs.run("psql", |c| _ = c.args(question));
-        match tokio::time::timeout(limit, asked).await {
-            Ok(message) => Ok(message?),
-            Err(_) => failed(format!(
-                "{} did not respond within {}",
-                upstream.node,
-                Span::secs(limit.as_secs())
-            )),
         }
     }
 }

@@ -14,6 +14,7 @@ use crate::os;
 
 /// A standby that has received no WAL for this long is assumed not to be in a role change.
 const FAST_RETRY_MAX: Span = Span::secs(10);
+
 impl Driver {
     pub(crate) async fn check_standby(&mut self, poll: &StandbyLook) {
         self.revert_managed_settings(&poll.moving).await;
@@ -85,8 +86,7 @@ impl Driver {
                 &mut self.report,
                 &self.downstream.sync,
                 poll,
-                wrong,
-                &listed,
+                (wrong, &listed),
             )
             .await;
         self.settings

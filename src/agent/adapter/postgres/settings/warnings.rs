@@ -341,8 +341,7 @@ impl SettingsMonitor {
         report: &mut Report,
         sync: &SyncSet,
         poll: &PrimaryLook,
-        wrong: Vec<Wrong>,
-        listed: &[String],
+        (wrong, listed): (Vec<Wrong>, &[String]),
     ) {
         let open = self.is_open(sync);
         if let Some(first) = wrong.first() {

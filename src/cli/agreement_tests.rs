@@ -638,6 +638,14 @@ fn a_silenced_finding_stays_listed_and_reaches_no_other_reader() {
 }
 
 #[test]
+fn a_problem_that_is_too_new_to_count_is_not_called_silenced() {
+    let mut evidence = Evidence::good(false);
+    fail_archive(&mut evidence);
+    let view = Plane::start(false, "").pass(&evidence, Span::secs(5));
+    assert_eq!(view.why, "no problem has lasted long enough to count");
+}
+
+#[test]
 fn a_second_problem_of_a_degraded_cluster_has_its_own_alert() {
     let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
     let general = |view: &ClusterView| {

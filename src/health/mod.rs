@@ -155,6 +155,9 @@ fn state(view: &ClusterView, findings: &[Finding]) -> (ClusterState, Option<Stat
         }
         _ if state == view.state => return (state, None),
         (None, Some(worst)) => StateReason::Words(worst.detail.clone()),
+        (None, None) if findings.iter().any(|one| one.is_tentative && one.silenced.is_none()) => {
+            StateReason::Words("no problem has lasted long enough to count".into())
+        }
         (None, None) => StateReason::Words("every problem is silenced".into()),
     };
     (state, Some(reason))

@@ -100,9 +100,7 @@ impl Service {
         (who, from): (&str, Option<std::net::SocketAddr>),
         request: CallRequest,
     ) -> Result<CallReply, Status> {
-        let reply =
-            super::runtime::ask(&cluster.requests, (who, from.map(|from| from.ip())), request)
-                .await;
+        let reply = super::runtime::ask(cluster, (who, from.map(|from| from.ip())), request).await;
         let reply =
             reply.ok_or_else(|| Status::unavailable("the control plane is shutting down"))?;
         reply.map_err(|why| self.deny(who, why))

@@ -61,8 +61,7 @@ struct Caller {
 impl Caller {
     async fn ask(&self, request: CallRequest) -> Result<CallReply, ApiError> {
         let _turn = self.api.in_flight.acquire().await;
-        match runtime::ask(&self.cluster.requests, (&self.name, Some(self.address)), request).await
-        {
+        match runtime::ask(&self.cluster, (&self.name, Some(self.address)), request).await {
             Some(Ok(CallReply::Refused(refusal))) => Err(refusal.into()),
             Some(Ok(reply)) => Ok(reply),
             Some(Err(why)) => Err(ApiError::new(StatusCode::FORBIDDEN, "role", why)),

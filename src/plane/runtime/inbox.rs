@@ -18,6 +18,8 @@ use crate::wire::proto::Envelope;
 
 /// The reports of one node that may wait.
 const WAITING_MAX: usize = 12;
+/// The time after a start within which every reachable agent has tried to connect.
+const FIRST_REPORTS_WITHIN: Span = Span::secs(1);
 
 /// How soon a report is read. One with news is always urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,11 +59,14 @@ struct State {
     /// Each node's last report that had news.
     known: BTreeMap<NodeId, Box<NodeReport>>,
     last_seen: BTreeMap<NodeId, Timestamp>,
+    /// How many agents' first reports are awaited, and until when.
+    expected: (usize, Timestamp),
 }
 
 #[derive(Default)]
 pub(in crate::plane) struct Inbox {
     state: Mutex<State>,
+    has_news: Notify,
     pub(super) routine: Notify,
     pub(super) urgent: Notify,
     /// Each change is sent to every connected agent.
@@ -92,8 +97,29 @@ impl Inbox {
         };
         if priority != Priority::Later {
             state.known.insert(node.clone(), report.clone());
+            self.has_news.notify_waiters();
         }
         self.add(&mut state, node, Report::Parsed(report), priority);
+    }
+
+    pub(super) fn expect_agents(&self, count: usize, started: Timestamp) {
+        self.lock().expected = (count, started + FIRST_REPORTS_WITHIN);
+    }
+
+    /// Waits briefly after a start until every agent has reported. Before that, the plane would refuse
+    /// requests for lack of a primary.
+    pub(super) async fn first_reports(&self) {
+        let (count, until) = self.lock().expected;
+        loop {
+            let news = self.has_news.notified();
+            if self.lock().known.len() >= count {
+                return;
+            }
+            tokio::select! {
+                () = news => {}
+                () = os::sleep_past(until) => return,
+            }
+        }
     }
 
     pub(in crate::plane) fn add_heartbeat(&self, node: NodeId, envelope: Envelope) {
@@ -153,6 +179,20 @@ mod tests {
 
     use super::*;
     use crate::engine::tests::{report, stepped_down};
+
+    #[tokio::test]
+    async fn requests_to_a_new_leader_wait_for_every_first_report_but_not_for_a_lost_host() {
+        let inbox = Inbox::default();
+        inbox.expect_agents(2, os::now() + Span::secs(600));
+        let mut request = Box::pin(inbox.first_reports());
+        for node in ["n1", "n1", "n2"] {
+            assert!((&mut request).now_or_never().is_none());
+            inbox.add_report(report(node).into());
+        }
+        assert!(request.now_or_never().is_some());
+        inbox.expect_agents(3, os::now() - FIRST_REPORTS_WITHIN);
+        assert!(inbox.first_reports().now_or_never().is_some());
+    }
 
     #[test]
     fn an_overflow_drops_only_the_oldest_reports_of_that_node() {

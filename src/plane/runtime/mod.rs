@@ -138,10 +138,11 @@ pub(super) enum Request {
 /// The one way in for users' requests: hands one to the main loop, and waits for the reply. The error
 /// is why the user's roles do not permit it; `None` means that the plane is shutting down.
 pub(super) async fn ask(
-    requests: &mpsc::Sender<Request>,
+    Cluster { requests, inbox, .. }: &Cluster,
     (who, from): (&str, Option<IpAddr>),
     request: CallRequest,
 ) -> Option<Result<CallReply, String>> {
+    inbox.first_reports().await;
     let reserved = if request.is_change() { REQUESTS_MAX / 4 } else { REQUESTS_MAX / 2 };
     if requests.capacity() <= reserved && !requests.is_closed() {
         let why = "too many requests are waiting for this cluster; try again";
@@ -355,6 +356,9 @@ fn open(
         published,
         credentials,
     };
+    if plane.supervision.is_none() {
+        cluster.inbox.expect_agents(plane.config.cluster.nodes.len(), os::now());
+    }
     if stop.has_changed().is_ok() {
         clusters.set(&id, Some(Ok(Arc::new(cluster))));
     }

@@ -7,13 +7,9 @@ use std::path::{Path, PathBuf};
 use quorate::lab::{Options, What};
 use quorate::model::view::ClusterState;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, comes_true, nothing_lost, quick};
 
 impl Cluster {
-    pub(crate) fn port(&self, node: &str) -> u16 {
-        self.lab.as_ref().unwrap().postgres_ports()[node]
-    }
     /// Starts the node's server with `pg_ctl`, without quorate.
     fn start_plain(&self, node: &str) {
         let (data, socket) = (self.dir(node).join("data"), self.dir(node).join("socket"));

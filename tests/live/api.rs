@@ -5,7 +5,7 @@ use std::process::Command;
 use quorate::lab::Options;
 use serde_json::{Value, json};
 
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 /// The status and the body.
 fn curl(arguments: &[&str]) -> (u16, Value) {

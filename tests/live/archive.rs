@@ -11,8 +11,7 @@ use quorate::model::Epoch;
 use quorate::os::Process;
 use quorate::store::{Batch, Sqlite, Store as _};
 
-use crate::fencing::comes_true;
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, comes_true, nothing_lost, quick};
 
 /// Completes a WAL segment and returns its name.
 const SWITCH: &str =

@@ -5,8 +5,7 @@ use quorate::lab::{Options, What};
 use quorate::model::loss::LossAccount;
 use quorate::model::view::ClusterView;
 
-use crate::data::signal;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick, signal};
 
 fn lone() -> Options {
     Options { synchronous_standbys: 0, ..quick() }
@@ -25,7 +24,7 @@ fn raise(cluster: &mut Cluster) {
     let (from, to) = ("synchronous_standbys: 0", "synchronous_standbys: 1");
     assert!(text.contains(from), "{text}");
     std::fs::write(&file, text.replace(from, to)).unwrap();
-    for node in crate::NODES {
+    for node in crate::harness::NODES {
         cluster.lab().kill(node, What::Agent).unwrap();
         cluster.lab().start_agent(node).unwrap();
     }

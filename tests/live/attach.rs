@@ -7,11 +7,7 @@ use quorate::lab::Options;
 use quorate::model::view::{ClusterState, ClusterView};
 use rustix::process::Signal;
 
-use crate::console::Terminal;
-use crate::data::{as_user, programs};
-use crate::fencing::comes_true;
-use crate::redis::Killed;
-use crate::{Cluster, free_port, quick};
+use crate::harness::{Cluster, Killed, Terminal, as_user, comes_true, free_port, programs, quick};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 /// The server's certificate has only a common name, as many have.
@@ -39,7 +35,8 @@ struct Group {
 
 impl Group {
     fn start() -> Self {
-        let group = Self { directory: crate::scratch(), ports: [(); 3].map(|()| free_port()) };
+        let group =
+            Self { directory: crate::harness::scratch(), ports: [(); 3].map(|()| free_port()) };
         let user = quorate::lab::User::unprivileged().map(|user| user.uid);
         std::os::unix::fs::chown(group.directory.path(), user, None).unwrap();
         group.run(0, PRIMARY);

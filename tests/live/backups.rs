@@ -7,8 +7,7 @@ use quorate::model::runbook::Awaits;
 use quorate::model::view::Outcome;
 use quorate::os;
 
-use crate::fencing::{comes_true, edit};
-use crate::{Cluster, NODES, quick};
+use crate::harness::{Cluster, NODES, comes_true, edit, quick};
 
 const RUNBOOK: &str = "data-corruption";
 
@@ -16,7 +15,7 @@ const RUNBOOK: &str = "data-corruption";
 fn with_backups() -> Cluster {
     // A recovery may always write in /dev/shm, so only a disk shows that it is confined.
     let mut cluster = Cluster::prepared_in(
-        crate::on_disk,
+        crate::harness::on_disk,
         Options { pgbouncer: true, approvals: 2, ..quick() },
         |lab| {
             let repository = lab.join("archive").display().to_string();

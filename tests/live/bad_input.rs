@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use quorate::lab::Options;
 
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 fn quorate(args: &[&str]) -> (i32, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -22,7 +22,7 @@ fn quorate(args: &[&str]) -> (i32, String) {
 /// The files of a lab whose processes were stopped.
 fn files() -> (tempfile::TempDir, PathBuf) {
     let mut cluster = Cluster::start(Options { plane: false, ..quick() });
-    let directory = crate::scratch();
+    let directory = crate::harness::scratch();
     // Every agent has written its record before its guard starts.
     let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
     while !(1..=3)

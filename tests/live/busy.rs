@@ -8,9 +8,7 @@ use quorate::lab::Options;
 use quorate::os::{self, processes};
 use rustix::process::Signal;
 
-use crate::fencing::comes_true;
-use crate::redis::Killed;
-use crate::{Cluster, nothing_lost, quick};
+use crate::harness::{Cluster, Killed, comes_true, nothing_lost, quick};
 
 const SESSIONS: usize = 200;
 const LEASE: Duration = Duration::from_secs(5);
@@ -154,7 +152,7 @@ fn a_busy_primary_with_a_frozen_disk_gets_no_grace() {
         run(Command::new("install").args(["-d", "-o", "postgres"]).arg(&wal));
         Disk::mount(&wal);
         let arguments = format!("initdb_args: [--waldir={}, ", wal.display());
-        crate::fencing::edit(&lab.join("node-1/agent.yaml"), "initdb_args: [", &arguments);
+        crate::harness::edit(&lab.join("node-1/agent.yaml"), "initdb_args: [", &arguments);
     });
     let disk = Disk(cluster.lab().dir().join("wal"));
     if primary != "node-1" {
@@ -179,7 +177,7 @@ fn a_frozen_data_volume_is_failed_over_but_not_for_a_snapshot() {
             .args([&data, &lab.join("wal")]));
         Disk::mount(&data);
         let arguments = format!("initdb_args: [--waldir={}, ", lab.join("wal").display());
-        crate::fencing::edit(&lab.join("node-1/agent.yaml"), "initdb_args: [", &arguments);
+        crate::harness::edit(&lab.join("node-1/agent.yaml"), "initdb_args: [", &arguments);
     });
     let disk = Disk(cluster.lab().dir().join("node-1/data"));
     cluster.steady_at("node-1");

@@ -9,8 +9,7 @@ use quorate::model::Span;
 use quorate::model::view::ClusterState;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
-use crate::fencing::comes_true;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, comes_true, quick};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const HOLDERS: [(&str, &str); 6] = [
@@ -118,7 +117,7 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     assert!(due["summary"].as_str().unwrap().contains("is 365 days old"), "{due}");
 
     // A refused connection is distinguished from a host that does not respond.
-    let free = format!("127.0.0.1:{}", crate::free_port());
+    let free = format!("127.0.0.1:{}", crate::harness::free_port());
     let call = async {
         let tls = &cluster.identity.tls;
         let nobody = quorate::wire::Client::new(&free, "node-1", tls).unwrap();

@@ -7,10 +7,8 @@ use quorate::lab::{Options, What};
 use quorate::model::view::ClusterState;
 use serde_json::Value;
 
-use crate::fencing::comes_true;
-use crate::redis::Killed;
+use crate::harness::{Cluster, Killed, NODES, comes_true, quick};
 use crate::routes::are_routed;
-use crate::{Cluster, NODES, quick};
 
 impl Cluster {
     fn all_run_with(&self, name: &str, value: &str) -> bool {

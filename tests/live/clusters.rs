@@ -8,30 +8,15 @@ use quorate::config::Identity;
 use quorate::engine::rules;
 use quorate::lab::{Lab, Options, What, measure};
 use quorate::model::ClusterId;
-use quorate::model::view::ClusterView;
 use quorate::wire::Client;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, comes_true, quick};
 
 pub(crate) const IDS: [&str; 3] = ["lab", "lab-2", "lab-3"];
 
 impl Cluster {
-    pub(crate) fn until_in(
-        &self,
-        id: &str,
-        what: &str,
-        holds: impl Fn(&ClusterView) -> bool,
-    ) -> ClusterView {
-        self.runtime.block_on(async {
-            let client = Client::of(&self.identity.for_cluster(ClusterId::new(id))).unwrap();
-            let found = measure::until(&client, Duration::from_secs(120), what, holds).await;
-            found.unwrap_or_else(|error| panic!("{id}: {error}"))
-        })
-    }
-
     /// Each cluster that a user sees, with its state.
     fn listed(&self, user: &str) -> Vec<String> {
         let list: Value = serde_json::from_str(&self.runs_as(user, &["status"])).unwrap();
@@ -199,7 +184,7 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     assert_eq!(cluster.listed("operator").len(), 2);
     let (program, identity) = (env!("CARGO_BIN_EXE_quorate"), cluster.lab().identity("operator"));
     let command = format!("{program} console --identity {}", identity.display());
-    let console = crate::console::Terminal::start(80, 24, &command);
+    let console = crate::harness::Terminal::start(80, 24, &command);
     console.wait("2 CLUSTERS");
     std::fs::rename(&hidden, &listed).unwrap();
     cluster.runs(&["reload", "--reason", "back"]);

@@ -9,14 +9,16 @@ use quorate::model::view::Verdict;
 use quorate::os;
 use rustix::process::Signal;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, nothing_lost, short_lease};
+use crate::harness::{Cluster, comes_true, nothing_lost, short_lease};
 
 fn start(options: Options) -> Cluster {
     let is_simulated = options.simulated;
     let mut cluster = Cluster::start(options);
     // The invariants are checked against PostgreSQL's or Redis's own files.
-    cluster.invariants.take_if(|_| is_simulated).map(crate::invariants::Invariants::broken);
+    cluster
+        .invariants
+        .take_if(|_| is_simulated)
+        .map(crate::harness::invariants::Invariants::broken);
     cluster
 }
 
@@ -53,7 +55,7 @@ fn fences_without_a_guard(options: Options, record: Option<&str>) {
     let before = cluster.steady_at("node-1");
     // Without a plane's failover, the options for recovery are those of the unreachable primary.
     cluster.runs(&["hold", "--for", "1h", "--reason", "a test"]);
-    cluster.invariants.take().map(crate::invariants::Invariants::broken);
+    cluster.invariants.take().map(crate::harness::invariants::Invariants::broken);
     let state = cluster.node("node-1").join("state");
     let postgres = managed_server::recorded(&state).unwrap().map(|server| server.process);
     let pids = cluster.lab().status().remove(0).pids;

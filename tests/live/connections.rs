@@ -6,7 +6,7 @@ use quorate::model::view::{ClusterState, ClusterView, Verdict};
 use quorate::os;
 use rustix::process::Signal;
 
-use crate::{Cluster, nothing_lost, quick, short_lease};
+use crate::harness::{Cluster, nothing_lost, quick, short_lease};
 
 fn verdict<'a>(view: &'a ClusterView, node: &str) -> (Verdict, &'a str) {
     let found = view.nodes.iter().find(|n| n.node.as_str() == node);

@@ -1,149 +1,10 @@
 //! Drives the console in a real terminal: an operator sees the primary fail, opens the plan, types
 //! the demoted node's name, confirms, and sees "verified".
 
-use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::{Duration, Instant};
-
 use quorate::lab::{Options, What};
 use quorate::model::topology::Strategy;
 
-use crate::{Cluster, quick};
-
-pub(crate) struct Terminal {
-    socket: String,
-}
-
-impl Terminal {
-    pub(crate) fn start(width: u16, height: u16, command: &str) -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let terminal = Self {
-            socket: format!("quorate-{}-{}", std::process::id(), COUNT.fetch_add(1, Relaxed)),
-        };
-        let (w, h) = (width.to_string(), height.to_string());
-        terminal.tmux(&[
-            "-f",
-            "/dev/null",
-            "new-session",
-            "-d",
-            "-x",
-            &w,
-            "-y",
-            &h,
-            "-s",
-            "t",
-            command,
-        ]);
-        terminal
-    }
-    fn tmux(&self, args: &[&str]) -> String {
-        let output = Command::new("tmux").arg("-L").arg(&self.socket).args(args).output();
-        let output = output.expect("tmux runs (Debian package: tmux)");
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-    pub(crate) fn screen(&self) -> String {
-        self.tmux(&["capture-pane", "-p", "-t", "t"])
-    }
-    pub(crate) fn keys(&self, keys: &[&str]) {
-        let mut args = vec!["send-keys", "-t", "t"];
-        args.extend(keys);
-        self.tmux(&args);
-    }
-    pub(crate) fn write(&self, text: &str) {
-        self.tmux(&["send-keys", "-t", "t", "-l", text]);
-    }
-    /// Presses Enter. Call it once the typed text is on the screen. The console treats an Enter
-    /// within 3 ms of the last key as a paste, and within 150 ms of the last Enter as a held key.
-    pub(crate) fn enter(&self) {
-        self.enter_after(Duration::from_millis(300));
-    }
-
-    /// Waits for something that a single Enter sends, and presses it later than a held key would repeat.
-    fn read(&self, words: &str) {
-        self.wait(words);
-        self.enter_after(Duration::from_millis(800));
-    }
-
-    fn enter_after(&self, pause: Duration) {
-        let typed = Instant::now();
-        while typed.elapsed() < pause {
-            self.screen();
-        }
-        self.keys(&["Enter"]);
-    }
-    /// Waits for a form, types a reason into it, and sends it.
-    pub(crate) fn fill_in(&self, title: &str, reason: &str) {
-        self.wait(title);
-        self.write(reason);
-        self.wait(&format!("{reason}_"));
-        self.enter();
-    }
-
-    /// Waits for the user's next step, and opens it.
-    pub(crate) fn open(&self, step: &str) {
-        self.wait(&format!("{step} [⏎]"));
-        self.enter();
-    }
-
-    /// Moves down to the row or menu item that begins with `label`, and presses Enter.
-    pub(crate) fn choose(&self, label: &str) {
-        self.wait(label);
-        let selection =
-            || {
-                Vec::from_iter(self.screen().split('▌').skip(1).map(|row| {
-                    String::from_iter(row.trim_start().chars().take(label.len().max(20)))
-                }))
-            };
-        while let before = selection()
-            && !before.iter().any(|row| row.starts_with(label))
-        {
-            self.keys(&["Down"]);
-            crate::fencing::comes_true(label, 10, || selection() != before);
-        }
-        self.enter();
-    }
-
-    /// Types a command at the prompt, and Enter once it is on the screen.
-    pub(crate) fn command(&self, text: &str) {
-        self.write(&format!(":{text}"));
-        self.wait(&format!(":{text}_"));
-        self.enter();
-    }
-    /// Confirms the pending plan: `:execute`, the reason, and the demoted node's name.
-    pub(crate) fn execute(&self, reason: &str, demoted: &str) {
-        self.command("execute");
-        self.confirm(reason, demoted);
-    }
-
-    fn confirm(&self, reason: &str, demoted: &str) {
-        self.wait("Type your reason");
-        self.write(reason);
-        self.wait(&format!("{reason}_"));
-        self.enter();
-        self.wait("Type the name of the node");
-        self.write(demoted);
-        self.wait("Enter executes the plan");
-        self.enter();
-    }
-    pub(crate) fn wait(&self, words: &str) -> String {
-        let end = Instant::now() + Duration::from_secs(30);
-        loop {
-            let screen = self.screen();
-            if screen.contains(words) {
-                return screen;
-            }
-            assert!(Instant::now() < end, "waited for {words:?}, the screen is:\n{screen}");
-            // Each check starts a process, and would otherwise starve the cluster.
-            std::thread::sleep(Duration::from_millis(25));
-        }
-    }
-}
-
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        self.tmux(&["kill-server"]);
-    }
-}
+use crate::harness::{Cluster, Terminal, quick};
 
 #[test]
 fn an_operator_fails_over_from_the_console() {
@@ -233,13 +94,13 @@ fn two_users_fail_over_with_arrows_enter_and_their_reasons() {
     second.keys(&["Escape"]);
     second.wait(&format!("Applications can write to {to}"));
     load.reach(200);
-    crate::nothing_lost(&load.end(&cluster));
+    crate::harness::nothing_lost(&load.end(&cluster));
 }
 
 #[test]
 fn a_newcomer_breaks_the_demo_and_fixes_it_by_following_next() {
     let demo = Terminal::start(80, 24, env!("CARGO_BIN_EXE_quorate"));
-    crate::fencing::comes_true("the workload", 90, || demo.screen().contains(" commits/s"));
+    crate::harness::comes_true("the workload", 90, || demo.screen().contains(" commits/s"));
     demo.open("and see what quorate does");
     demo.choose("An idle transaction blocks inserts");
     demo.wait("12 lock waits");

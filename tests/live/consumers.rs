@@ -6,10 +6,8 @@ use std::process::{Command, Stdio};
 use quorate::lab::{Options, What};
 use quorate::model::words::{PartName, joined};
 
-use crate::fencing::comes_true;
-use crate::redis::Killed;
+use crate::harness::{Cluster, Killed, NODES, comes_true, quick};
 use crate::slots::programs_that_carry;
-use crate::{Cluster, NODES, quick};
 
 /// A cluster with the slot `feed`, and its consumer, which reconnects to whichever node is primary.
 fn start(options: Options) -> (Cluster, Killed) {
@@ -94,7 +92,7 @@ fn a_consumer_misses_nothing_across_a_switchover() {
     // The former primary's slot becomes a copy.
     let second = cluster.until_copied();
     cluster.runs(&["switchover", "--to", &first, "--confirm", &second]);
-    crate::nothing_lost(&load.end(&cluster));
+    crate::harness::nothing_lost(&load.end(&cluster));
     cluster.consumer_has_every_row();
 
     // Until it has become a copy, a former primary's slot is kept, because it may have the only changes.
@@ -121,6 +119,6 @@ fn a_failover_slot_survives_a_failover_and_another_is_named() {
     assert!(code == 3 && error.contains("slot plain"), "{error}");
     cluster.lab().kill(&first, What::Host).unwrap();
     assert_eq!(cluster.slots_after(&first), "lost: plain, kept: feed");
-    crate::nothing_lost(&load.end(&cluster));
+    crate::harness::nothing_lost(&load.end(&cluster));
     cluster.consumer_has_every_row();
 }

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 #[test]
 fn a_plan_names_an_index_build_and_unlogged_rows_and_the_audit_log_has_no_query() {

@@ -1,113 +1,15 @@
 //! Nodes with the wrong data: another cluster's, an older copy, or a manually promoted timeline. An
 //! independent client counts the acknowledged rows.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use quorate::lab::{Options, What};
 use quorate::model::loss::LossAccount;
 use quorate::model::view::ClusterView;
 
-use crate::{Cluster, NODES, free_port, quick, short_lease};
-
-/// Where PostgreSQL's programs are: those that the labs of these tests run.
-pub fn programs() -> Option<PathBuf> {
-    if let Some(named) = std::env::var_os("QUORATE_TEST_POSTGRES") {
-        return Some(named.into());
-    }
-    let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
-    let mut directories = versions.flatten().map(|version| version.path().join("bin"));
-    directories.find(|directory| directory.join("pg_ctl").exists())
-}
+use crate::harness::{Cluster, NODES, free_port, programs, quick, short_lease};
 
 impl Cluster {
-    pub fn dir(&self, node: &str) -> PathBuf {
-        self.directory.path().join("lab").join(node)
-    }
-    /// Runs one statement on one node; returns the first column of each row, or the error message.
-    pub fn ask(&self, node: &str, statement: &str) -> Result<Vec<String>, String> {
-        let port = self.lab.as_ref().unwrap().postgres_ports()[node];
-        self.runtime.block_on(async move {
-            let words = |e: tokio_postgres::Error| {
-                e.as_db_error().map_or_else(|| e.to_string(), |d| d.message().to_owned())
-            };
-            let settings = format!(
-                "host=127.0.0.1 port={port} user=postgres dbname=postgres connect_timeout=3 \
-                 application_name=a_client"
-            );
-            let (client, connection) =
-                tokio_postgres::connect(&settings, tokio_postgres::NoTls).await.map_err(words)?;
-            tokio::spawn(connection);
-            let answer = client.simple_query(statement);
-            let patience = std::time::Duration::from_secs(20);
-            let rows = match tokio::time::timeout(patience, answer).await {
-                Ok(rows) => rows.map_err(words)?,
-                Err(_) => return Err("no answer in 20 s".into()),
-            };
-            let first = |m| match m {
-                tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).map(ToOwned::to_owned),
-                _ => None,
-            };
-            Ok(rows.into_iter().filter_map(first).collect())
-        })
-    }
-    pub fn ok(&self, node: &str, statement: &str) -> Vec<String> {
-        self.ask(node, statement).unwrap_or_else(|e| panic!("{node}: {statement}: {e}"))
-    }
-    /// Waits for something that a client sees.
-    pub fn client_sees(&self, what: &str, seconds: u64, holds: impl Fn() -> bool) {
-        let until = std::time::Instant::now() + std::time::Duration::from_secs(seconds);
-        while !holds() {
-            assert!(std::time::Instant::now() < until, "not seen: {what}");
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-    }
-    /// The node on which a write is acknowledged.
-    pub fn writer(&self, seconds: u64) -> String {
-        let found = std::cell::RefCell::new(String::new());
-        self.client_sees("a node that accepts writes", seconds, || {
-            let nodes = ["node-1", "node-2", "node-3"];
-            let takes = |n: &&&str| {
-                let write = "create temp table if not exists w(i int); insert into w values (1); \
-                             select pg_current_xact_id()";
-                self.ask(n, write).is_ok()
-            };
-            let node = nodes.iter().find(takes);
-            *found.borrow_mut() = node.map_or(String::new(), |n| (*n).to_owned());
-            node.is_some()
-        });
-        found.into_inner()
-    }
-    /// Rows of `table` on `node`.
-    pub fn count(&self, node: &str, table: &str) -> u64 {
-        self.ok(node, &format!("select count(*) from {table}"))[0].parse().unwrap()
-    }
-    /// A program of PostgreSQL, as the user that the lab's servers run as.
-    pub fn postgres(&self, program: &str, arguments: &[&str]) -> String {
-        let (done, output) = self.postgres_tries(program, arguments);
-        assert!(done, "{program} {arguments:?}: {output}");
-        output
-    }
-    /// Where a program of PostgreSQL is.
-    pub fn program(&self, program: &str) -> PathBuf {
-        programs().map_or_else(|| program.into(), |directory| directory.join(program))
-    }
-    /// Like `postgres`, but returns whether the program succeeded, and its output.
-    pub fn postgres_tries(&self, program: &str, arguments: &[&str]) -> (bool, String) {
-        let mut command = Command::new(self.program(program));
-        command.args(arguments).env("LC_ALL", "C").env("HOME", "/tmp").current_dir("/tmp");
-        as_user(&mut command);
-        let output = command.output().unwrap();
-        let message = String::from_utf8_lossy(&output.stdout).into_owned()
-            + &String::from_utf8_lossy(&output.stderr);
-        (output.status.success(), message)
-    }
-    /// Copies a directory, preserving its owner.
-    pub fn copy(&self, from: &Path, to: &Path) {
-        self.invariants.as_ref().expect("invariants are checked until the end").data_is_copied();
-        let done = Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap();
-        assert!(done.success(), "cp {} {}", from.display(), to.display());
-    }
     /// Two operators declare that node's data authoritative.
     pub fn sign_history(&mut self, node: &str, attest: &str) {
         let order = self.directory.path().join("history.json").display().to_string();
@@ -125,30 +27,6 @@ impl Cluster {
             );
             assert!(std::time::Instant::now() < until, "{output}");
         }
-    }
-    /// The plane's verdict on `node`, followed by the problems in the node's own report.
-    pub fn why_of(&self, view: &ClusterView, node: &str) -> String {
-        let found = view.nodes.iter().find(|n| n.node.as_str() == node);
-        found.map_or(String::new(), |n| {
-            let output = n
-                .report
-                .as_ref()
-                .map(|r| format!("{} {:?} {}", r.resource.trouble, r.data_fault, r.complaint));
-            format!("{:?}: {} {}", n.verdict, n.why, output.unwrap_or_default())
-        })
-    }
-}
-
-/// Sends a signal to one process.
-pub fn signal(name: &str, pid: &str) {
-    let done = Command::new("kill").args(["-s", name, pid]).status().unwrap();
-    assert!(done.success(), "kill -s {name} {pid}");
-}
-
-pub fn as_user(command: &mut Command) {
-    if let Some(user) = quorate::lab::User::unprivileged() {
-        std::os::unix::process::CommandExt::uid(command, user.uid);
-        std::os::unix::process::CommandExt::gid(command, user.gid);
     }
 }
 
@@ -699,7 +577,7 @@ fn a_manually_restarted_standby_is_managed_by_the_agent_again() {
     assert!(manually, "its agent was always the first");
     cluster.steady();
     let read = |name| std::fs::read_to_string(cluster.dir("node-3").join(name)).unwrap_or_default();
-    crate::fencing::comes_true("the agent's record to name the running server", 60, || {
+    crate::harness::comes_true("the agent's record to name the running server", 60, || {
         let (record, lock) = (read("state/server.json"), read("data/postmaster.pid"));
         lock.lines().next().is_some_and(|pid| record.contains(&format!("\"pid\":{pid}")))
     });

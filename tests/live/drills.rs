@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::console::Terminal;
+use crate::harness::Terminal;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -17,7 +17,7 @@ struct Place(tempfile::TempDir);
 impl Place {
     fn new() -> Self {
         use std::os::unix::fs::PermissionsExt as _;
-        let directory = crate::scratch();
+        let directory = crate::harness::scratch();
         std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         Self(directory)
     }

@@ -11,7 +11,7 @@ use quorate::model::view::ClusterState;
 use quorate::os;
 use rustix::process::Signal;
 
-use crate::{Cluster, NODES, free_port, short_lease};
+use crate::harness::{Cluster, NODES, free_port, short_lease};
 
 /// The copied host, in its own PID namespace as if on another machine.
 struct Copied(Child, PathBuf);

@@ -4,7 +4,7 @@ use quorate::lab::Options;
 use quorate::model::view::ClusterView;
 use quorate::store::{Batch, Sqlite, Store as _};
 
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 fn is_witnessed(view: &ClusterView) -> bool {
     view.chain.holds() && view.witnessed.values().filter(|n| **n == view.record_count).count() == 3

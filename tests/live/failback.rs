@@ -5,8 +5,7 @@ use quorate::model::plan::PlanKind;
 use quorate::model::runbook::{Awaits, RunState};
 use quorate::model::view::Outcome;
 
-use crate::fencing::edit;
-use crate::{Cluster, nothing_lost, quick};
+use crate::harness::{Cluster, edit, nothing_lost, quick};
 
 fn start(is_automatic: bool) -> Cluster {
     let mut cluster = Cluster::prepared(

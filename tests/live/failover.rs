@@ -5,7 +5,7 @@ use quorate::lab::measure::Event;
 use quorate::model::record::ChainVerdict;
 use quorate::model::view::{ClusterView, Outcome};
 
-use crate::{Cluster, nothing_lost, quick, short_lease};
+use crate::harness::{Cluster, nothing_lost, quick, short_lease};
 
 #[test]
 fn the_primarys_postgres_is_killed() {

@@ -2,21 +2,15 @@
 //! volume is moved, the guard cannot be started, an orphan keeps the port. With no synchronous
 //! standby, only the fence keeps two nodes from acknowledging writes at once.
 
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::Path;
 
-use quorate::engine::PersonOrder;
 use quorate::lab::{Options, What};
-use quorate::model::plan::Proposal;
-use quorate::model::{NodeId, WallTime};
+use quorate::model::NodeId;
 use quorate::os;
 use quorate::os::{FolderId, Process};
-use quorate::wire::message::{CallReply, CallRequest};
 use rustix::process::Signal;
 
-use crate::plane::Load;
-use crate::store::FailingDisk;
-use crate::{Cluster, free_port, quick, short_lease};
+use crate::harness::{Cluster, FailingDisk, Load, comes_true, edit, free_port, quick, short_lease};
 
 /// A standby needs at least the value that its WAL was written with.
 const AS_BEFORE: &str = "-c max_wal_senders=16";
@@ -26,73 +20,11 @@ fn asynchronous() -> Options {
     Options { synchronous_standbys: 0, ..short_lease() }
 }
 
-/// Waits for a condition of this host.
-pub(crate) fn comes_true(what: &str, seconds: u64, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(seconds);
-    while !holds() {
-        assert!(Instant::now() < end, "waited {seconds} s for: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
-impl Cluster {
-    pub(crate) fn node(&self, node: &str) -> PathBuf {
-        self.directory.path().join("lab").join(node)
-    }
-    pub(crate) fn server(&self, node: &str) -> Process {
-        let state = self.node(node).join("state");
-        quorate::agent::fencing::managed_server::recorded(&state)
-            .unwrap()
-            .expect("the server is recorded")
-            .process
-    }
-    /// Fails over from `from` as an operator would, accepting unknown data loss.
-    pub(crate) fn move_away(&self, from: &str) {
-        let key = self.identity.approval_key.as_ref().unwrap();
-        let key = std::fs::read_to_string(key).unwrap();
-        let key = quorate::access::ApprovalKey::from_hex(&key).unwrap();
-        let order = |order| self.runtime.block_on(self.client.call(&CallRequest::Order(order)));
-        let end = Instant::now() + Duration::from_secs(60);
-        let mut last = String::new();
-        loop {
-            assert!(Instant::now() < end, "{from} is still primary: {last}");
-            std::thread::sleep(Duration::from_millis(50));
-            let view = self.until("the status", 10, |_| true);
-            if view.primary.as_ref().is_some_and(|p| p.as_str() != from) {
-                return;
-            }
-            let propose = PersonOrder::Propose(Proposal {
-                reason: "its server is lost".into(),
-                accept_unknown_loss: true,
-                ..Proposal::default()
-            });
-            let (digest, plan) = match order(propose) {
-                Ok(CallReply::Plan { digest, plan }) => (digest, plan),
-                other => {
-                    last = format!("{other:?}");
-                    continue;
-                }
-            };
-            let expires = WallTime(os::wall().0 + 60_000);
-            let approval =
-                key.approve(digest.clone(), &self.identity.name, "lost", expires).unwrap();
-            let demoted = plan.demoted().map_or(String::new(), |n| n.as_str().into());
-            last = format!("{:?}", order(PersonOrder::Execute { plan: digest, demoted, approval }));
-        }
-    }
-}
-
 fn ends(cluster: &Cluster, load: Load) -> quorate::lab::load::Report {
     load.reach(200);
     let report = load.end(cluster);
     println!("{report:?}");
     report
-}
-
-pub(crate) fn edit(path: &Path, from: &str, to: &str) {
-    let text = std::fs::read_to_string(path).unwrap();
-    assert!(text.contains(from), "{from:?} is not in {}", path.display());
-    std::fs::write(path, text.replacen(from, to, 1)).unwrap();
 }
 
 /// The server must be fenced even when it can no longer be found by the path of its data directory.
@@ -420,7 +352,7 @@ fn a_primary_without_a_guard_lets_its_lease_run_out() {
         v.primary.as_ref().is_some_and(|p| *p != NodeId::new("node-1"))
             && v.run.as_ref().is_some_and(|r| r.outcome.is_some())
     });
-    crate::nothing_lost(&ends(&cluster, load));
+    crate::harness::nothing_lost(&ends(&cluster, load));
     std::fs::remove_dir_all(&socket).unwrap();
     cluster.steady();
 }
@@ -435,7 +367,7 @@ fn an_orphan_that_keeps_the_port_is_killed_before_a_start() {
     cluster.lab().kill("node-3", What::Host).unwrap();
     let mut agent = std::process::Command::new(cluster.lab().dir().join("quorate"));
     agent.args(["agent", "--config"]).arg(cluster.file("node-3", "agent.yaml")).current_dir("/");
-    crate::data::as_user(agent.env("HOME", "/tmp"));
+    crate::harness::as_user(agent.env("HOME", "/tmp"));
     let mut agent = tokio::process::Command::from(agent);
     let mut agent = cluster.runtime.block_on(async { agent.kill_on_drop(true).spawn().unwrap() });
     cluster.until("a server in this session", 60, |v| follows_with_another(v, before));

@@ -6,7 +6,7 @@ use std::process::Command;
 use quorate::lab::{Options, What};
 use quorate::model::view::{ClusterState, ClusterView};
 
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 /// The details of the findings with a code.
 fn details(view: &ClusterView, code: &str) -> Vec<String> {

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use quorate::lab::What;
 use quorate::lab::measure::Event;
 
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
 const RELOAD: &str = "SELECT pg_reload_conf()";
 
@@ -193,7 +193,7 @@ fn an_agent_may_be_started_in_the_data_directory() {
     let mut agent = std::process::Command::new(lab.join("quorate"));
     agent.args(["agent", "--config", "../agent.yaml"]).current_dir(&data);
     let agent = Ends(agent.uid(owner.uid()).gid(owner.gid()).spawn().unwrap());
-    crate::fencing::comes_true("the server runs", 60, || {
+    crate::harness::comes_true("the server runs", 60, || {
         assert!(quorate::os::runs(agent.0.id()), "the agent exited");
         cluster.ask(&standby, "SELECT 1").is_ok()
     });

@@ -3,8 +3,7 @@
 use quorate::lab::{Options, What};
 use rustix::process::Signal;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, NODES, quick};
+use crate::harness::{Cluster, NODES, comes_true, quick};
 
 impl Cluster {
     /// Inserts a row and waits until every agent skips a peer probe. Returns the primary.

@@ -9,8 +9,7 @@ use quorate::model::view::ClusterView;
 use quorate::os::processes;
 
 use crate::adopt::plain_with;
-use crate::fencing::comes_true;
-use crate::{Cluster, NODES, quick};
+use crate::harness::{Cluster, NODES, comes_true, quick};
 
 /// A shell in the lab's directory. Dropping it kills the services that were started from it.
 pub(crate) struct Shell<'a>(pub(crate) &'a Path);

@@ -3,7 +3,7 @@
 use quorate::lab::What;
 use quorate::lab::measure::Event;
 
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
 #[test]
 fn votes_streaming_rewind_and_clone_use_ipv6() {

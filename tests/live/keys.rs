@@ -3,8 +3,7 @@
 use quorate::lab::Options;
 use quorate::model::runbook::Awaits;
 
-use crate::fencing::{comes_true, edit};
-use crate::{Cluster, NODES, quick};
+use crate::harness::{Cluster, NODES, comes_true, edit, quick};
 
 #[test]
 fn the_store_key_is_rotated_on_two_running_planes() {

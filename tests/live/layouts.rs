@@ -8,9 +8,7 @@ use std::process::Command;
 use quorate::lab::measure::is_calm;
 use quorate::lab::{Options, What};
 
-use crate::data::as_user;
-use crate::store::SmallDisk;
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, SmallDisk, as_user, nothing_lost, quick};
 
 fn run(program: &str, arguments: &[&str]) {
     let done = Command::new(program).args(arguments).output().unwrap();

@@ -14,8 +14,7 @@ use quorate::model::view::{ClusterView, Outcome};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, nothing_lost, quick};
+use crate::harness::{Cluster, comes_true, nothing_lost, quick};
 
 fn leader(view: &ClusterView) -> Option<&str> {
     view.planes.iter().find(|plane| plane.role == PlaneRole::Leader).map(|plane| &*plane.name)
@@ -235,7 +234,7 @@ fn an_election_changes_no_access_rule_and_drops_no_cluster() {
 #[test]
 fn a_leader_whose_disk_hangs_leaves_the_failover_to_another() {
     let mut cluster = Cluster::start(Options { planes: 2, ..quick() });
-    let (primary, disk) = (cluster.primary(), crate::store::FailingDisk::of(&cluster, "plane"));
+    let (primary, disk) = (cluster.primary(), crate::harness::FailingDisk::of(&cluster, "plane"));
     cluster.stop_planes();
     let mut heal = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
     heal.args(["lab", "heal", "plane", "--dir"]).arg(cluster.lab().dir());

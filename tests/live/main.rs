@@ -1,5 +1,6 @@
 //! Tests with real PostgreSQL, processes and signals. They wait for conditions with deadlines
-//! instead of sleeping. Correctness is asserted; timings are only reported.
+//! instead of sleeping. Correctness is asserted; timings are only reported. Each module tests one topic,
+//! except `harness`, which has what they share.
 
 #![allow(
     clippy::unwrap_used,
@@ -31,16 +32,14 @@ mod failback;
 mod failover;
 mod fencing;
 mod findings;
-mod forecasts;
+mod harness;
 mod host_settings;
 mod idle;
 mod init;
-mod invariants;
 mod ipv6;
 mod keys;
 mod layouts;
 mod leaders;
-mod ledger;
 mod links;
 mod major_upgrade;
 mod membership;
@@ -79,216 +78,3 @@ mod traffic;
 mod upgrade;
 mod walk;
 mod without_postgres;
-
-use std::path::Path;
-use std::sync::{LazyLock, Mutex};
-use std::time::Duration;
-
-use quorate::config::Identity;
-use quorate::lab::ports::Block;
-use quorate::lab::{Engine, Lab, Options, measure};
-use quorate::wire::Client;
-
-/// The nodes of every lab that the tests build.
-const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
-
-/// A lab that is torn down when the test ends, even if it fails.
-struct Cluster {
-    lab: Option<Lab>,
-    directory: tempfile::TempDir,
-    identity: Identity,
-    client: Client,
-    runtime: tokio::runtime::Runtime,
-    invariants: Option<invariants::Invariants>,
-}
-
-/// A directory for a lab. It is in memory if there is room, because `fsync` makes most of a test's time.
-fn scratch() -> tempfile::TempDir {
-    const MEMORY: &str = "/dev/shm";
-    let fits = rustix::fs::statvfs(MEMORY).is_ok_and(|found| {
-        let runs_programs = !found.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC);
-        runs_programs && found.f_bavail * found.f_frsize > 6 << 30
-    });
-    if fits { directory_in(MEMORY) } else { on_disk() }
-}
-
-/// A directory for a lab whose disk is the subject of the test.
-fn on_disk() -> tempfile::TempDir {
-    directory_in("/tmp")
-}
-
-fn directory_in(parent: &str) -> tempfile::TempDir {
-    tempfile::Builder::new().prefix("qt-").tempdir_in(parent).unwrap()
-}
-
-/// Notes a second attempt at a setup, which `tests/run` prints at its end.
-fn report_retry(why: &str) {
-    use std::io::Write as _;
-    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("setup-retries");
-    let mut file = std::fs::File::options().create(true).append(true).open(path).unwrap();
-    let first_line = why.lines().next().unwrap_or_default();
-    writeln!(file, "{}: {first_line}", std::thread::current().name().unwrap_or("a test")).unwrap();
-}
-
-impl Cluster {
-    fn start(options: Options) -> Self {
-        Self::start_in(scratch, options)
-    }
-
-    /// Waits until the nodes are up, if the lab starts them and its plane. A timeout there is the only
-    /// failure that gets a second attempt, because a later one may be a missing failover.
-    fn start_in(directory: fn() -> tempfile::TempDir, options: Options) -> Self {
-        let is_up = |view: &quorate::model::view::ClusterView| {
-            let is_healthy = |node: &quorate::model::view::NodeView| {
-                node.verdict == quorate::model::view::Verdict::Healthy
-            };
-            view.primary.is_some() && view.nodes.iter().all(is_healthy)
-        };
-        let first = Self::create(directory(), options.clone());
-        if !(options.agents && options.plane) {
-            return first;
-        }
-        let wait = measure::until(&first.client, Duration::from_secs(90), "the setup", is_up);
-        let Err(timeout) = first.runtime.block_on(wait) else { return first };
-        eprintln!("{timeout}\n{}", first.logs());
-        report_retry(&timeout.to_string());
-        drop(first);
-        let second = Self::create(directory(), options.clone());
-        second.until("the second setup", 90, is_up);
-        second
-    }
-
-    fn create(directory: tempfile::TempDir, options: Options) -> Self {
-        let program = Path::new(env!("CARGO_BIN_EXE_quorate"));
-        let lab = Lab::create(&directory.path().join("lab"), options, program, |_| {}).unwrap();
-        let identity = Identity::read(&lab.identity("operator")).unwrap();
-        let identity = lab.cluster().map_or(identity.clone(), |id| identity.for_cluster(id));
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        let client = runtime.block_on(async { Client::of(&identity).unwrap() });
-        let mut ports = lab.postgres_ports().clone();
-        ports.retain(|node, _| !lab.state.options.is_witness(node));
-        // The invariants are checked against a real PostgreSQL that an agent runs.
-        let engine = lab.state.options.engine;
-        let is_checked = matches!(engine, Engine::Postgres | Engine::PostgresRedis);
-        let invariants = is_checked
-            .then(|| invariants::Invariants::watch(&identity, directory.path().join("lab"), ports));
-        Self { lab: Some(lab), directory, identity, client, runtime, invariants }
-    }
-    fn lab(&mut self) -> &mut Lab {
-        self.lab.as_mut().unwrap()
-    }
-    fn once(&mut self, event: measure::Event) -> quorate::lab::load::Report {
-        let lab = self.lab.as_mut().unwrap();
-        let report = self.runtime.block_on(measure::once(lab, &self.client, &self.identity, event));
-        let report = report.unwrap_or_else(|e| panic!("{e}"));
-        println!("{event:?}: {report:?}");
-        report
-    }
-    fn until(
-        &self,
-        what: &str,
-        seconds: u64,
-        holds: impl Fn(&quorate::model::view::ClusterView) -> bool,
-    ) -> quorate::model::view::ClusterView {
-        let found = self.runtime.block_on(measure::until(
-            &self.client,
-            Duration::from_secs(seconds),
-            what,
-            holds,
-        ));
-        found.unwrap_or_else(|e| panic!("{e}"))
-    }
-    fn steady(&self) -> quorate::model::view::ClusterView {
-        self.until("a healthy, steady cluster", 90, measure::is_calm)
-    }
-    /// Waits for a steady cluster with `node` as primary. Switches over if needed, because load on
-    /// the machine may have caused a failover.
-    fn steady_at(&self, node: &str) -> quorate::model::view::ClusterView {
-        for _ in 0..3 {
-            let view = self.steady();
-            let holder = view.primary.as_ref().expect("a steady cluster has a primary");
-            if holder.as_str() == node {
-                return view;
-            }
-            // If the switchover is refused, the reason is in the logs.
-            self.quorate(&["switchover", "--to", node, "--confirm", holder.as_str()]);
-        }
-        panic!("{node} did not become primary")
-    }
-    /// The last lines of the plane's and agents' logs, printed when a test fails.
-    fn logs(&self) -> String {
-        let lab = self.directory.path().join("lab");
-        let mut text = String::new();
-        for log in ["plane.log", "node-1/agent.log", "node-2/agent.log", "node-3/agent.log"] {
-            let all = std::fs::read_to_string(lab.join(log)).unwrap_or_default();
-            let tail: Vec<&str> = all.lines().rev().take(25).collect();
-            text.push_str(&format!(
-                "--- {log}\n{}\n",
-                tail.into_iter().rev().collect::<Vec<_>>().join("\n")
-            ));
-        }
-        text
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let broken = self.invariants.take().map_or(vec![], invariants::Invariants::broken);
-        let memory = invariants::memory_of_servers(&self.directory.path().join("lab"));
-        let failed = std::thread::panicking();
-        let kept = failed && std::env::var_os("QUORATE_TEST_KEEP").is_some();
-        if failed {
-            eprintln!("{}", self.logs());
-        }
-        // A test may have started agents through another handle.
-        if let Some(lab) = self.lab.take().map(|lab| Lab::open(lab.dir()).unwrap_or(lab))
-            && let Err(error) = lab.down(kept)
-        {
-            eprintln!("could not stop the lab: {error}");
-        }
-        if kept {
-            self.directory.disable_cleanup(true);
-            eprintln!("lab directory kept: {}", self.directory.path().display());
-        }
-        if !failed {
-            assert!(broken.is_empty(), "invariants violated: {broken:#?}");
-            let left: Vec<_> =
-                memory.intersection(&invariants::memory_segments()).copied().collect();
-            assert!(left.is_empty(), "the stopped lab left shared memory behind: {left:?}");
-        }
-    }
-}
-
-/// The usual lab. Its lease outlasts a stall of a busy machine, so the primary changes only when the
-/// test changes it. `QUORATE_TEST_POSTGRES` may name another directory of PostgreSQL programs.
-fn quick() -> Options {
-    let postgres = std::env::var_os("QUORATE_TEST_POSTGRES").map(Into::into);
-    Options { stabilise_s: 1, lease_ms: 8_000, postgres, ..Options::default() }
-}
-
-/// The programs of one major version, which are downloaded once.
-fn fetch_postgres(major: u32) -> std::path::PathBuf {
-    let fetched =
-        std::process::Command::new("tests/postgres").arg(major.to_string()).output().unwrap();
-    assert!(fetched.status.success(), "{}", String::from_utf8_lossy(&fetched.stderr));
-    String::from_utf8(fetched.stdout).unwrap().trim().into()
-}
-
-/// The lab for tests that are about lease expiry.
-fn short_lease() -> Options {
-    Options { lease_ms: 2_000, ..quick() }
-}
-
-/// A port that stays free until this test uses it.
-fn free_port() -> u16 {
-    static OWN: LazyLock<Mutex<Block>> = LazyLock::new(|| Mutex::new(Block::reserve().unwrap()));
-    OWN.lock().unwrap().take().unwrap()
-}
-
-/// Asserts that the primary changed, with no data loss and no split brain.
-fn nothing_lost(report: &quorate::lab::load::Report) {
-    assert_eq!(report.unverified, "", "{report:?}");
-    assert_eq!(report.lost, 0, "acknowledged rows are missing: {report:?}");
-    assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");
-    assert!(report.by_node.len() >= 2, "the primary did not change: {report:?}");
-}

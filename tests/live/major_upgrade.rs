@@ -7,9 +7,7 @@ use quorate::lab::{Options, What};
 use quorate::model::plan::StepKind;
 use quorate::model::view::{StepState, Verdict};
 
-use crate::fencing::{comes_true, edit};
-use crate::plane::Load;
-use crate::{Cluster, NODES, fetch_postgres, on_disk, quick};
+use crate::harness::{Cluster, Load, NODES, comes_true, edit, fetch_postgres, on_disk, quick};
 
 const VERSION: &str = "SELECT (current_setting('server_version_num')::int / 10000)::text";
 

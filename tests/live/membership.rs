@@ -1,41 +1,11 @@
 //! Voter membership: a node is removed, returns with empty disks and a new identity, and is added
 //! again. Also evacuation, and `why`, `verify` and `replay` against a running plane.
 
-use std::process::Command;
-
 use quorate::lab::measure::{self, Event};
 use quorate::lab::{Options, What};
 use quorate::model::view::ClusterView;
 
-use crate::{Cluster, nothing_lost, quick};
-
-impl Cluster {
-    /// Runs the CLI as the operator. Returns the exit code, stdout and stderr.
-    pub(crate) fn quorate(&self, arguments: &[&str]) -> (i32, String, String) {
-        self.quorate_as("operator", arguments)
-    }
-    pub(crate) fn quorate_as(&self, operator: &str, arguments: &[&str]) -> (i32, String, String) {
-        let identity = self.lab.as_ref().unwrap().identity(operator);
-        let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(arguments)
-            .env("QUORATE_IDENTITY", identity)
-            .env("COLUMNS", "1000")
-            .output()
-            .unwrap();
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
-    }
-    pub(crate) fn runs(&self, arguments: &[&str]) -> String {
-        self.runs_as("operator", arguments)
-    }
-    pub(crate) fn runs_as(&self, operator: &str, arguments: &[&str]) -> String {
-        let (code, out, err) = self.quorate_as(operator, arguments);
-        // CI repeats only the first lines of a failure, and a plan's outcome is at its end.
-        let why = out.lines().rfind(|line| line.contains(r#""why":"#)).unwrap_or_default();
-        assert_eq!(code, 0, "{arguments:?}: {err}{why}\n{out}");
-        out
-    }
-}
+use crate::harness::{Cluster, nothing_lost, quick};
 
 fn voters(view: &ClusterView) -> usize {
     let holder = view.nodes.iter().filter_map(|n| n.report.as_ref()).find(|r| r.holding.is_some());

@@ -6,8 +6,7 @@ use std::process::{Child, Command, Stdio};
 use quorate::lab::What;
 use serde_json::Value;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, NODES, free_port, quick};
+use crate::harness::{Cluster, NODES, comes_true, free_port, quick};
 
 /// The status and body of a GET request; `None` if nothing answers.
 pub(crate) fn get(address: &str, path: &str) -> Option<(u16, String)> {

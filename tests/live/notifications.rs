@@ -11,8 +11,7 @@ use quorate::model::notification::ChannelState;
 use quorate::setup::authority::{Authority, Usage};
 use serde_json::Value;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, free_port, quick};
+use crate::harness::{Cluster, comes_true, free_port, quick};
 
 /// Makes aiosmtpd store mail in a directory, and refuse one recipient and clients without a name.
 const MAIL_HANDLER: &str = "from aiosmtpd.handlers import Mailbox

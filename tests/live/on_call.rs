@@ -6,9 +6,7 @@ use quorate::lab::{Engine, Options};
 use quorate::model::view::ClusterState;
 use serde_json::{Value, json};
 
-use crate::console::Terminal;
-use crate::fencing::comes_true;
-use crate::{Cluster, nothing_lost, quick};
+use crate::harness::{Cluster, Terminal, comes_true, nothing_lost, quick};
 
 impl Cluster {
     pub(crate) fn console_of(&mut self, user: &str) -> Terminal {
@@ -230,7 +228,7 @@ fn a_read_without_a_plane_is_audited_once_and_without_its_text() {
         cluster.runs(&["node", "log", "node-2", "--filter", filter]);
     }
     let ended = cluster.lab().kill("node-2", quorate::lab::What::Agent).unwrap();
-    crate::fencing::comes_true("the agent has ended", 10, || !quorate::os::runs(ended[0]));
+    crate::harness::comes_true("the agent has ended", 10, || !quorate::os::runs(ended[0]));
     cluster.lab().start_agent("node-2").unwrap();
     cluster.lab().start_plane().unwrap();
     let first = "operator read the server's log of node-2";

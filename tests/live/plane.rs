@@ -1,54 +1,11 @@
 //! Control plane failures: a long outage, and a crash at each step of a failover.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate::lab::{Target, What, load, measure};
+use quorate::lab::{What, measure};
 use quorate::model::Span;
 
-use crate::{Cluster, nothing_lost, quick, short_lease};
-
-/// Clients that write to every node, whichever is primary.
-pub(crate) struct Load {
-    stop: Arc<AtomicBool>,
-    count: Arc<AtomicU64>,
-    running: tokio::task::JoinHandle<load::Report>,
-}
-
-impl Cluster {
-    pub(crate) fn load(&mut self) -> Load {
-        let target = self.lab().target();
-        self.runtime.block_on(target.prepare(Duration::from_secs(20))).unwrap();
-        self.load_on(target)
-    }
-    /// Starts the load on a target that is already prepared.
-    pub(crate) fn load_on(&self, target: Target) -> Load {
-        let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let running = self.runtime.spawn({
-            let (stop, count) = (Arc::clone(&stop), Arc::clone(&count));
-            async move { load::run(&target, stop, count).await }
-        });
-        let load = Load { stop, count, running };
-        load.reach(200);
-        load
-    }
-}
-
-impl Load {
-    pub(crate) fn reach(&self, more: u64) {
-        let wanted = self.count.load(Ordering::Relaxed) + more;
-        let end = Instant::now() + Duration::from_secs(60);
-        while self.count.load(Ordering::Relaxed) < wanted {
-            assert!(Instant::now() < end, "no write was acknowledged for a minute");
-            std::thread::yield_now();
-        }
-    }
-    pub(crate) fn end(self, cluster: &Cluster) -> load::Report {
-        self.stop.store(true, Ordering::SeqCst);
-        cluster.runtime.block_on(self.running).unwrap()
-    }
-}
+use crate::harness::{Cluster, nothing_lost, quick, short_lease};
 
 /// The length of the plane outage, several leases. For three minutes, set
 /// `QUORATE_TEST_PLANE_GONE_S=180`.

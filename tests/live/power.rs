@@ -7,8 +7,7 @@ use quorate::model::topology::Strategy;
 use quorate::model::view::ClusterView;
 use quorate::presentation::recovery_reasons::sentence;
 
-use crate::plane::Load;
-use crate::{Cluster, NODES, quick};
+use crate::harness::{Cluster, Load, NODES, quick};
 
 impl Cluster {
     /// Runs the recovery option exactly as the status shows it. If that creates a plan, the next

@@ -7,9 +7,7 @@ use quorate::model::probe::ProbeState::{self, Degraded, Failed, Healthy, Unknown
 use quorate::model::runbook::Awaits;
 use quorate::model::view::ClusterView;
 
-use crate::console::Terminal;
-use crate::redis::Killed;
-use crate::{Cluster, free_port, quick};
+use crate::harness::{Cluster, Killed, Terminal, free_port, quick};
 
 const RUNBOOK: &str = "\
 id: smoke

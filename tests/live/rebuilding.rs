@@ -5,8 +5,7 @@ use std::path::Path;
 
 use quorate::lab::{Options, What};
 
-use crate::data::programs;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, programs, quick};
 
 /// Fills `directory` with PostgreSQL's programs, with a `pg_rewind` that first runs the shell command
 /// `first`.
@@ -39,7 +38,7 @@ fn held_rewind(directory: &Path, real: &Path, first: &str) {
 /// A claim must not interrupt `pg_rewind`, because a half-rewound node has to be cloned.
 #[test]
 fn a_rewind_completes_despite_a_concurrent_claim() {
-    let directory = crate::scratch();
+    let directory = crate::harness::scratch();
     let go = directory.path().join("go");
     let wait = format!("while [ ! -e {} ]; do sleep 0.05; done", go.display());
     held_rewind(directory.path(), &programs().unwrap(), &wait);
@@ -77,7 +76,7 @@ fn a_rewind_completes_despite_a_concurrent_claim() {
 /// A rewind whose source stops responding must time out.
 #[test]
 fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
-    let directory = crate::scratch();
+    let directory = crate::harness::scratch();
     let pipe = directory.path().join("nobody-writes");
     let made = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
     assert!(made.success());
@@ -100,7 +99,7 @@ fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
 /// An orphaned `pg_rewind` would keep writing to the directory that the next agent rebuilds.
 #[test]
 fn an_orphaned_rewind_is_killed_before_the_next_rebuild() {
-    let directory = crate::scratch();
+    let directory = crate::harness::scratch();
     let pid = directory.path().join("pid");
     let once = "test -e PID || { echo $$ >PID.new; mv PID.new PID; exec sleep 600; }";
     held_rewind(

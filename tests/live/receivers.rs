@@ -6,9 +6,8 @@ use std::process::{Child, Command};
 use quorate::lab::{Options, What};
 use quorate::model::loss::LossAccount;
 
-use crate::data::{as_user, programs_with_a_last_moment, signal};
-use crate::settings::durability_warning;
-use crate::{Cluster, quick};
+use crate::data::programs_with_a_last_moment;
+use crate::harness::{Cluster, as_user, durability_warning, quick, signal};
 
 /// A child process that is killed when the test ends, even if it fails.
 struct Process(Child);

@@ -14,8 +14,7 @@ use quorate::wire::redis::{ClientTls, Connection, Error, Login};
 use serde_json::{Value, json};
 
 use crate::api::Service;
-use crate::fencing::edit;
-use crate::{Cluster, NODES, free_port, nothing_lost, quick};
+use crate::harness::{Cluster, Killed, NODES, edit, free_port, nothing_lost, quick};
 
 /// redis-py's Sentinel client, writing without pause.
 pub(crate) struct Python(Child, Lines<BufReader<ChildStdout>>);
@@ -53,25 +52,6 @@ impl Python {
 }
 
 impl Cluster {
-    /// A lab whose files are edited before its agents start.
-    pub(crate) fn prepared(options: Options, prepare: impl Fn(&Path)) -> Self {
-        Self::prepared_in(crate::scratch, options, prepare)
-    }
-
-    pub(crate) fn prepared_in(
-        directory: fn() -> tempfile::TempDir,
-        options: Options,
-        prepare: impl Fn(&Path),
-    ) -> Self {
-        let mut cluster =
-            Self::start_in(directory, Options { agents: false, plane: false, ..options });
-        prepare(cluster.lab().dir());
-        cluster.lab().start_etcd().unwrap();
-        NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
-        cluster.lab().start_plane().unwrap();
-        cluster
-    }
-
     pub(crate) fn redis<T: ::redis::FromRedisValue + Send>(
         &self,
         node: &str,
@@ -91,14 +71,6 @@ impl Cluster {
             (&self.runtime, async || Connection::tcp(&address, login).await?.call(words).await);
         // `until` asks from within the runtime.
         std::thread::scope(|scope| scope.spawn(|| runtime.block_on(call())).join().unwrap())
-    }
-
-    pub(crate) fn switch_over(&self, more: &[&str]) -> ClusterView {
-        let primary = self.steady().primary.unwrap();
-        self.runs(
-            &[&["switchover", "--confirm", primary.as_str(), "--reason", "test"], more].concat(),
-        );
-        self.steady()
     }
 }
 
@@ -275,15 +247,6 @@ fn an_acl_user_and_tls_work_and_a_real_sentinel_blocks_role_changes() {
     assert!(code == 3 && why.contains("Redis Sentinel"), "{why}");
 }
 
-/// A process that ends with the test.
-pub(crate) struct Killed(pub(crate) Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
-}
-
 #[test]
 fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
     let options = Options { engine: Engine::PostgresRedis, regions: 3, ..quick() };
@@ -439,7 +402,7 @@ fn a_full_or_busy_primary_is_killed_only_by_a_plan_that_accepts_the_loss() {
     let mut clients: Vec<_> = fill().collect();
     let is_named = |view: &ClusterView| view.nodes[0].why.contains("raise maxclients");
     // A short connection of an agent may hold a place that then becomes free.
-    crate::fencing::comes_true("the limit is named", 30, || {
+    crate::harness::comes_true("the limit is named", 30, || {
         // Redis writes only to the clients that it rejects.
         clients.retain(|client| client.set_nonblocking(true).and(client.peek(&mut [0])).is_err());
         clients.extend(fill().take(1));

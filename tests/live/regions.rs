@@ -8,19 +8,13 @@ use quorate::model::view::ClusterView;
 use serde_json::Value;
 
 use crate::clusters::IDS;
-use crate::fencing::comes_true;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, comes_true, quick};
 
 fn standing(view: &ClusterView) -> Option<&Standing> {
     view.evacuation.as_ref().map(|part| &part.standing)
 }
 
 impl Cluster {
-    pub(crate) fn json(&self, line: &str) -> (i32, Value) {
-        let (code, out, error) = self.quorate(&line.split(' ').collect::<Vec<_>>());
-        (code, serde_json::from_str(&out).unwrap_or_else(|_| panic!("{line}: {out}{error}")))
-    }
-
     /// Starts an evacuation that waits for approvals, and kills the command that started it.
     fn start_evacuation(&self, options: &str) {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -182,7 +176,7 @@ fn a_lost_region_of_standbys_opens_an_incident_at_once() {
 fn advice_to_evacuate_is_a_finding_that_opens_the_plan() {
     let mut cluster = Cluster::start(Options { regions: 3, ..quick() });
     cluster.steady_at("node-1");
-    let closed = format!("127.0.0.1:{}", crate::free_port());
+    let closed = format!("127.0.0.1:{}", crate::harness::free_port());
     let probe = |name| serde_json::json!({"name": name, "tcp": closed, "region": "region-1", "interval_ms": 200});
     let probes = serde_json::json!({"probes": [probe("shop"), probe("cart")]});
     cluster.edit_file("plane/probes.yaml", "", &probes.to_string());
@@ -209,7 +203,7 @@ fn a_rule_refuses_a_new_clone_and_leaves_a_running_standby_alone() {
     let (lenient, strict) = ("{regions:", "{refuse_new_copies: true, regions:");
     let mut cluster = Cluster::start(Options { agents: false, ..options });
     cluster.edit_file("policy.yaml", lenient, strict);
-    crate::NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
+    crate::harness::NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
     cluster.until("both refusals", 90, |view| {
         let server = view.nodes[2].report.as_ref().map(|report| &report.resource);
         [server, server.and_then(|own| own.redis())].iter().all(|own| {

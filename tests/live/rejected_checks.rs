@@ -2,8 +2,7 @@
 
 use quorate::model::loss::LossAccount;
 
-use crate::settings::durability_warning;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, durability_warning, quick};
 
 impl Cluster {
     /// Rejects the agent, which connects through the Unix socket. Returns the previous

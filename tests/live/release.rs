@@ -1,27 +1,6 @@
 //! Releasing a cluster: its servers keep running as plain, unmanaged PostgreSQL.
 
-use std::process::Command;
-
-use crate::{Cluster, quick};
-
-impl Cluster {
-    /// Runs a quorate command on the host of `node`, as the agent's user.
-    pub fn on_host(&self, node: &str, command: &str, more: &[&str]) -> (String, Option<i32>) {
-        let lab = self.directory.path().join("lab");
-        let mut program = Command::new(lab.join("quorate"));
-        program.args(command.split(' ')).args(["--config"]);
-        program.arg(self.dir(node).join("agent.yaml")).args(more).current_dir("/");
-        if rustix::process::geteuid().is_root() {
-            use std::os::unix::fs::MetadataExt as _;
-            use std::os::unix::process::CommandExt as _;
-            let owner = std::fs::metadata(self.dir(node)).unwrap();
-            program.uid(owner.uid()).gid(owner.gid());
-        }
-        let output = program.output().unwrap();
-        let message = [output.stdout, output.stderr].concat();
-        (String::from_utf8_lossy(&message).into_owned(), output.status.code())
-    }
-}
+use crate::harness::{Cluster, quick};
 
 /// The token that `quorate release` prints, to pass when releasing the next node.
 pub fn word_of(output: &str) -> String {

@@ -5,20 +5,12 @@ use quorate::model::topology::Strategy;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 pub(crate) const SIGN_OFF: &str = "rbac:\n  approval_workflows:\n    policy_change: {required_approvers: 1, \
                         allowed_roles: [approver], timeout_sec: 600}\n";
 
 impl Cluster {
-    /// Replaces text in one of the lab's files.
-    pub(crate) fn edit_file(&self, name: &str, old: &str, new: &str) {
-        let path = self.directory.path().join("lab").join(name);
-        let text = std::fs::read_to_string(&path).unwrap_or_default();
-        assert!(text.contains(old), "{name}: {text}");
-        std::fs::write(path, text.replacen(old, new, 1)).unwrap();
-    }
-
     pub(crate) fn until_recorded(&self, text: &str) {
         self.until(text, 30, |view| view.records.iter().any(|r| r.record.text.contains(text)));
     }

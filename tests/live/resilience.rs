@@ -6,8 +6,7 @@ use quorate::model::resilience::Hint;
 use quorate::model::view::{ClusterState, ClusterView};
 use serde_json::Value;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, nothing_lost, quick, short_lease};
+use crate::harness::{Cluster, comes_true, nothing_lost, quick, short_lease};
 
 fn lab(layout: &str, options: Options) -> Options {
     options.with_layout(layout.parse().unwrap())
@@ -198,7 +197,7 @@ fn a_paused_replay_leads_to_a_fallback_and_a_local_session_to_a_warning() {
     cluster.sql("node-1", &insert).unwrap();
     cluster.sql("node-1", &["ALTER ROLE app SET synchronous_commit = local"]).unwrap();
     cluster.until("the warning", 30, |view| {
-        crate::settings::durability_warning(view).is_some_and(|why| why.contains("local"))
+        crate::harness::durability_warning(view).is_some_and(|why| why.contains("local"))
     });
     cluster.sql("node-1", &["ALTER ROLE app RESET synchronous_commit"]).unwrap();
     cluster.sql("node-2", &["SELECT pg_wal_replay_resume()"]).unwrap();
@@ -210,7 +209,7 @@ fn two_operators_end_the_wait_for_a_standby() {
     let mut cluster =
         Cluster::start(Options { regions: 1, agents: false, plane: false, ..lab("2+w", usual()) });
     cluster.edit_file("cluster.yaml", "synchronous_fallback: alone", "");
-    crate::NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
+    crate::harness::NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
     cluster.lab().start_plane().unwrap();
     cluster.steady_at("node-1");
     cluster.is_forecast("node-2", "operator none");
@@ -240,7 +239,7 @@ fn two_regions_without_a_witness_are_recovered_by_runbook() {
     let load = cluster.load();
     cluster.lab().kill_region("region-1").unwrap();
     // The replacement plane has none of the old one's state.
-    cluster.invariants.take().map(crate::invariants::Invariants::broken);
+    cluster.invariants.take().map(crate::harness::invariants::Invariants::broken);
     let home = cluster.directory.path().join("lab");
     std::fs::rename(home.join("plane/state"), home.join("plane/lost")).unwrap();
     cluster.lab().start_plane().unwrap();

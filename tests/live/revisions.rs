@@ -4,10 +4,9 @@ use quorate::lab::{Options, What};
 use quorate::model::view::ClusterState;
 use serde_json::Value;
 
-use crate::fencing::comes_true;
+use crate::harness::{Cluster, comes_true, quick};
 use crate::reload::SIGN_OFF;
 use crate::routes::are_routed;
-use crate::{Cluster, quick};
 
 #[test]
 fn a_route_is_added_with_one_file_and_reaches_a_host_that_was_away() {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use quorate::lab::Options;
 use quorate::model::view::ClusterView;
 
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
 /// A directory of PostgreSQL's programs in which the test controls `postgres --version`.
 fn programs(directory: &Path) -> PathBuf {
@@ -36,7 +36,7 @@ fn programs(directory: &Path) -> PathBuf {
 /// restarts them, standbys first, with a single switchover.
 #[test]
 fn a_minor_version_is_rolled_out() {
-    let directory = crate::scratch();
+    let directory = crate::harness::scratch();
     let postgres = Some(programs(directory.path()));
     let mut cluster = Cluster::start(Options { postgres, ..quick() });
     let primary = cluster.steady().primary.unwrap().as_str().to_owned();

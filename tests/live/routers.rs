@@ -6,12 +6,10 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate::lab::Target;
-use quorate::lab::{What, measure};
+use quorate::lab::{Target, What, measure};
 use tokio_postgres::NoTls;
 
-use crate::fencing::comes_true;
-use crate::{Cluster, NODES, free_port, quick, short_lease};
+use crate::harness::{Cluster, NODES, comes_true, free_port, quick, short_lease};
 
 struct Router {
     process: Child,

@@ -10,9 +10,7 @@ use quorate::model::view::{ClusterState, ClusterView, Outcome};
 use quorate::model::{Epoch, Span};
 use quorate::wire::outbound::Postgres;
 
-use crate::fencing::{comes_true, edit};
-use crate::redis::Killed;
-use crate::{Cluster, NODES, free_port, quick};
+use crate::harness::{Cluster, Killed, NODES, comes_true, edit, free_port, quick};
 
 pub(crate) fn are_routed(view: &ClusterView) -> bool {
     !view.routes.is_empty() && view.routes.iter().all(|route| route.state == RouteState::Routed)
@@ -372,7 +370,7 @@ fn a_dead_or_frozen_pgbouncer_is_an_outage_for_applications() {
     let client = cluster.routes().remove(0).client;
     let (program, identity) = (env!("CARGO_BIN_EXE_quorate"), cluster.lab().identity("operator"));
     let command = format!("{program} console --war-room --identity {}", identity.display());
-    let room = crate::console::Terminal::start(80, 24, &command);
+    let room = crate::harness::Terminal::start(80, 24, &command);
     for signal in [Signal::STOP, Signal::KILL] {
         cluster.routed(&client);
         room.wait("Applications can write to node-1");

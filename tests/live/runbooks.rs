@@ -7,8 +7,7 @@ use quorate::model::topology::Strategy;
 use quorate::model::view::ClusterView;
 use serde_json::Value;
 
-use crate::console::Terminal;
-use crate::{Cluster, nothing_lost, quick};
+use crate::harness::{Cluster, Terminal, nothing_lost, quick};
 
 pub(crate) fn with_one_approver() -> Cluster {
     let cluster = Cluster::start(Options { strategy: Strategy::Manual, approvals: 1, ..quick() });

@@ -9,11 +9,8 @@ use quorate::model::{Span, WallTime};
 use quorate::os;
 use serde_json::{Value, json};
 
-use crate::console::Terminal;
-use crate::fencing::{comes_true, edit};
+use crate::harness::{Cluster, SmallDisk, Terminal, comes_true, edit, quick};
 use crate::metrics::get;
-use crate::store::SmallDisk;
-use crate::{Cluster, quick};
 
 fn with_backups(options: Options) -> Cluster {
     let cluster = Cluster::prepared(Options { backups: true, ..options }, |lab| {
@@ -206,7 +203,7 @@ fn a_restore_keeps_the_old_data_inside_a_mount_point() {
     let (good, primary) = (cluster.drop_orders(), cluster.primary());
     cluster.runs(&["restore", "--to-time", &good, "--node", "node-2", "--confirm", &primary]);
     let plan = cluster.steady().run.unwrap().plan;
-    for node in crate::NODES {
+    for node in crate::harness::NODES {
         cluster.until_sql(node, "SELECT count(*) FROM orders", "3");
         let old =
             format!("data/.quorate/pgsql_tmp.before-restore-{}/global/pg_control", plan.short());

@@ -3,7 +3,7 @@
 use quorate::lab::What;
 use quorate::lab::measure::is_calm;
 
-use crate::{Cluster, NODES, quick};
+use crate::harness::{Cluster, NODES, quick};
 
 /// Objects that shadow the catalogs and functions the agent uses. Each logs a warning when called.
 const TRAPS: [&str; 6] = [

@@ -8,7 +8,7 @@ use quorate::model::plan::Proposal;
 use quorate::model::view::{ClusterState, ClusterView};
 use quorate::wire::message::{CallReply, CallRequest};
 
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
 const SLEEPERS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
 
@@ -45,12 +45,6 @@ impl Cluster {
             let sql = format!("ALTER SYSTEM SET {setting}");
             self.sql(node, &[&sql, "SELECT pg_reload_conf()"]).unwrap();
         }
-    }
-    pub fn others(&self) -> (String, [String; 2]) {
-        let primary = self.primary();
-        let others: Vec<String> =
-            NODES.iter().filter(|n| **n != primary).map(|n| (*n).to_owned()).collect();
-        (primary, others.try_into().unwrap())
     }
     /// Why a switchover to `node` is refused, or `None` if a plan is created.
     pub fn refusal(&self, node: &str) -> Option<String> {

@@ -8,80 +8,10 @@ use quorate::lab::measure::Event;
 use quorate::model::loss::LossAccount;
 use quorate::model::observation::NodeReport;
 use quorate::model::view::{ClusterState, ClusterView};
-use quorate::wire::message::{CallReply, CallRequest};
 use tokio_postgres::NoTls;
 
+use crate::harness::{Cluster, durability_warning, nothing_lost, quick};
 use crate::sources::{check_fixed, major};
-use crate::{Cluster, nothing_lost, quick};
-
-impl Cluster {
-    /// Runs each statement in its own transaction on `node`. Returns the last column of the last
-    /// row.
-    pub fn sql(&mut self, node: &str, statements: &[&str]) -> Result<String, String> {
-        self.sql_as(node, "postgres", statements)
-    }
-    pub fn sql_as(&mut self, node: &str, user: &str, all: &[&str]) -> Result<String, String> {
-        let port = self.lab().postgres_ports()[node];
-        let mut config = tokio_postgres::Config::new();
-        config.host("127.0.0.1").port(port).user(user).dbname("postgres");
-        config.connect_timeout(std::time::Duration::from_secs(3));
-        let words = |e: tokio_postgres::Error| {
-            e.as_db_error().map_or_else(|| e.to_string(), |d| d.message().to_owned())
-        };
-        self.runtime.block_on(async {
-            let (client, connection) = config.connect(NoTls).await.map_err(words)?;
-            tokio::spawn(connection);
-            let mut last = String::new();
-            for sql in all {
-                for message in client.simple_query(sql).await.map_err(words)? {
-                    if let tokio_postgres::SimpleQueryMessage::Row(row) = message {
-                        last = row.get(row.len() - 1).unwrap_or_default().to_owned();
-                    }
-                }
-            }
-            Ok(last)
-        })
-    }
-    /// Waits until a query on `node` returns `wanted`.
-    pub fn until_sql(&mut self, node: &str, sql: &str, wanted: &str) {
-        let end = std::time::Instant::now() + std::time::Duration::from_secs(120);
-        loop {
-            let found = self.sql(node, &[sql]);
-            if found.as_deref() == Ok(wanted) {
-                return;
-            }
-            assert!(std::time::Instant::now() < end, "{node}: {sql} is {found:?}, not {wanted:?}");
-            // Each query starts a new backend.
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-    }
-    pub fn primary(&self) -> String {
-        self.steady().primary.unwrap().as_str().to_owned()
-    }
-    /// The plane's data-loss assessment for a failover now.
-    pub fn expected_loss(&self) -> LossAccount {
-        let output = self
-            .runtime
-            .block_on(self.client.call(&CallRequest::Why { within: quorate::model::Span::secs(1) }))
-            .unwrap();
-        let CallReply::Why(explained) = output else { panic!("{output:?}") };
-        explained.loss.unwrap()
-    }
-    pub fn file(&self, node: &str, name: &str) -> std::path::PathBuf {
-        self.directory.path().join("lab").join(node).join(name)
-    }
-    pub fn append(&self, node: &str, name: &str, lines: &str) {
-        use std::io::Write as _;
-        let path = self.file(node, name);
-        let mut file = std::fs::OpenOptions::new().append(true).create(true).open(path).unwrap();
-        writeln!(file, "{lines}").unwrap();
-    }
-}
-
-pub fn durability_warning(view: &ClusterView) -> Option<String> {
-    let holding = view.nodes.iter().filter_map(|n| n.report.as_ref()?.holding.as_ref());
-    holding.filter_map(|h| h.doubt.why.clone()).next()
-}
 
 /// `ALTER SYSTEM SET synchronous_commit = off` must not lose rows under "none (proved)".
 #[test]
@@ -264,7 +194,7 @@ fn a_primary_that_dies_while_its_synchronous_set_changes_is_found_dead() {
     cluster.lab().kill("node-1", What::Postgres).unwrap();
     // The audit log lacks the cause if a voter's report arrives first.
     let log = cluster.file("node-1", "agent.log");
-    crate::fencing::comes_true("the exit is noticed", 30, || {
+    crate::harness::comes_true("the exit is noticed", 30, || {
         std::fs::read_to_string(&log).unwrap().contains("the database stopped (found dead")
     });
 }
@@ -623,7 +553,7 @@ fn encodings_and_role_defaults_do_not_break_health_checks() {
         durability_warning(v).is_some_and(|d| d.contains("ller"))
     });
     assert!(latin(&cluster, "node-1", "alter role \"m\u{fc}ller\" reset all").0);
-    for node in crate::NODES {
+    for node in crate::harness::NODES {
         let file = "alter system set log_directory = '/var/log/b\u{fc}ro'";
         cluster.client_sees("the database to replicate", 30, || latin(&cluster, node, file).0);
     }

@@ -5,7 +5,7 @@ use quorate::lab::{Options, What};
 use quorate::model::view::{ClusterState, ClusterView};
 use quorate::os;
 
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
 impl Cluster {
     /// Removes one server's POSIX shared memory, as systemd's `RemoveIPC` does at a logout.
@@ -86,7 +86,7 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
     };
     for node in ["node-2", "node-3", "node-1"] {
         if node == "node-1" {
-            crate::fencing::comes_true("the switchover", 90, || {
+            crate::harness::comes_true("the switchover", 90, || {
                 cluster.quorate(&["switchover", "--to", "node-2", "--confirm", "node-1"]);
                 cluster.until("a steady cluster", 90, is_back).primary == Some("node-2".into())
             });

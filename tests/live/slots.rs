@@ -6,9 +6,7 @@ use std::path::PathBuf;
 use quorate::agent::adapter::postgres::Programs;
 use quorate::lab::What;
 
-use crate::fencing::comes_true;
-use crate::store::SmallDisk;
-use crate::{Cluster, NODES, quick};
+use crate::harness::{Cluster, NODES, SmallDisk, comes_true, quick};
 
 /// SQL that tells whether the slot for `node` retains more than `mib` MiB.
 fn holds(node: &str, mib: u32) -> String {
@@ -95,11 +93,11 @@ fn retained_wal_does_not_fill_its_own_disk() {
 /// Programs that can synchronise slots (PostgreSQL 17 or later), fetched if the tests run on an
 /// older version.
 pub(crate) fn programs_that_carry() -> PathBuf {
-    let own = crate::data::programs().unwrap();
+    let own = crate::harness::programs().unwrap();
     if Programs::find(Some(&own)).unwrap().major >= 17 {
         return own;
     }
-    crate::fetch_postgres(17)
+    crate::harness::fetch_postgres(17)
 }
 
 #[test]

@@ -9,12 +9,11 @@ use quorate::model::view::ClusterState;
 use quorate::model::words::PartName;
 use quorate::wire::message::{CallReply, CallRequest};
 
-use crate::settings::durability_warning;
-use crate::{Cluster, NODES, nothing_lost, quick};
+use crate::harness::{Cluster, NODES, durability_warning, nothing_lost, quick};
 
 /// The major version of the PostgreSQL under test.
 pub fn major() -> u32 {
-    let postgres = crate::data::programs().expect("PostgreSQL").join("postgres");
+    let postgres = crate::harness::programs().expect("PostgreSQL").join("postgres");
     let output = std::process::Command::new(postgres).arg("--version").output().unwrap();
     let output = String::from_utf8(output.stdout).unwrap();
     output

@@ -7,9 +7,7 @@ use quorate::lab::{Options, What};
 use quorate::model::view::ClusterState;
 use rustix::process::Signal;
 
-use crate::data::as_user;
-use crate::fencing::comes_true;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, as_user, comes_true, quick};
 
 impl Cluster {
     /// Waits until the primary reports both standbys as streaming. A standby is healthy slightly

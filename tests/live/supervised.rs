@@ -7,9 +7,8 @@ use quorate::lab::{Engine, Options, What};
 use quorate::model::runbook::{Awaits, RunState};
 use quorate::model::view::{ClusterState, ClusterView, Outcome};
 
-use crate::console::Terminal;
-use crate::redis::{Killed, Python};
-use crate::{Cluster, NODES, free_port, nothing_lost, quick};
+use crate::harness::{Cluster, Killed, NODES, Terminal, free_port, nothing_lost, quick};
+use crate::redis::Python;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 

@@ -9,11 +9,9 @@ use quorate::lab::{Engine, Options, What};
 use quorate::os::processes;
 use serde_json::Value;
 
-use crate::fencing::comes_true;
+use crate::harness::{Cluster, Killed, NODES, comes_true, nothing_lost, quick};
 use crate::init::{Installed, Shell};
-use crate::redis::Killed;
 use crate::release::word_of;
-use crate::{Cluster, NODES, nothing_lost, quick};
 
 impl Installed<'_> {
     /// Acts on a step as soon as the run has reached it and the agents see its effect.

@@ -10,9 +10,7 @@ use quorate::model::rollout::RolloutState;
 use quorate::model::route::RouteState;
 use quorate::model::view::{ClusterState, ClusterView};
 
-use crate::fencing::edit;
-use crate::redis::Killed;
-use crate::{Cluster, NODES, free_port, short_lease};
+use crate::harness::{Cluster, Killed, NODES, edit, free_port, short_lease};
 
 /// Turns a lab's files into those of a service: node-1 and node-2 serve, and node-3 is the reserve.
 fn as_service(lab: &Path, socket: &Path, proxy: u16, ports: [u16; 3]) {
@@ -99,7 +97,7 @@ fn traffic_follows_a_drain_a_canary_that_fails_a_rollout_and_a_failure() {
     let mut cluster =
         Cluster::prepared(short_lease(), |lab| as_service(lab, &socket, proxy, ports));
     // PostgreSQL's invariants do not apply.
-    cluster.invariants.take().map(crate::invariants::Invariants::broken);
+    cluster.invariants.take().map(crate::harness::invariants::Invariants::broken);
     let is_ready = |view: &ClusterView| {
         view.state == ClusterState::Healthy
             && view

@@ -5,7 +5,7 @@ use quorate::lab::What;
 use quorate::model::DataFault;
 use quorate::model::observation::{ResourceState, StopEvidence};
 
-use crate::{Cluster, NODES, free_port, quick};
+use crate::harness::{Cluster, NODES, free_port, quick};
 
 #[test]
 fn an_upgraded_database_is_made_authoritative_and_cloned_to_the_others() {

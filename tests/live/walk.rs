@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use quorate::lab::measure::is_calm;
 use quorate::lab::{Options, What};
 
-use crate::fencing::comes_true;
+use crate::harness::{Cluster, NODES, comes_true, quick};
 use crate::release::word_of;
-use crate::{Cluster, NODES, quick};
 
 /// The cluster's `pg_hba.conf`: connections between servers need TLS, a password and a certificate.
 const RULES: &str = "local all all scram-sha-256\n\

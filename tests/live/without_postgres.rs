@@ -7,8 +7,7 @@ use quorate::config::Identity;
 use quorate::lab::{Lab, measure};
 use quorate::wire::Client;
 
-use crate::console::Terminal;
-use crate::{Cluster, nothing_lost};
+use crate::harness::{Cluster, Terminal, nothing_lost};
 
 /// Wraps a command so that it finds no PostgreSQL: PATH has none, and empty directories are mounted
 /// over the package locations.
@@ -35,7 +34,7 @@ fn run(arguments: &str) -> Output {
 }
 
 fn bare_cluster() -> Cluster {
-    let directory = crate::scratch();
+    let directory = crate::harness::scratch();
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let dir = directory.path().join("lab");

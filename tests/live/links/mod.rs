@@ -12,9 +12,8 @@ use quorate::model::route::Login;
 use quorate::model::view::ClusterView;
 use quorate::wire::outbound::Postgres;
 
-use crate::fencing::comes_true;
+use crate::harness::{Cluster, comes_true, quick};
 use crate::slots::programs_that_carry;
-use crate::{Cluster, quick};
 
 const IDS: [&str; 2] = ["lab", "lab-2"];
 
@@ -213,7 +212,7 @@ fn a_link_is_checked_doubles_nothing_stops_at_its_limit_and_is_reseeded() {
     for (at, direction) in ["publish\n    max_retained_mb: 200", "subscribe"].iter().enumerate() {
         comes_true("PgBouncer leads to a primary", 90, || cluster.pooled(at, "SELECT 1") == "1");
         cluster.change(at, "CREATE TABLE notes (id int)");
-        crate::fencing::edit(
+        crate::harness::edit(
             &cluster.side(at).dir().join("cluster.yaml"),
             "both\n    conflicts: last_write_wins",
             direction,
@@ -317,8 +316,10 @@ fn an_evacuation_diverts_clients_only_once_the_link_has_drained() {
     cluster.both_steady();
     cluster.link(&divert, 0, "clients write to lab-2");
     let writer = cluster.keep_writing(0, "UPDATE notes SET body = '$n'");
-    crate::NODES.iter().for_each(|node| _ = cluster.side(0).kill(node, What::Agent).unwrap());
-    crate::NODES.iter().for_each(|node| cluster.side(0).heal(node).unwrap());
+    crate::harness::NODES
+        .iter()
+        .for_each(|node| _ = cluster.side(0).kill(node, What::Agent).unwrap());
+    crate::harness::NODES.iter().for_each(|node| cluster.side(0).heal(node).unwrap());
     cluster.side(1).kill(primaries[1].as_str(), What::Postgres).unwrap();
     writer.makes_progress();
     let primary = cluster.both_steady()[0].primary.clone().unwrap();
@@ -351,7 +352,7 @@ fn an_ordinary_schema_and_its_upkeep_are_carried_or_named() {
     cluster.change(0, "INSERT INTO orders VALUES (DEFAULT, 1, 'epoch', '')");
     for (at, id) in IDS.iter().enumerate() {
         let file = cluster.side(at).dir().join("cluster.yaml");
-        crate::fencing::edit(&file, "[notes]", "[notes, orders_1]\n    user: link");
+        crate::harness::edit(&file, "[notes]", "[notes, orders_1]\n    user: link");
         cluster.runs(&["reload", "--cluster", id, "--reason", "orders"]);
     }
     cluster.link("create notes", 3, "sequence public.orders_id_seq in lab is not interleaved");
@@ -426,7 +427,7 @@ fn the_first_creation_wins_and_a_slow_subscriber_is_named() {
         "ALTER TABLE notes ADD created_at timestamptz NOT NULL, ADD created_in text NOT NULL",
     );
     for (at, id) in IDS.iter().enumerate() {
-        crate::fencing::edit(
+        crate::harness::edit(
             &cluster.side(at).dir().join("cluster.yaml"),
             "last_write",
             "first_write",
@@ -505,7 +506,7 @@ fn replication_a_link_and_a_probe_log_in_with_a_password_from_a_command() {
     );
     let primary = cluster.both_steady()[0].primary.clone().unwrap();
     for (at, home) in [(0, "."), (1, "lab-2")] {
-        for node in crate::NODES {
+        for node in crate::harness::NODES {
             cluster.edit_file(&format!("{home}/{node}/agent.yaml"), "", &section);
             let mut lab = cluster.side(at);
             let ended = lab.kill(node, What::Agent).unwrap();

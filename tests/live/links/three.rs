@@ -3,7 +3,7 @@
 use quorate::model::loss::LossAccount;
 
 use super::*;
-use crate::fencing::edit;
+use crate::harness::edit;
 
 const IDS: [&str; 3] = ["lab", "lab-2", "lab-3"];
 const CONFLICTING: &str = "SET LOCAL ROLE app; INSERT INTO notes (id, body) \

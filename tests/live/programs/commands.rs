@@ -5,7 +5,7 @@ use quorate::model::runbook::{Awaits, Progress};
 use rustix::process::Signal;
 
 use super::{install_commands, shell};
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 #[test]
 fn a_shard_fails_over_with_an_approval_and_a_new_leader_repeats_nothing() {

@@ -1,7 +1,7 @@
 //! Evidence through `age`, with the manual's commands.
 
 use super::shell;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, quick};
 
 #[test]
 fn evidence_is_encrypted_and_verified_without_a_plain_file() {

@@ -9,8 +9,7 @@ mod vault;
 use std::path::Path;
 use std::process::Command;
 
-use crate::fencing::comes_true;
-use crate::redis::Killed;
+use crate::harness::{Killed, comes_true};
 
 fn bash(directory: &Path, script: &str) -> Command {
     let mut shell = Command::new("bash");

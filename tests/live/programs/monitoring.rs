@@ -5,10 +5,9 @@ use quorate::model::probe::ProbeState::{self, Failed, Healthy, Unknown};
 use serde_json::Value;
 
 use super::{bash, install_commands, installed, serve, shell};
-use crate::fencing::comes_true;
+use crate::harness::{Cluster, comes_true, free_port, quick};
 use crate::metrics::Prometheus;
 use crate::notifications::Requests;
-use crate::{Cluster, free_port, quick};
 
 #[test]
 fn alertmanager_delivers_a_failover_and_a_failing_archive() {
@@ -120,7 +119,7 @@ fn the_example_probes_follow_opensearch_and_minio() {
     let (search, store, [http, transport, s3]) =
         (installed("opensearch"), installed("minio-server"), [(); 3].map(|()| free_port()));
     let (example, url) = ("https://search.us.example.com:9200", format!("http://127.0.0.1:{http}"));
-    let directory = crate::on_disk();
+    let directory = crate::harness::on_disk();
     let home = directory.path();
     // OpenSearch refuses to run as root, and writes into its installation.
     shell(home, "chmod 777 .");
@@ -132,7 +131,7 @@ fn the_example_probes_follow_opensearch_and_minio() {
         -Ecluster.routing.allocation.disk.threshold_enabled=false -Enetwork.host=127.0.0.1 -Ehttp.port={http} -Etransport.port={transport}"
         ),
     );
-    crate::data::as_user(&mut command);
+    crate::harness::as_user(&mut command);
     let search = serve(command.current_dir(home), http);
     let store = serve(
         &mut bash(

@@ -4,9 +4,7 @@ use std::process::Command;
 
 use quorate::lab::{Engine, Options, What};
 
-use crate::fencing::comes_true;
-use crate::redis::Killed;
-use crate::{Cluster, quick};
+use crate::harness::{Cluster, Killed, comes_true, quick};
 
 const NODE_REDIS: &str = "
     const sentinelRootNodes = JSON.parse(process.env.SENTINELS);

@@ -5,10 +5,9 @@ use quorate::model::view::{ClusterState, ClusterView, Outcome};
 use rustix::process::Signal;
 
 use super::{bash, installed, serve, shell};
-use crate::fencing::edit;
+use crate::harness::{Cluster, NODES, edit, free_port, nothing_lost, quick};
 use crate::notifications::Requests;
 use crate::routes::are_routed;
-use crate::{Cluster, NODES, free_port, nothing_lost, quick};
 
 fn count(view: &ClusterView, code: &str) -> usize {
     view.findings.iter().filter(|finding| finding.code == code).count()

@@ -379,7 +379,7 @@ async fn rows(port: u16) -> Option<BTreeSet<i64>> {
 /// by another assessment is not.
 #[test]
 fn a_missing_row_under_none_proved_is_found() {
-    let mut cluster = crate::Cluster::start(crate::quick());
+    let mut cluster = crate::harness::Cluster::start(crate::harness::quick());
     cluster.steady();
     // A real assessment, from a real failover.
     cluster.once(quorate::lab::measure::Event::Kill);

@@ -20,8 +20,8 @@ use quorate::model::{DataFault, Digest, NodeId};
 use quorate::wire::Client;
 use quorate::wire::message::{CallReply, CallRequest};
 
-use crate::forecasts::Foreseen;
-use crate::ledger::Ledger;
+use crate::harness::forecasts::Foreseen;
+use crate::harness::ledger::Ledger;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -266,7 +266,7 @@ pub fn memory_of_servers(lab: &Path) -> BTreeSet<u64> {
         let text = std::fs::read_to_string(data.join("postmaster.pid")).ok()?;
         text.lines().nth(6)?.split_whitespace().nth(1)?.parse().ok()
     };
-    crate::NODES.iter().filter_map(|node| of(node)).collect()
+    crate::harness::NODES.iter().filter_map(|node| of(node)).collect()
 }
 
 /// All System V shared memory segments on this host (`proc(5)`).

@@ -8,7 +8,7 @@ use quorate::model::outlook::{IfDied, Then};
 use quorate::model::view::ClusterView;
 use quorate::model::{Epoch, NodeId};
 
-use crate::ledger::{Acknowledged, is_proved, received};
+use crate::harness::ledger::{Acknowledged, is_proved, received};
 
 /// The longest time for a write to reach another host, and the maximum age of a view.
 const ARRIVES_MAX: Duration = Duration::from_secs(5);

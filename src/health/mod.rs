@@ -174,3 +174,22 @@ impl ClusterView {
         Cow::Owned(view)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::World;
+    use crate::model::topology::Strategy;
+
+    #[test]
+    fn a_problem_that_is_too_new_to_count_is_not_called_silenced() {
+        let mut view = World::steady(Strategy::Automatic).engine.view().clone();
+        view.state = ClusterState::Degraded;
+        let found = Code::ArchiveFailing.about("n1").at(Severity::Info);
+        let reason = StateReason::Words("no problem has lasted long enough to count".into());
+        assert_eq!(
+            state(&view, &[Finding { is_tentative: true, ..found }]),
+            (ClusterState::Healthy, Some(reason))
+        );
+    }
+}

@@ -12,6 +12,8 @@ use crate::model::{Span, freshness};
 
 /// A primary lists a lost standby for up to this long (`wal_sender_timeout`).
 const SENDER_TIMEOUT: Span = Span::secs(10);
+/// How much newer a report can be than the poll that it repeats, plus the interval of the heartbeats.
+const POLL_AGE_MAX: Span = Span::millis(3_500);
 /// The old primary has started again this soon after a switchover.
 const REJOINS_WITHIN: Span = Span::secs(10);
 /// A recovery that reports nothing new for this long stands still.
@@ -67,7 +69,7 @@ pub(super) fn streams_without_agent(case: &Case<'_>, node: &NodeView) -> bool {
         .any(|(report, age)| {
             let server = &report.resource;
             let is_newer =
-                server.upstream_age.is_some_and(|last| last + age + Span::secs(1) < silence);
+                server.upstream_age.is_some_and(|last| last + age + POLL_AGE_MAX < silence);
             let sends = sends_to(report, node);
             sends && (answers || silence > SENDER_TIMEOUT)
                 || server.receiving_from.as_ref() == Some(&node.node) && (answers || is_newer)

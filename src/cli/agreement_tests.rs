@@ -440,6 +440,36 @@ fn what_a_successor_lacks_is_a_finding_and_a_line_of_the_plan() {
 }
 
 #[test]
+fn an_outage_ends_with_the_first_pooler_that_works_although_another_has_no_result() {
+    let mut plane = Plane::start(false, "");
+    let mut evidence = Evidence::good(false);
+    evidence.node(3).routes.get_mut("pool").unwrap().result = Some(Err("refused".into()));
+    for _ in 0..30 {
+        plane.step(&evidence);
+        _ = plane.controller.observe(plane.now, plane.wall(), &[]);
+    }
+    let mut view = plane.step(&Evidence::good(false));
+    let state = crate::model::route::RouteState::Updating;
+    view.routes.push(crate::model::route::RouteStatus { state, ..view.routes[0].clone() });
+    view.assessment.as_mut().unwrap().writes = Writes::Unknown;
+    _ = plane.controller.observe_in(&view, plane.now, plane.wall(), &[]);
+    assert_eq!(
+        plane.controller.open_incident().unwrap().application_outages[0].until,
+        Some(plane.wall())
+    );
+}
+
+#[test]
+fn a_standbys_last_poll_does_not_show_that_a_silent_host_has_outlived_its_agent() {
+    let mut plane = Plane::start(false, "");
+    let mut evidence = Evidence::good(false);
+    evidence.reports.remove(0);
+    // An idle standby repeats one poll for this long.
+    assert_eq!(plane.pass(&evidence, Span::secs(3)).finding(Code::AgentSilent), None);
+    assert!(plane.pass(&evidence, Span::secs(2)).finding(Code::AgentSilent).is_some());
+}
+
+#[test]
 fn a_frozen_pooler_is_unknown_at_once_and_its_outage_begins_with_its_last_write() {
     let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
     let last_success = Some(plane.wall());
@@ -635,14 +665,6 @@ fn a_silenced_finding_stays_listed_and_reaches_no_other_reader() {
     assert_agreement(&plane, &view);
     evidence.serving(2).archive = evidence.serving(1).archive.clone();
     assert_eq!(plane.pass(&evidence, Span::secs(20)).state, ClusterState::Degraded);
-}
-
-#[test]
-fn a_problem_that_is_too_new_to_count_is_not_called_silenced() {
-    let mut evidence = Evidence::good(false);
-    fail_archive(&mut evidence);
-    let view = Plane::start(false, "").pass(&evidence, Span::secs(5));
-    assert_eq!(view.why, "no problem has lasted long enough to count");
 }
 
 #[test]

@@ -12,6 +12,7 @@ use crate::model::loss::LossAccount;
 use crate::model::plan::{PlanKind, StepKind};
 use crate::model::reason::StateReason;
 use crate::model::record::{ChainedRecord, Record, RecordKind};
+use crate::model::route::RouteState;
 use crate::model::view::{ClusterState, ClusterView, Outcome, Phase, RunView, Verdict};
 use crate::model::writes::Writes;
 use crate::model::{Digest, Span, WallTime};
@@ -521,7 +522,11 @@ impl Incident {
         let counted = all.last().and_then(|last| last.until);
         let database =
             self.outages.last().filter(|last| last.until.is_none() || last.until > counted);
-        if writes.is_possible() {
+        // One route is enough. That of a lost host has no result for a while.
+        let is_routed = writes == Writes::Unknown
+            && now.view.database_writes().is_possible()
+            && now.view.routes.iter().any(|route| route.state == RouteState::Routed);
+        if writes.is_possible() || is_routed {
             // Without routes, the database's own end is more exact than this observation.
             let end = database.and_then(|last| last.until).filter(|_| now.view.routes.is_empty());
             if let Some(last) = all.last_mut() {

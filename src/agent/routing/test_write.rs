@@ -10,13 +10,25 @@ use crate::wire::redis::{self, ClientTls};
 /// `search_path`.
 const WRITE: &str = "SELECT pg_catalog.set_config('synchronous_commit', 'local', true), \
     pg_catalog.pg_walfile_name(pg_catalog.pg_logical_emit_message(true, 'quorate'::pg_catalog.text, 'route'::pg_catalog.text)), \
-    (pg_catalog.pg_control_system()).system_identifier";
+    (pg_catalog.pg_control_system()).system_identifier, \
+    pg_catalog.has_table_privilege('pg_catalog.pg_db_role_setting'::pg_catalog.text, 'SELECT'::pg_catalog.text)";
+const DEFAULTS: &str = "SELECT setdatabase, setrole, setting \
+    FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) setting \
+    WHERE pg_catalog.starts_with(setting, 'default_transaction_read_only='::pg_catalog.text)";
 
-/// `has_resumed`: the server may have been a standby when a pooler connected to it.
+/// Why a pooler's server connections may be read-only, although new ones would not be.
+#[derive(Default)]
+pub(super) struct PoolHistory {
+    /// The same node is primary again, and the pooler has not reconnected to it since.
+    pub(super) has_resumed: bool,
+    /// The roles' and databases' `default_transaction_read_only` at the last test. A session keeps it.
+    defaults: Vec<String>,
+}
+
 pub(super) async fn run(
     route: &Route,
     engine: DatabaseKind,
-    has_resumed: bool,
+    pool: &mut PoolHistory,
 ) -> Result<Written, String> {
     let client = &route.client;
     if engine == DatabaseKind::Redis {
@@ -32,9 +44,18 @@ pub(super) async fn run(
     }
     let session = Postgres::connect(client).await?;
     let rows = session.rows(WRITE).await?;
-    // PgBouncer repeats to each client what the first server connection of its pool announced.
-    if let Some(pooler) = route.pooler().filter(|_| has_resumed || session.is_read_only()) {
-        super::pgbouncer::reconnect(pooler).await?;
+    if let Some(pooler) = route.pooler() {
+        let may_read = rows.first().is_some_and(|row| matches!(row.try_get(3), Ok(Some("t"))));
+        let found = if may_read { session.rows(DEFAULTS).await? } else { vec![] };
+        let defaults = Vec::from_iter(
+            found.iter().map(|row| [0, 1, 2].map(|at| row.get(at).unwrap_or_default()).join(" ")),
+        );
+        let is_reset = pool.defaults.iter().any(|old| !defaults.contains(old));
+        // PgBouncer repeats to each client what the first server connection of its pool announced.
+        if pool.has_resumed || is_reset || session.is_read_only() {
+            super::pgbouncer::reconnect(pooler).await?;
+        }
+        pool.defaults = defaults;
     }
     if session.is_read_only() {
         return Err("the route tells clients that the server is read-only".into());

@@ -40,8 +40,7 @@ pub(super) struct Worker {
     report: RouteReport,
     /// The last target that the route was updated to, and when a test write last went through it.
     updated: Option<(Target, Option<Instant>)>,
-    /// The same node is primary again, and the pooler has not reconnected to it since.
-    has_resumed: bool,
+    pool: test_write::PoolHistory,
     takeover_checked: Option<Instant>,
     last_success: Option<WallTime>,
     peer: Option<PeerPrimary>,
@@ -64,7 +63,7 @@ impl Worker {
             reports,
             report: RouteReport::default(),
             updated: None,
-            has_resumed: false,
+            pool: Default::default(),
             takeover_checked: None,
             last_success: None,
             peer: None,
@@ -252,7 +251,7 @@ impl Worker {
             self.updated.as_ref().filter(|(last, _)| last == target).map(|(_, tested)| *tested);
         let changed = match &self.route.method {
             Method::Pgbouncer(pooler) => {
-                self.has_resumed |= known.is_none() && pgbouncer::has_resumed(pooler, target);
+                self.pool.has_resumed |= known.is_none() && pgbouncer::has_resumed(pooler, target);
                 pgbouncer::update(pooler, target).await?
             }
             Method::Haproxy(backend) => {
@@ -278,7 +277,7 @@ impl Worker {
             self.report.warning = pgbouncer::inspect(pooler, &standbys.collect::<Vec<_>>()).await?;
             self.publish();
         }
-        let write = test_write::run(&self.route, self.cluster.engine, self.has_resumed);
+        let write = test_write::run(&self.route, self.cluster.engine, &mut self.pool);
         let written = match &self.route.method {
             // The address must not expire during a slow write.
             Method::VirtualIp(address) => tokio::select! {
@@ -295,7 +294,7 @@ impl Worker {
             ));
         }
         self.updated = Some((target.clone(), Some(Instant::now())));
-        self.has_resumed = false;
+        self.pool.has_resumed = false;
         self.last_success = Some(os::wall());
         Ok(Some(written))
     }

@@ -279,6 +279,9 @@ impl Driver {
         if self.downstream.slots.checked.is_some_and(|at| now.since(at) < interval) {
             // The next poll tries again.
             let _ = self.list_slots(false).await;
+            if self.report.resource.writable && !rests {
+                self.settings.monitor.find_read_only(&mut self.connection).await;
+            }
             return;
         }
         if self.checks.liveness.write_ok().is_some() && !self.checks.liveness.is_unhealthy() {
@@ -346,11 +349,7 @@ impl Driver {
         {
             self.checks.collations = (Some(now), differ);
         }
-        if let Ok(client) = self.connection.session().await
-            && let Ok(databases) = sql::read_only_databases(client).await
-        {
-            self.settings.monitor.read_only = databases;
-        }
+        self.settings.monitor.find_read_only(&mut self.connection).await;
         self.archiving.poll_archiver(&self.setup, &mut self.connection, &mut self.report).await;
     }
 

@@ -41,12 +41,15 @@ const SYNC_INACTIVE_WARNING: &str = "synchronous_standby_names is set, but commi
                             standby until a checkpoint completes";
 /// How often the location of the server log is queried.
 const LOGGING_INTERVAL: Span = Span::secs(1);
+/// How often the read-only defaults are queried. The open session of the test writes does not get them.
+const READ_ONLY_INTERVAL: Span = Span::millis(900);
 
 /// The state used to compare the server's settings with the desired ones.
 #[derive(Debug, Default)]
 pub(crate) struct SettingsMonitor {
     /// Databases whose sessions are read-only by default. An empty name means all databases.
     pub(crate) read_only: Vec<String>,
+    read_only_at: Timestamp,
     /// Replaces `Setup::unsynchronised` after a reload.
     pub(crate) reloaded: Option<watch::Receiver<Option<Unsynchronised>>>,
     unmonitored: Unmonitored,
@@ -408,6 +411,17 @@ impl SettingsMonitor {
         self.counted = self.counted.saturating_add(logged.max(sampled));
         let known = self.whole && self.log.is_known();
         self.cancelled = known.then_some(self.counted);
+    }
+
+    /// Updates `read_only`, if that is due.
+    pub(crate) async fn find_read_only(&mut self, connection: &mut Connection) {
+        if os::now().since(self.read_only_at) >= READ_ONLY_INTERVAL
+            && let Ok(client) = connection.session().await
+            && let Ok(databases) = sql::read_only_databases(client).await
+        {
+            self.read_only = databases;
+            self.read_only_at = os::now();
+        }
     }
 
     /// Whether the server is not read-only by default, and no commit is waiting for a standby.

@@ -17,7 +17,7 @@ class Postgres:
 
     def __init__(self, address, port=5432, user="application"):
         self.name, self.connection = f"{address}:{port}", None
-        self.login = f"host={address} port={port} user={user} dbname=postgres sslmode=disable gssencmode=disable"
+        self.login = f"host={address} port={port} user={user} gssencmode=disable"
 
     def wait(self, end):
         while (state := self.connection.poll()) != POLL_OK:

@@ -42,6 +42,25 @@ def damage_the_backup(round):
         file.write_text("damaged")
 
 
+def delete_invoices(round):
+    round.installation.sql(round.primary(), "DELETE FROM invoices", "billing")
+
+
+def hide_orders_from_the_consumer(round):
+    round.installation.sql(round.primary(), "ALTER PUBLICATION feed SET (publish = 'update')")
+    round.applications.wait_for_writes()
+    round.installation.sql(round.primary(), "ALTER PUBLICATION feed SET (publish = 'insert')")
+
+
+def lock_out_the_reader(round):
+    round.installation.sql(round.primary(), "REVOKE SELECT ON orders FROM reader")
+
+
+def break_the_applications(round):
+    for cause in [delete_invoices, hide_orders_from_the_consumer, lock_out_the_reader]:
+        cause(round)
+
+
 # The setup, the cause, and the violations that must be reported.
 PLANTED = [
     ("virtual-ip", delete_rows, {"safe/lost"}),
@@ -50,4 +69,6 @@ PLANTED = [
     ("virtual-ip", lock_out_the_route, {"truthful/outage"}),
     ("redis", misreport_a_switchover, {"truthful/outcome"}),
     ("backups", damage_the_backup, {"truthful/restore"}),
+    ("production", break_the_applications, {"safe/lost", "safe/consumer", "live"}),
+    ("production", damage_the_backup, {"safe/backup"}),
 ]

@@ -135,7 +135,7 @@ class Round:
     def write_bulk(self, host):
         """One INSERT of 42 MB, which a fault may interrupt. The other clients' commits wait behind it."""
         sql = "INSERT INTO bulk SELECT repeat('x', 7000) FROM generate_series(1, 6000)"
-        done = subprocess.run(["timeout", "40", "psql", "-Xh", host.address, "-U", "application", "postgres", "-c", sql],
+        done = subprocess.run(["timeout", "40", "psql", "-Xh", host.address, "-U", "application", "-c", sql],
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.installation.log(f"bulk write: {done.stdout.strip() or 'no answer'}")
 

@@ -1,8 +1,9 @@
 """The installations that the campaign breaks, and the steps that a seed gives for each."""
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from fixture.layout import LEASE_S, Setup
+from fixture.production import production
 
 
 @dataclass
@@ -22,6 +23,10 @@ class Step:
 def databases(count, programs):
     return {f"db{number}": f"agent guard {programs}" for number in range(1, count + 1)}
 
+
+THREE_DATABASES = production(["db1", "db2", "db3"])
+EVENTS = ["switchover", "host_loss", "reboot", "setting", "rebuild", "restore_to_copy", "renewal", "major_upgrade"]
+YEAR = {"is_year": True, "has_approvals": True, "steps": [Step(0, event) for event in EVENTS]}
 
 SETUPS = {
     "pgbouncer": Setup(databases(3, "postgres pgbouncer") | {"c1": "plane etcd", "c2": "plane etcd", "c3": "etcd"}),
@@ -48,12 +53,17 @@ SETUPS = {
         databases(2, "postgres plane etcd") | {"w1": "agent plane etcd"}, has_own_etcd=True,
         keys={"synchronous_standbys": 0, "accept_estimated_loss": {"max_lag": "5s"}}),
     "power-cuts": Setup(databases(3, "postgres plane etcd"), has_own_etcd=True, has_power_cuts=True),
+    "production": THREE_DATABASES,
+    "year": replace(THREE_DATABASES, **YEAR),
+    "year-witness": replace(production(["db1", "db2"], ["w1"], keys={"synchronous_fallback": "alone"}), **YEAR),
     "starved": Setup(databases(3, "postgres") | {"c1": "plane"}, keys={"lease_ms": 1000}, steps=[Step(0, "starve")]),
 }
 
 
 def steps_of(name, seed):
     setup, chance = SETUPS[name], random.Random(f"{name} {seed}")
+    if setup.steps:
+        return chance.sample(setup.steps, len(setup.steps))
     hosts = list(setup.hosts)
 
     def pause():
@@ -88,4 +98,4 @@ def steps_of(name, seed):
     if setup.has_power_cuts and seed % 4 == 3:
         # These come first, because a switchover is refused after most faults.
         steps[:0] = [Step(pause(), "switchover"), Step(chance.choice([0.2, 0.4, 0.8]), "restart", "all")]
-    return setup.steps or [Step(0, "bulk")] * bool(setup.link_mbit) + steps
+    return [Step(0, "bulk")] * bool(setup.link_mbit) + steps

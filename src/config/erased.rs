@@ -352,6 +352,7 @@ impl Sink<'_> {
     }
 }
 
+#[expect(clippy::redundant_closure, reason = "a variant's constructor has only one lifetime")]
 impl<'de> Visitor<'de> for Sink<'_> {
     type Value = ();
     fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {

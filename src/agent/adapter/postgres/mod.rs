@@ -369,7 +369,7 @@ impl Driver {
                         }
                     }
                     () = self.until_due() => {
-                        self.checks.note_due(&self.setup, &self.server, );
+                        self.checks.note_due(&self.setup, &self.server);
                         if short_lived.is_some() && os::now().since(reached) >= CRASH_LOOP_WINDOW {
                             (short_lived, self.report.facts.setback) = (None, None);
                         }
@@ -384,7 +384,8 @@ impl Driver {
                         self.tell().await;
                         if again || self.must_rebuild(goal).await { break; }
                         self.back_off(goal, reached);
-                        self.settings.managed.fill_again(&self.setup, &mut self.report, &self.server, &self.rest, );
+                        let managed = &mut self.settings.managed;
+                        managed.fill_again(&self.setup, &mut self.report, &self.server, &self.rest);
                         self.note_pace(goal);
                     }
                 }

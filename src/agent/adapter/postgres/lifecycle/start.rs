@@ -98,7 +98,7 @@ impl Driver {
                 _ = checked.tick() => self.check_startup_stall(upstream).await?,
                 () = self.server.exited() => {
                     self.server.exit = None;
-                    let last = self.server.last_words(&self.setup, ).await;
+                    let last = self.server.last_words(&self.setup).await;
                     return failed(format!("{NOT_STARTED}: {last}"));
                 }
                 () = tokio::time::sleep(Duration::from_millis(10)) => {

@@ -20,9 +20,9 @@ use crate::os::FolderId;
 const LENGTH: u64 = 8_192;
 
 /// The error for a data directory that was replaced after it was checked.
-pub(crate) const EXCHANGED: &str = "the data directory was replaced while the agent was using it: the new \
-                         contents were not compared with this node's data, and are not accepted \
-                         as the cluster's history";
+pub(crate) const EXCHANGED: &str = "the data directory was replaced while the agent was using it: \
+    the new contents were not compared with this node's data, and are not accepted as the \
+    cluster's history";
 
 /// The time between two fingerprints.
 const INTERVAL: Span = Span::secs(1);

@@ -84,7 +84,7 @@ impl Driver {
                     self.tell().await;
                     let running = self.setup.programs.running();
                     if still.look(&running, 1, os::now()) > STALL_TIMEOUT {
-                        return self.rebuilds.give_up_rewind(&self.setup, ).await;
+                        return self.rebuilds.give_up_rewind(&self.setup).await;
                     }
                 }
             }

@@ -368,6 +368,13 @@ fn an_unused_slot_is_reported_on_its_node() {
         v.nodes.iter().any(|n| n.node.as_str() == node && n.why.contains("slot backup retains"))
     };
     cluster.until("the slot is reported", 60, |v| reports(v, &primary));
+    // Until the plane knows that, it refuses the standby for its lag.
+    let end: quorate::model::Lsn =
+        cluster.sql(&primary, &["SELECT pg_current_wal_lsn()"]).unwrap().trim().parse().unwrap();
+    cluster.until("the standby has that WAL", 60, |v| {
+        let own = v.nodes.iter().filter(|n| n.node.as_str() == standby);
+        own.filter_map(|n| n.report.as_ref()).any(|r| r.resource.replayed >= end)
+    });
     let plan = cluster.runs(&["plan", "--to", &standby, "--reason", "what is lost?"]);
     assert!(plan.contains("replication slots missing on") && plan.contains("backup"), "{plan}");
     cluster.runs(&["switchover", "--to", &standby, "--confirm", &primary]);

@@ -92,6 +92,7 @@ fn wrong_value(setting: &Setting) -> String {
         ("recovery_target_lsn", _) => "0/1".into(),
         ("recovery_target_timeline", _) => "current".into(),
         ("wal_level", _) => "minimal".into(),
+        ("wal_receiver_timeout", _) => "10min".into(),
         // The minimum: the server does not start with a lower value.
         ("max_locks_per_transaction", _) => "10".into(),
         (_, Want::Is("on")) => "off".into(),

@@ -165,7 +165,7 @@ impl World {
         };
         self.sent.iter().map(|(_, c)| kind(c)).collect()
     }
-    fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         let (cluster, policy) = (self.engine.cluster.clone(), self.engine.policy.clone());
         let text = serde_json::to_string(self.engine.snapshot()).unwrap();
         let (engine, decision) = Engine::restore(

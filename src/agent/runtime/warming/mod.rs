@@ -175,9 +175,10 @@ impl Context {
             }
         }
         *cost = (*cost).max(os::thread_time().saturating_sub(began));
-        match pass.read == 0 && pass.omitted == 0 {
-            true => Err("none of the primary's files exists here".into()),
-            false => Ok(()),
+        match (pass.read, pass.omitted) {
+            (0, 0) => Err("none of the primary's files exists here".into()),
+            (0, _) => Err("no memory is available".into()),
+            _ => Ok(()),
         }
     }
 

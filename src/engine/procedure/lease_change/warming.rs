@@ -83,6 +83,15 @@ pub(super) fn due(run: &Run) -> Option<&StepView> {
 
 pub(super) fn status(planner: &Planner<'_>, run: &Run, step: &StepView) -> StepStatus {
     let done = |said| StepStatus::Done(Progress::Doing { said });
+    let waited = planner.now.since(run.step_since);
+    // A plane that has just started knows nothing against a node that has not reported yet.
+    let is_awaited = |node: &NodeId| {
+        planner.evidence().report(node).is_none()
+            && !planner.nodes[node].verdict.is_suspect_or_failed()
+    };
+    if waited < step.budget && run.plan.demoted().into_iter().chain([&step.node]).any(is_awaited) {
+        return StepStatus::Running(Progress::WaitsForAgent);
+    }
     // The next step ends the plan if one of them has failed.
     if let Some(from) = run.plan.demoted().filter(|from| !is_sound(planner, from)) {
         return done(format!("stopped, because {from} is no longer healthy"));
@@ -91,7 +100,6 @@ pub(super) fn status(planner: &Planner<'_>, run: &Run, step: &StepView) -> StepS
         return done(format!("stopped, because {} does not report", step.node));
     }
     let pass = planner.evidence().report(&step.node).and_then(|it| it.warmth()?.pass.as_ref());
-    let waited = planner.now.since(run.step_since);
     match pass.filter(|pass| pass.plan.as_ref() == Some(&run.digest)) {
         Some(pass) if pass.has_ended() => done(pass.to_string()),
         Some(pass) if waited >= step.budget => done(format!("stopped at the time limit; {pass}")),
@@ -206,6 +214,18 @@ mod tests {
         assert_eq!(world.orders().first(), Some(&"arm"));
         let plan = &world.engine.snapshot().run.as_ref().unwrap().plan;
         assert!(plan.blast_radius.contains(&"the cache of n2 has not been warmed yet".into()));
+    }
+
+    #[test]
+    fn a_restart_of_the_plane_does_not_end_the_warming() {
+        let mut world = world();
+        world.begin_planned();
+        follow(&mut world, Some(PassState::Reading), 5);
+        world.restart();
+        world.pass(100);
+        follow(&mut world, Some(PassState::Reading), 5);
+        assert_eq!(first_step(&world).found, "read 1 MiB of 2 MiB");
+        assert_eq!(world.orders(), [""; 0]);
     }
 
     #[test]

@@ -185,6 +185,9 @@ pub(super) struct PlanRequest {
     /// Allows the plan even if the data loss is unknown.
     #[serde(default)]
     accept_unknown_loss: bool,
+    /// Does not wait for the new primary's cache to be warmed.
+    #[serde(default)]
+    skip_warming: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -216,6 +219,7 @@ pub(super) async fn plan(
         to: request.target.map(NodeId::new),
         reason: request.trigger_reason.unwrap_or_else(|| "requested over HTTP".into()),
         accept_unknown_loss: request.accept_unknown_loss,
+        skip_warming: request.skip_warming,
         ..Proposal::default()
     };
     let began = Instant::now();

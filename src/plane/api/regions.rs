@@ -144,7 +144,11 @@ pub(super) async fn failover(
             plan.short()
         );
         (StatusCode::ACCEPTED, FailoverReply { error: Some(hint), ..FailoverReply::default() })
-    } else if let Some(ended) = caller.execute(&plan, signatures).await? {
+    } else if let Some(mut ended) = caller.execute(&plan, signatures).await? {
+        // Clients are not interrupted while the target is warmed.
+        ended
+            .steps
+            .retain(|step| !pending.is_some_and(|plan| plan.is_warming(step.kind, &step.node)));
         (StatusCode::OK, result(&ended, view.engine))
     } else {
         let error = Some("unknown: the plan is still running; see /api/v1/status".into());

@@ -1,5 +1,6 @@
 //! Two and three writing regions with a 30 ms round trip between them, under pgbench through PgBouncer.
-//! `cargo bench --bench links`. `TMPDIR=/dev/shm` takes the disk out of the figures.
+//! `cargo bench --bench links`. `TMPDIR=/dev/shm` takes the disk out of the figures, and `QUORATE`
+//! may name another build of the program.
 //!
 //! The lag of a row is the time from its insert to its arrival, which a replica trigger notes on the same
 //! clock. The pause of an evacuation is the longest transaction.
@@ -13,11 +14,10 @@ use quorate::config::Identity;
 use quorate::lab::{Lab, Options, measure};
 use quorate::wire::Client;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 const ROUND_TRIP_MS: u64 = 30;
 const LAG_MAX_MS: f64 = 100.0;
 /// Transactions a second in each region.
-const RATES: [u32; 12] = [25, 50, 75, 100, 150, 200, 300, 400, 600, 800, 1_200, 1_600];
+const RATES: [u32; 7] = [25, 50, 100, 200, 400, 800, 1_600];
 const RUNS: usize = 5;
 const ARRIVALS: &str = "CREATE UNLOGGED TABLE lags (ms float8);
     CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO public.lags
@@ -51,6 +51,7 @@ async fn main() {
 }
 
 async fn run(regions: fn(Options) -> Options) {
+    let program = std::env::var_os("QUORATE").unwrap_or(env!("CARGO_BIN_EXE_quorate").into());
     let directory = tempfile::Builder::new().prefix("qb-").tempdir().unwrap();
     let postgres = Some(output(Command::new("tests/postgres").arg("17")).into());
     let options = Options {
@@ -61,7 +62,7 @@ async fn run(regions: fn(Options) -> Options) {
         ..Options::default()
     };
     let lab =
-        Lab::create(&directory.path().join("lab"), regions(options), PROGRAM.as_ref(), |_| {})
+        Lab::create(&directory.path().join("lab"), regions(options), program.as_ref(), |_| {})
             .unwrap();
     lab.create_link().await.unwrap();
     let identity = lab.identity("operator");
@@ -72,7 +73,7 @@ async fn run(regions: fn(Options) -> Options) {
             .unwrap()
     };
     let quorate = |words: &str| {
-        output(Command::new(PROGRAM).args(words.split(' ')).env("QUORATE_IDENTITY", &identity))
+        output(Command::new(&program).args(words.split(' ')).env("QUORATE_IDENTITY", &identity))
     };
     let others = lab.others();
     let all = Vec::from_iter(others.iter().chain([&lab]));

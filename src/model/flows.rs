@@ -162,6 +162,7 @@ impl Survey<'_> {
             );
             unknown.remove(&sender);
         }
+        unknown.retain(|name| ![Sender::JOINING, Sender::REBUILDING].contains(&name.as_str()));
         unknown.extend(cluster.receivers.keys().cloned());
         let receiver = |name: &String| {
             Flow::new(

@@ -252,6 +252,13 @@ pub struct Sender {
     pub(crate) is_encrypted: Option<bool>,
 }
 
+impl Sender {
+    /// The name of a node's standby until its WAL has been compared.
+    pub(crate) const JOINING: &str = "quorate-joining";
+    /// The name of a node's clone or rewind.
+    pub(crate) const REBUILDING: &str = "quorate-rebuild";
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,7 +39,7 @@ const START_MAX: Span = Span::secs(2);
 /// PostgreSQL accepts a diverged standby as long as the requested segment starts before the point
 /// of divergence. Under a member's name, its flush position would then acknowledge commits
 /// (`StartReplication`, `SyncRepReleaseWaiters`).
-const JOINING: &str = "quorate-joining";
+const JOINING: &str = crate::model::readiness::Sender::JOINING;
 
 /// Time for a WAL receiver to reconnect under its new name, unless replay is blocked.
 const RENAMED_MAX: Span = Span::secs(1);

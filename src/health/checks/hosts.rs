@@ -223,7 +223,11 @@ fn expiring<'a>(
 ) -> Option<Finding> {
     let first = all.filter(|one| certificates::is_ending(one)).min_by_key(|one| one.until)?;
     let ends = first.ends(whose);
-    let detail = Amiss::Certificate { whose: whose.into(), certificate: first.clone() };
+    // The engine's sentence is for files that their owner replaces.
+    let detail = match first.what.as_str() {
+        "own" => ends.clone(),
+        _ => Amiss::Certificate { whose: whose.into(), certificate: first.clone() }.to_string(),
+    };
     Some(Code::CertificateExpiring.about(subject).saying(ends).detailed(detail))
 }
 

@@ -286,7 +286,7 @@ codes! {
     BackupUnknown "backup_unknown" Backups =>
         warning("no agent has read the backup repository lately", "check pgBackRest on the primary if this lasts").unknown(),
     ArchiveEndUnknown "archive_end_unknown" Backups =>
-        warning("it is not known how far the WAL is archived", "run SELECT pg_switch_wal() on the primary, and set archive_timeout").unknown().after(300),
+        warning("it is not known how far the WAL is archived", "run SELECT pg_switch_wal() on the primary").unknown().after(300),
     SlotLost "slot_lost" Slots => warning("a slot on {} has lost its WAL", "reinitialise its consumer, and drop the slot"),
     SlotAbandoned "slot_abandoned" Slots =>
         warning("an inactive slot retains WAL on {}", "start its consumer, or drop the slot").after(60),

@@ -44,7 +44,7 @@ impl Needs {
             |all: Vec<String>| String::from_iter(all.iter().map(|line| format!("\n  {line},")));
         format!(
             "# What the server needs of a new host. Edit it if this host is to differ.\n\
-             locales: [{}]\nfiles: {{{}\n  }}\ndirectories: [{}]\ntablespaces: {{{}}}\nwal_dir: {}\ndata_mib: {}\n",
+             locales: [{}]\nfiles: {{{}\n  }}\ndirectories: [{}]\ntablespaces: {{{}}}\n{}data_mib: {}\n",
             joined(self.locales.iter().map(|name| quoted(name)), ", "),
             lines(
                 self.files
@@ -57,7 +57,7 @@ impl Needs {
                 self.tablespaces.iter().map(|(own, size)| format!("{}: {size}", path(own))),
                 ", "
             ),
-            self.wal_dir.as_ref().map_or("null".into(), path),
+            String::from_iter(self.wal_dir.iter().map(|own| format!("wal_dir: {}\n", path(own)))),
             self.data_mib
         )
     }
@@ -162,10 +162,9 @@ mod tests {
             data_mib: 1 << 40,
         };
         for written in [&needs, &Needs::default()] {
-            assert_eq!(
-                crate::config::parse::<Needs>(FILE.as_ref(), &written.text()).unwrap(),
-                *written
-            );
+            let read = || crate::config::parse::<Needs>(FILE.as_ref(), &written.text()).unwrap();
+            let (read, warnings) = crate::config::Problem::warnings_of(read);
+            assert_eq!((&read, warnings.len()), (written, 0));
         }
         let user = Account::named(&rustix::process::geteuid().as_raw().to_string()).unwrap();
         assert_eq!(needs.lacking(&user, &path("data"), "C\nde_DE").len(), 7);

@@ -30,17 +30,20 @@ async fn leads(plane: &Client) -> Result<bool, String> {
 }
 
 pub(super) async fn check(config: &AgentConfig) -> Finding {
-    let Some(addresses) = &config.plane else { return judge(&[]) };
+    let Some(addresses) = &config.plane else { return judge(&[], 0) };
+    let members = config.cluster.plane_nodes().count();
     match Client::new(addresses, "plane", &config.tls.in_use(&config.state_dir)) {
-        Ok(client) => {
-            judge(&join_all(client.about(Some(&"?".into())).each().iter().map(leads)).await)
-        }
-        Err(why) => judge(&[Err(why.to_string())]),
+        Ok(client) => judge(
+            &join_all(client.about(Some(&"?".into())).each().iter().map(leads)).await,
+            members,
+        ),
+        Err(why) => judge(&[Err(why.to_string())], members),
     }
 }
 
 /// One plane is a supported setup, so it is explained and is not a warning.
-fn judge(answers: &[Result<bool, String>]) -> Finding {
+/// `members` counts those of their own etcd.
+fn judge(answers: &[Result<bool, String>], members: usize) -> Finding {
     let finding = |found: &str| Finding::new("control plane", "planes", found);
     let problems = Vec::from_iter(answers.iter().filter_map(|answer| answer.clone().err()));
     match answers.len() {
@@ -52,6 +55,12 @@ fn judge(answers: &[Result<bool, String>]) -> Finding {
             "one: while it is down the primary keeps serving, but nothing fails over and no plan can \
              be approved; see docs/operate/planes.md",
         ),
+        2 if members == 2 && problems.is_empty() => {
+            finding("2: the loss of either host stops both").but(
+                Verdict::Mind,
+                "etcd needs three members; hint: quorate node enrol --with-plane".to_owned(),
+            )
+        }
         count if problems.is_empty() => {
             finding(&format!("{count}: another takes over if the leader fails"))
         }
@@ -68,7 +77,8 @@ mod tests {
     fn the_planes_pass_only_if_all_answer_and_one_leads() {
         let down = || Err("etcd has no quorum".to_owned());
         let verdicts = [[Ok(true), Ok(false)], [Ok(true), down()], [down(), Ok(false)]]
-            .map(|answers| judge(&answers).verdict);
+            .map(|answers| judge(&answers, 0).verdict);
         assert_eq!(verdicts, [Verdict::Right, Verdict::Mind, Verdict::Wrong]);
+        assert_eq!(judge(&[Ok(true), Ok(false)], 2).verdict, Verdict::Mind);
     }
 }

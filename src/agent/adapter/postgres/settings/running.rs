@@ -16,6 +16,10 @@ const READ_MAX: Duration = Duration::from_secs(3);
 /// `reset_val` is a value before this session's own options changed it.
 const QUERY: &str = "SELECT name::text, coalesce(reset_val, '') || coalesce(' ' || unit, '') AS value, \
     vartype, source FROM pg_catalog.pg_settings";
+/// The agent raises the running value by the number of nodes at the server's start, so that differs by design.
+const CONFIGURED_SLOTS: &str = "SELECT coalesce((SELECT setting FROM pg_catalog.pg_file_settings f \
+    WHERE lower(f.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val) \
+    FROM pg_catalog.pg_settings s WHERE name = 'max_replication_slots'";
 const HBA: &str = "SELECT type, database, user_name, auth_method, address, netmask, \
     (SELECT substr(o, 5) FROM unnest(options) o WHERE o LIKE 'map=%') AS map \
     FROM pg_catalog.pg_hba_file_rules WHERE error IS NULL AND address IS NOT NULL LIMIT 2000";
@@ -74,6 +78,8 @@ async fn of_server(
 ) -> Result<(BTreeMap<String, Setting>, Option<Vec<HbaRule>>), String> {
     let session = Session::connect(postgres).await.map_err(|error| error.to_string())?;
     let mut section = values(&session).await.map_err(|error| error.to_string())?;
+    let configured = session.values(CONFIGURED_SLOTS).await.map_err(|error| error.to_string())?;
+    section.insert("max_replication_slots".into(), Setting::Text(configured.concat()));
     let version = match section.get("server_version_num") {
         Some(Setting::Text(number)) => number.parse::<u32>().ok(),
         _ => None,

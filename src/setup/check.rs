@@ -232,6 +232,11 @@ fn check_certificate(
         Credentials::read(tls).map_err(|e| Problem::file(Path::new(&e.file), e.why))?;
     let credentials = credentials.pinned(pins);
     let now = crate::os::wall();
+    // The directory from `init` keeps the first certificates of hosts that have renewed theirs.
+    let marker = format!("authority/issued/{}.replaced", credentials.serial());
+    if config::whole(&tls.cert).ancestors().any(|above| above.join(&marker).exists()) {
+        return Ok(());
+    }
     let expired = credentials.certificates(now).into_iter().find(|found| found.until <= now);
     let expired = expired
         .map(|found| format!("{} certificate expired at {}", found.what, found.until.rfc3339()));

@@ -38,6 +38,29 @@ fn changed_text<'a>(old: &'a Value, new: &'a Value) -> Option<(&'a str, &'a str)
     }
 }
 
+/// Each way to put a changed list of words in the place of a list in flow style.
+fn relisted(text: &str, old: &Value, new: &Value) -> Vec<String> {
+    match old {
+        Value::Array(items) if items.iter().all(Value::is_string) && old != new => {
+            let spans = text
+                .match_indices('[')
+                .filter_map(|(at, _)| Some((at, at + text[at..].find(']')?)));
+            spans
+                .map(|(open, close)| [&text[..open], &flow(new), &text[close + 1..]].concat())
+                .collect()
+        }
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .flat_map(|(index, item)| relisted(text, item, &new[index]))
+            .collect(),
+        Value::Object(keys) => {
+            keys.iter().flat_map(|(key, own)| relisted(text, own, &new[key])).collect()
+        }
+        _ => vec![],
+    }
+}
+
 /// The text after `change` has altered the list or map under `key`. Each way to write that is read back,
 /// and the smallest that gives exactly the wanted document is taken.
 pub(crate) fn edited(
@@ -76,11 +99,26 @@ pub(crate) fn edited(
         &lines[start..end],
         entries(new).into_iter().filter(|line| !known.contains(line)).collect(),
     );
-    let mut ways = swapped.chain([appended, spliced(&[&format!("{key}:")], entries(new))]);
-    ways.find(|text| config::parse::<Value>(path, text).is_ok_and(|read| read == wanted))
-        .ok_or_else(|| {
-            SetupError::file(path, format!("cannot be edited; set {key}: {}", flow(new)))
-        })
+    // Without one entry and the lines that are indented below it.
+    let depth = |at: usize| lines[at].len() - lines[at].trim_start().len();
+    let shortened = below.iter().filter(|at| depth(**at) == indent).map(|first| {
+        let own = below.iter().filter(|at| *at > first).take_while(|at| depth(**at) > indent);
+        spliced(
+            &[&lines[start..*first], &lines[own.last().unwrap_or(first) + 1..end]].concat(),
+            vec![],
+        )
+    });
+    let rewritten = spliced(&[&format!("{key}:")], entries(new));
+    let mut ways = swapped
+        .chain([appended])
+        .chain(shortened)
+        .chain(relisted(text, old, new))
+        .chain([rewritten]);
+    // The warnings about a way that is not taken would mislead.
+    let read = |text: &str| config::Problem::warnings_of(|| config::parse::<Value>(path, text)).0;
+    ways.find(|text| read(text).is_ok_and(|read| read == wanted)).ok_or_else(|| {
+        SetupError::file(path, format!("cannot be edited; set {key}: {}", flow(new)))
+    })
 }
 
 /// Adds an item to a list, unless it is there. As everywhere, a single word counts as a list of one.
@@ -119,5 +157,15 @@ mod tests {
         let moved =
             edited("f".as_ref(), "a: [{id: db, host: db}]", "a", |a| a[0]["host"] = "h".into());
         assert_eq!(moved.unwrap(), "a: [{id: db, host: h}]");
+        let text = "a:\n  - id: x # first\n    on: [y]\n  - id: y\n    on: [x, y] # both\n";
+        let after = |change: fn(&mut Value)| edited("f".as_ref(), text, "a", change).unwrap();
+        assert_eq!(
+            after(|a| _ = a.as_array_mut().unwrap().pop()),
+            "a:\n  - id: x # first\n    on: [y]\n"
+        );
+        assert_eq!(
+            after(|a| a[1]["on"] = ["x"].as_slice().into()),
+            text.replace("[x, y]", "[\"x\"]")
+        );
     }
 }

@@ -9,10 +9,10 @@ use std::str::FromStr;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::layout::{Layout, REDIS_PASSWORD, SENTINEL_PASSWORD};
-use super::pki::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Enrolment, Kind, record_of};
+use super::pki::{CERTIFICATE_DAYS, Enrolment, Kind, record_of};
 use super::planes::{self, NodePlane};
 use super::server::ServerPaths;
-use super::{Authority, FileSet, SetupError};
+use super::{FileSet, SetupError};
 use crate::config;
 use crate::model::DatabaseKind;
 use crate::model::supervised::Tool;
@@ -429,8 +429,7 @@ impl Deployment {
         {
             return Err(SetupError::Invalid("several planes need --etcd".into()));
         }
-        let name = format!("quorate authority of {}", self.cluster);
-        let authority = Authority::new(&name, Some(AUTHORITY_DAYS))?;
+        let authority = super::pki::new_authority(&self.cluster)?;
         let planes = self.plane_addresses();
         let agents = self.agent_addresses()?.join("\n  ");
         let addresses = format!(

@@ -32,6 +32,12 @@ pub const AUTHORITY_DAYS: u32 = 3_650;
 /// The default validity of a certificate.
 pub const CERTIFICATE_DAYS: u32 = 365;
 
+/// A revocation list is matched to its authority by name, so an authority that replaces another needs a new one.
+pub(super) fn new_authority(owner: &str) -> Result<Authority, SetupError> {
+    let name = format!("quorate authority {} of {owner}", &super::bundle::password()?[..6]);
+    Ok(Authority::new(&name, Some(AUTHORITY_DAYS))?)
+}
+
 /// The kind of an identity, which decides its files and its roles in the allowlist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {

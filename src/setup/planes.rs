@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use super::deployment::{Address, plane_yaml, quoted};
-use super::pki::{AUTHORITY_DAYS, CERTIFICATE_DAYS};
+use super::pki::CERTIFICATE_DAYS;
 use super::{Authority, Deployment, FileSet, SetupError, bundle};
 use crate::config::member::FILE;
 use crate::config::read_text;
@@ -93,7 +93,7 @@ impl Deployment {
 
 /// A new authority for etcd, with its files below the cluster's authority.
 pub(super) fn new_authority(files: &mut FileSet, home: &Path) -> Result<Authority, SetupError> {
-    let authority = Authority::new("quorate authority of etcd", Some(AUTHORITY_DAYS))?;
+    let authority = super::pki::new_authority(ETCD)?;
     files.add(home.join(ETCD).join("ca.pem"), authority.pem());
     files.add_secret(home.join(ETCD).join("ca.key"), authority.key_pem());
     Ok(authority)

@@ -9,10 +9,13 @@ use std::path::Path;
 use super::Problem;
 use super::agent::PostgresConfig;
 use super::problem::Spanned;
+use crate::model::route::{Method, Route};
 use crate::model::topology::{Cluster, Node, Role};
 
 /// The role that `quorate install` creates for the test writes of routes.
 pub(crate) const ROUTE_USER: &str = "quorate_route";
+/// The role with which a PgBouncer from `quorate init` looks up its clients' passwords.
+pub(crate) const POOLER_USER: &str = "quorate_pooler";
 const BEGIN: &str = "# BEGIN quorate";
 const END: &str = "# END quorate";
 const METHODS: [&str; 4] = ["scram-sha-256", "md5", "cert", "reject"];
@@ -159,24 +162,49 @@ pub(crate) fn lines(
         cluster.routes.iter().any(|route| route.client.user.as_deref() == Some(ROUTE_USER));
     let route =
         |address: &str| has_route.then(|| format!("host all {ROUTE_USER} {address} scram-sha-256"));
-    let mut lines = vec![];
-    for node in &cluster.nodes {
+    let for_node = |node: &Node, what: &str, rules: &dyn Fn(&str) -> Vec<String>| {
         let addresses = addresses(node);
-        let label = format!(" # node {}", node.node_id);
+        let label = format!(" # {what} {}", node.node_id);
         if addresses.is_empty() {
             let block = file.lines().skip_while(|line| !line.starts_with(BEGIN));
             let block = block.take_while(|line| !line.starts_with(END));
-            lines.extend(block.filter(|line| line.ends_with(&label)).map(String::from));
+            return Vec::from_iter(block.filter(|line| line.ends_with(&label)).map(String::from));
         }
-        for address in addresses {
-            let address = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
+        let network = |one: &IpAddr| format!("{one}/{}", if one.is_ipv4() { 32 } else { 128 });
+        addresses.iter().flat_map(|one| rules(&network(one))).map(|line| line + &label).collect()
+    };
+    let mut lines = vec![];
+    for node in &cluster.nodes {
+        lines.extend(for_node(node, "node", &|address| {
             let peer = (node.role != Role::Witness)
                 .then(|| format!("{kind} all,replication \"{user}\" {address} {method}"));
-            lines.extend(peer.into_iter().chain(route(&address)).map(|line| line + &label));
-        }
+            peer.into_iter().chain(route(address)).collect()
+        }));
     }
     // A connection to the virtual IP comes from that address.
-    lines.into_iter().chain(route("samehost")).chain(cluster.pg_hba.iter().cloned()).collect()
+    lines.extend(route("samehost"));
+    lines.extend(cluster.pg_hba.iter().cloned());
+    // These come last, so that a declared rule can reject a user.
+    for node in &cluster.nodes {
+        let own = cluster.routes.iter().filter(|route| route.nodes.contains(&node.node_id));
+        let names = own.flat_map(looked_up_databases).map(|name| format!("\"{name}\""));
+        let names = Vec::from_iter(names.filter(|name| is_name(name))).join(",");
+        if !names.is_empty() {
+            let rule = |address: &str| vec![format!("host {names} all {address} md5")];
+            lines.extend(for_node(node, "PgBouncer on", &rule));
+        }
+    }
+    lines
+}
+
+/// The databases in which a route's PgBouncer looks up passwords as [`POOLER_USER`].
+pub(crate) fn looked_up_databases(route: &Route) -> Vec<&str> {
+    let Method::Pgbouncer(pooler) = &route.method else { return vec![] };
+    let found = pooler.databases.iter().filter_map(|(name, settings)| {
+        let value = |key| settings.split_whitespace().find_map(|word| word.strip_prefix(key));
+        (value("auth_user=")? == POOLER_USER).then(|| value("dbname=").unwrap_or(name))
+    });
+    found.collect()
 }
 
 /// The file with these lines as its block. Everything else is kept byte for byte.

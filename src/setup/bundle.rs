@@ -10,6 +10,7 @@ use crate::model::conf::text_of;
 pub(crate) const PEER_USER: &str = "quorate_replication";
 pub(crate) const PEER_PASSFILE: &str = "agent/replication.pgpass";
 pub(crate) const ROUTE_PASSWORD: &str = "agent/route.password";
+pub(crate) const POOLER_PASSWORD: &str = "agent/pooler.password";
 /// The configuration of an existing server, as far as a clone would not bring it along.
 pub(crate) const SERVER: &str = "server";
 pub(crate) const POSTGRES: &str = "server/postgresql";
@@ -113,11 +114,16 @@ pub(crate) fn server_files(
     found
 }
 
-fn password() -> Result<String, SetupError> {
+pub(crate) fn password() -> Result<String, SetupError> {
     let mut bytes = [0; 24];
     getrandom::fill(&mut bytes)
         .map_err(|why| SetupError::Invalid(format!("cannot generate a password: {why}")))?;
     Ok(hex::encode(bytes))
+}
+
+/// The contents of a [`PEER_PASSFILE`] with a new password.
+pub(crate) fn new_passfile() -> Result<String, SetupError> {
+    Ok(format!("*:*:*:{PEER_USER}:{}\n", password()?))
 }
 
 /// Adds the generated passwords, and the configuration of the servers on this host.
@@ -128,14 +134,14 @@ pub(super) fn add(deployment: &Deployment, files: &mut FileSet) -> Result<(), Se
     let postgres = first.server.as_ref().and_then(|server| server.config_file.as_deref());
     let redis = deployment.layout.node(&first.name).redis.and_then(|server| server.config_file);
     let copies = server_files(postgres, redis.as_deref());
-    let peer = password()?;
+    let peer = new_passfile()?;
     let route = password()?;
     for (node, directory) in deployment.nodes.iter().zip(deployment.node_directories()) {
         if first.server.is_some() {
             files.add_secret(directory.join(ROUTE_PASSWORD), format!("{route}\n"));
         }
         if node.server.is_some() && deployment.passfile.is_none() {
-            files.add_secret(directory.join(PEER_PASSFILE), format!("*:*:*:{PEER_USER}:{peer}\n"));
+            files.add_secret(directory.join(PEER_PASSFILE), &peer);
         }
         for (name, text) in copies.iter().filter(|_| deployment.has_data(node)) {
             files.add_secret(directory.join(name), text);

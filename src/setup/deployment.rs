@@ -201,6 +201,7 @@ impl Deployment {
 
     fn check(&self) -> Result<(), SetupError> {
         self.check_regions().map_err(SetupError::Invalid)?;
+        self.layout.production.check(self).map_err(SetupError::Invalid)?;
         let invalid = |why: String| Err(SetupError::Invalid(why));
         let planes =
             BTreeSet::from_iter(self.planes().map(|(_, address, port)| address.with_port(port)));
@@ -310,7 +311,7 @@ impl Deployment {
             }
             text += &self.layout.node(&node.name).cluster_lines();
         }
-        text
+        text + &self.layout.production.cluster_lines(self)
     }
 
     fn agent_yaml(&self, node: &Member, port: u16) -> String {
@@ -414,6 +415,7 @@ impl Deployment {
                 &enrol(files, records, enrolment, &host.join("agent"), (&node.name, Kind::Node))?;
         }
         super::bundle::add(self, files)?;
+        self.layout.production.add(self, files)?;
         let allowlist = format!("# The same file on every host.\nidentities:\n{entries}");
         Ok([("cluster.yaml", cluster), ("policy.yaml", policy), ("allowlist.yaml", allowlist)])
     }

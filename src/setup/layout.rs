@@ -32,6 +32,7 @@ pub struct Layout {
     pub(crate) etcd: Vec<String>,
     /// The contents of etcd's TLS files, by their keys in `plane.yaml`.
     pub(crate) etcd_files: BTreeMap<&'static str, String>,
+    pub(crate) production: super::production::Production,
 }
 
 #[derive(Clone, Debug, Default)]

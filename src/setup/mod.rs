@@ -19,6 +19,7 @@ pub(crate) mod needs;
 pub(crate) mod newcomer;
 pub mod pki;
 pub(crate) mod planes;
+pub(crate) mod production;
 mod renewal;
 pub mod server;
 

@@ -2,6 +2,7 @@
 
 mod layout;
 pub(super) mod next_steps;
+mod production;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -77,6 +78,8 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "PORT", default_value_t = 7420)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     agent_port: u16,
+    #[command(flatten)]
+    production: production::ProductionArguments,
     #[command(flatten)]
     layout: layout::LayoutArguments,
 }
@@ -176,6 +179,7 @@ impl Arguments {
         let last = Address { port: None, ..nodes[nodes.len() - 1].address.clone() };
         let operators = self.user.into_iter().map(|name| (name, Kind::Operator));
         let auditors = self.auditor.into_iter().map(|name| (name, Kind::Auditor));
+        layout.production = self.production.production()?;
         layout.more_planes = self.plane.iter().skip(1).cloned().collect();
         let mut deployment = Deployment {
             layout,

@@ -10,7 +10,7 @@ use crate::setup::deployment::Member;
 use crate::setup::installation::Installation;
 
 /// A path as one word for a shell.
-fn word(path: &Path) -> String {
+pub(in crate::cli) fn word(path: &Path) -> String {
     let text = path.to_string_lossy();
     match text.chars().all(|c| c.is_alphanumeric() || "/._-@".contains(c)) {
         true => text.into_owned(),
@@ -79,9 +79,17 @@ impl NextSteps<'_> {
         let joining = base.map(|base| self.joining(base)).unwrap_or_default();
         let steps =
             if deployment.is_local() { self.on_this_machine() } else { self.on_several_hosts() };
+        let identity = self.identity();
+        let backup = match deployment.layout.production.backups {
+            Some(_) => {
+                format!("Make the first backup:\n  quorate backup run --type full {identity}\n")
+            }
+            None => String::new(),
+        };
         format!(
-            "{text}\n{joining}{steps}\nOpen the console:\n  quorate console {}",
-            self.identity()
+            "{text}\nBack up {}, and keep it private. Renewals and new hosts need its keys.\n\n\
+             {joining}{steps}\n{backup}Open the console:\n  quorate console {identity}",
+            out.display()
         )
     }
 
@@ -181,6 +189,10 @@ impl NextSteps<'_> {
         let mut text = String::from("As root, on the primary's host last:\n");
         if deployment.has_own_etcd() {
             text += "  apt install etcd-server    # on each host with a plane\n";
+        }
+        let packages = deployment.layout.production.packages().join(" ");
+        if !packages.is_empty() {
+            let _ = writeln!(text, "  apt install {packages}    # on each host with a database");
         }
         text.extend(hosts.iter().map(|(host, directories)| install_commands(host, directories)));
         if deployment.layout.source.is_some() {

@@ -97,7 +97,7 @@ async fn as_agent(node: &Node, config: &AgentConfig) -> Result<Outcome> {
         return Ok(Outcome::NotDone);
     }
     if let Some(postgres) = &config.postgres {
-        super::postgres::create_roles(node, postgres).await?;
+        super::postgres::roles(node, postgres).create().await?;
     }
     if let Some(manager) = other_manager(config).await.filter(|_| node.stage == Stage::New) {
         say!(

@@ -11,6 +11,7 @@ mod node;
 mod plan;
 mod postgres;
 mod redis;
+mod roles;
 mod routes;
 mod services;
 

@@ -3,24 +3,22 @@
 use std::path::Path;
 
 use color_eyre::Result;
-use color_eyre::eyre::eyre;
-use secrecy::ExposeSecret as _;
 
 use super::node::{Node, Stage};
 use super::plan::{Access, Plan};
+use super::roles::Roles;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{Programs, STANDBY_SIGNAL, files, passfile};
 use crate::cli::adopt::differences;
-use crate::cli::output::say;
 use crate::cli::{doctor, host};
 use crate::config::agent::PostgresConfig;
-use crate::config::hba::ROUTE_USER;
-use crate::model::link::sql::{identifier, literal};
-use crate::model::route::{Login, Method};
+use crate::model::link::sql::literal;
+use crate::model::route::Method;
 use crate::model::text::counted;
 use crate::model::topology::Role;
 use crate::os;
 use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
+use crate::setup::production::BACKUP_CONFIG;
 
 pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     let Some(postgres) = &node.config.postgres else { return Ok(()) };
@@ -178,6 +176,7 @@ fn settings(
     }
     if let Some(backup) = &node.declared.backup {
         super::routes::require("pgbackrest", "pgbackrest", plan);
+        backup.config.iter().for_each(|file| check_repository(node, file, plan));
         let word = |path: &Path| shell_words::quote(&path.to_string_lossy()).replace('%', "%%");
         let config = backup.config.as_ref().map(|file| format!(" --config={}", word(file)));
         let tool = format!(
@@ -229,6 +228,31 @@ fn settings(
     }
 }
 
+/// Checks the directory that `init --backup-repository` has named.
+fn check_repository(node: &Node, config: &Path, plan: &mut Plan) {
+    let source = node.source_of(config);
+    let is_new = source != config && config.ends_with(BACKUP_CONFIG);
+    let text = bundle::read(&source).ok().filter(|_| is_new).unwrap_or_default();
+    let value = |key| text.lines().find_map(|line| line.strip_prefix(key));
+    let is_remote = text.contains("repo1-type") || text.contains("repo1-host");
+    let Some(directory) = value("repo1-path=").filter(|_| !is_remote) else { return };
+    let user = &node.user.name;
+    let real = crate::config::real(directory.as_ref());
+    let is_mounted =
+        |path: &Path| path.parent().is_some() && os::sys::is_mount_root(path) != Some(false);
+    if !super::routes::can_write(node, &real).unwrap_or(false) {
+        plan.obstacles.push(format!(
+            "{user} cannot write to the backup repository {directory}. Hint: mount the shared file \
+             system there, and give the directory to {user}"
+        ));
+    } else if !real.ancestors().any(is_mounted) {
+        plan.announced.push(format!(
+            "WARNING: back up to {directory}, which is on this host's root file system; the other \
+             hosts have to mount it from here"
+        ));
+    }
+}
+
 /// Whether the servers log in to each other with the generated password.
 pub(super) fn has_own_role(node: &Node, postgres: &PostgresConfig) -> bool {
     postgres.peer_user() == PEER_USER
@@ -238,28 +262,10 @@ pub(super) fn has_own_role(node: &Node, postgres: &PostgresConfig) -> bool {
             && node.directory.join(PEER_PASSFILE).exists()
 }
 
-fn route_login(node: &Node) -> Option<&Login> {
-    node.declared
-        .routes
-        .iter()
-        .map(|route| &route.client)
-        .find(|login| login.user.as_deref() == Some(ROUTE_USER))
-}
-
-/// The roles that are needed and do not exist; `None` on a standby.
-async fn missing_roles(
-    node: &Node,
-    postgres: &PostgresConfig,
-    session: &Session,
-) -> Result<Option<Vec<&'static str>>> {
-    let needed = [
-        (node.is_founder() && has_own_role(node, postgres)).then_some(PEER_USER),
-        route_login(node).map(|_| ROUTE_USER),
-    ];
-    let roles =
-        session.values("SELECT rolname FROM pg_roles WHERE NOT pg_is_in_recovery()").await?;
-    let missing = needed.into_iter().flatten().filter(|name| roles.iter().all(|role| role != name));
-    Ok((!roles.is_empty()).then(|| missing.collect()))
+/// The roles that the primary needs for this installation.
+pub(super) fn roles<'a>(node: &'a Node, postgres: &'a PostgresConfig) -> Roles<'a> {
+    let has_peer = node.is_founder() && has_own_role(node, postgres);
+    Roles { cluster: &node.declared, postgres, has_peer }
 }
 
 fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {
@@ -278,16 +284,8 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
     if has_own_role(node, &postgres) {
         postgres.replication_user = Some(PEER_USER.into());
     }
-    let roles = node
-        .act(async || missing_roles(node, &postgres, &Session::connect(&postgres).await?).await)?;
-    for role in roles.iter().flatten().flatten() {
-        plan.announced.push(match *role {
-            PEER_USER => {
-                format!("create the superuser {role}, for connections between the servers")
-            }
-            _ => format!("create the role {role}, for test writes through the routes"),
-        });
-    }
+    let roles = node.act(async || roles(node, &postgres).missing().await)?;
+    plan.announced.extend(roles.iter().flatten().flatten().map(ToString::to_string));
     match roles {
         _ if !node.is_founder() => {}
         Err(why) => plan.obstacles.push(format!(
@@ -306,31 +304,6 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
                     .map(|tables| format!("WARNING: {tables}")),
             );
         }
-    }
-    Ok(())
-}
-
-/// On the primary, creates the roles that are missing. One that exists is never changed.
-pub(super) async fn create_roles(node: &Node, postgres: &PostgresConfig) -> Result<()> {
-    let Ok(session) = Session::connect(postgres).await else { return Ok(()) };
-    for role in missing_roles(node, postgres, &session).await?.into_iter().flatten() {
-        let (rights, password) = match route_login(node).filter(|_| role == ROUTE_USER) {
-            Some(login) => {
-                let password = crate::wire::outbound::password(login).map_err(|why| eyre!(why))?;
-                ("LOGIN", password.map(|password| password.expose_secret().to_owned()))
-            }
-            None => ("LOGIN SUPERUSER REPLICATION", passfile::password(postgres, role)),
-        };
-        // The server, and so its log, never sees the password itself.
-        let password = password.ok_or_else(|| eyre!("no file has a password for {role}"))?;
-        let hash = literal(&postgres_protocol::password::scram_sha_256(password.as_bytes()));
-        session
-            .execute_unbounded(&format!(
-                "CREATE ROLE {} {rights} PASSWORD {hash}",
-                identifier(role)
-            ))
-            .await?;
-        say!("Created the role {role}.");
     }
     Ok(())
 }

@@ -7,13 +7,16 @@ use secrecy::ExposeSecret as _;
 
 use super::node::Node;
 use super::plan::{self, Access, Plan, systemctl};
+use super::roles;
 use crate::agent::routing::virtual_ip;
+use crate::config::hba::looked_up_databases;
 use crate::model::link::sql::identifier;
 use crate::model::route::{Backend, Login, Method, Pooler, VirtualIp};
 use crate::model::topology::Role;
 use crate::model::words::joined;
 
-const PGBOUNCER_INI: &str = "/etc/pgbouncer/pgbouncer.ini";
+pub(super) const PGBOUNCER_INI: &str = "/etc/pgbouncer/pgbouncer.ini";
+const OPEN: &str = "listen_addr = *";
 /// The only directories that root creates for a route. A revision may have named the path, and owning
 /// another one, such as a unit's drop-in directory, could make the agent's user root.
 const AGENT_DIRECTORIES: [&str; 2] = ["/etc/pgbouncer/quorate", "/var/lib/quorate-haproxy"];
@@ -41,9 +44,14 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
         route.nodes.contains(&me.node_id) || route.nodes.is_empty() && can_be_primary
     });
     for route in own {
-        let mut secrets = Vec::from_iter(&route.client.password_file);
+        let lookup =
+            (!looked_up_databases(route).is_empty()).then(|| roles::pooler_login(&route.client));
+        let logins = lookup.iter().chain([&route.client]);
+        let mut secrets = Vec::from_iter(logins.filter_map(|login| login.password_file.as_ref()));
         match &route.method {
-            Method::Pgbouncer(pooler) => pgbouncer(node, pooler, &route.client, plan)?,
+            Method::Pgbouncer(pooler) => {
+                pgbouncer(node, pooler, (&route.client, lookup.as_ref()), plan)?
+            }
             Method::VirtualIp(ip) => sudoers(node, ip, plan)?,
             Method::Haproxy(backend) => haproxy(node, backend, plan)?,
             Method::Dns(name) => {
@@ -68,7 +76,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     Ok(())
 }
 
-fn can_write(node: &Node, path: &Path) -> Result<bool> {
+pub(super) fn can_write(node: &Node, path: &Path) -> Result<bool> {
     Ok(node.user.act(|| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok())?)
 }
 
@@ -201,9 +209,32 @@ impl Ini {
             .filter_map(|(is_missing, section, line)| is_missing.then_some((section, line)))
             .collect()
     }
+
+    /// The lines that open PgBouncer to the databases' users; `None` if its owner admits users in another way.
+    fn lacking_for_lookups(&self) -> Option<Vec<(&'static str, String)>> {
+        let query = self.value("auth_query");
+        let asks_passwords =
+            matches!(self.value("auth_type"), None | Some("md5" | "scram-sha-256"));
+        let is_free = query.map_or(self.value("auth_user").is_none(), |own| own == roles::LOOKUP);
+        // Only the first time, so that the owner can take it back.
+        let opens =
+            query.is_none() && self.value("listen_addr").is_none_or(|own| own == "localhost");
+        let lines = [
+            query.is_none().then(|| format!("auth_query = {}", roles::LOOKUP)),
+            opens.then(|| OPEN.into()),
+        ];
+        (asks_passwords && is_free)
+            .then(|| lines.into_iter().flatten().map(|line| ("pgbouncer", line)).collect())
+    }
 }
 
-fn pgbouncer(node: &Node, pooler: &Pooler, client: &Login, plan: &mut Plan) -> Result<()> {
+/// `lookup` is the login with which it looks up passwords, if the route has one.
+fn pgbouncer(
+    node: &Node,
+    pooler: &Pooler,
+    (client, lookup): (&Login, Option<&Login>),
+    plan: &mut Plan,
+) -> Result<()> {
     require("pgbouncer", "pgbouncer", plan);
     agents_file(node, &pooler.file, plan)?;
     let user = |login: &Login| login.user.clone().unwrap_or("postgres".into());
@@ -219,13 +250,25 @@ fn pgbouncer(node: &Node, pooler: &Pooler, client: &Login, plan: &mut Plan) -> R
     let Some(mut ini) =
         found.filter(|ini| is_plain(ini) && ini.value("listen_port").unwrap_or("6432") == port)
     else {
-        let lines = shown(&Ini(vec![]).lacking(&pooler.file, &admin));
+        let mut lines = Ini(vec![]).lacking(&pooler.file, &admin);
+        lines.extend(lookup.map(|_| ("pgbouncer", format!("auth_query = {}", roles::LOOKUP))));
+        let lines = shown(&lines);
+        let users = joined([admin].into_iter().chain(lookup.map(user)), " and ");
         plan.remaining.push(format!(
-            "give the PgBouncer at port {port} these lines, and {admin} in its auth_file:\n{lines}"
+            "give the PgBouncer at port {port} these lines, and {users} in its auth_file:\n{lines}"
         ));
         return Ok(());
     };
-    let lacking = ini.lacking(&pooler.file, &admin);
+    let mut lacking = ini.lacking(&pooler.file, &admin);
+    match lookup.map_or(Some(vec![]), |_| ini.lacking_for_lookups()) {
+        Some(lines) => lacking.extend(lines),
+        None => plan.remaining.push(format!(
+            "{PGBOUNCER_INI} admits users in its own way; remove auth_user from the route in cluster.yaml, or set:\n\
+             auth_query = {}",
+            roles::LOOKUP
+        )),
+    }
+    let restarts = lacking.iter().any(|(_, line)| line == OPEN);
     if !lacking.is_empty() {
         lacking.iter().for_each(|(section, line)| ini.add(section, line));
         let text = format!("add to {PGBOUNCER_INI}, and reload PgBouncer:\n{}", shown(&lacking));
@@ -247,7 +290,7 @@ fn pgbouncer(node: &Node, pooler: &Pooler, client: &Login, plan: &mut Plan) -> R
         }
         Some(file) => {
             let mut users = plan::read(file)?.unwrap_or_default();
-            for login in [client, &pooler.admin] {
+            for login in [client, &pooler.admin].into_iter().chain(lookup) {
                 let password = route_password(node, login);
                 let name = identifier(&user(login));
                 if let Some(password) =
@@ -256,15 +299,21 @@ fn pgbouncer(node: &Node, pooler: &Pooler, client: &Login, plan: &mut Plan) -> R
                     users = format!("{name} {}\n{users}", identifier(&password));
                 }
             }
+            let names = joined([admin].into_iter().chain(lookup.map(user)), " and ");
             plan.write(
-                &format!("add {admin} to {}", file.display()),
+                &format!("add {names} to {}", file.display()),
                 file,
                 &users,
                 Access::PUBLIC,
             )?;
         }
     }
-    if systemctl(&["is-active", "pgbouncer"]).is_ok() {
+    if restarts {
+        plan.systemctl(
+            "restart PgBouncer, so that it listens on the network",
+            &["restart", "pgbouncer"],
+        );
+    } else if systemctl(&["is-active", "pgbouncer"]).is_ok() {
         plan.systemctl("", &["reload", "pgbouncer"]);
     }
     Ok(())
@@ -298,5 +347,22 @@ mod tests {
             .replace("old\n", "old\n%include /q.ini\n")
             .replace("dba\n", "dba\nadmin_users = dba, q\nserver_login_retry = 0.05\n");
         assert_eq!(ini.0.join("\n"), expected);
+    }
+
+    #[test]
+    fn pgbouncer_is_opened_only_with_passwords_and_without_an_owners_lookup() {
+        let added = |lines: &str| {
+            let ini = Ini(format!("[pgbouncer]\n{lines}").lines().map(Into::into).collect());
+            ini.lacking_for_lookups().map(|lines| lines.len())
+        };
+        assert_eq!(added("listen_addr = localhost\nauth_type = md5"), Some(2));
+        assert_eq!(added("listen_addr = 10.0.0.1"), Some(1));
+        assert_eq!(
+            added(&format!("listen_addr = localhost\nauth_query = {}", roles::LOOKUP)),
+            Some(0)
+        );
+        for own in ["auth_type = trust", "auth_user = mine", "auth_query = SELECT 1"] {
+            assert_eq!(added(own), None, "{own}");
+        }
     }
 }

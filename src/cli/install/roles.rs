@@ -1,0 +1,166 @@
+//! The roles that quorate needs on the primary, and the function with which PgBouncer looks up passwords.
+
+use std::fmt;
+use std::path::Path;
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+use secrecy::ExposeSecret as _;
+
+use crate::agent::adapter::postgres::passfile;
+use crate::agent::adapter::postgres::session::Session;
+use crate::cli::host::ETC;
+use crate::cli::output::say;
+use crate::config::agent::PostgresConfig;
+use crate::config::hba::{POOLER_USER, ROUTE_USER, looked_up_databases};
+use crate::model::link::sql::{identifier, literal};
+use crate::model::route::Login;
+use crate::model::topology::Cluster;
+use crate::setup::bundle::{PEER_USER, POOLER_PASSWORD};
+
+/// PgBouncer's `auth_query`.
+pub(super) const LOOKUP: &str = "SELECT * FROM quorate_pooler.login($1)";
+/// It fails if the schema exists, which another user could own.
+const CREATE_LOOKUP: &str = "CREATE SCHEMA quorate_pooler; \
+    CREATE FUNCTION quorate_pooler.login(text) RETURNS TABLE (name text, password text) \
+    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ \
+    SELECT rolname::text, rolpassword FROM pg_authid WHERE rolname = $1 AND rolpassword IS NOT NULL \
+    AND rolcanlogin AND NOT rolsuper AND NOT rolreplication AND coalesce(rolvaliduntil > now(), true) $$; \
+    REVOKE ALL ON FUNCTION quorate_pooler.login FROM PUBLIC; \
+    GRANT USAGE ON SCHEMA quorate_pooler TO quorate_pooler; \
+    GRANT EXECUTE ON FUNCTION quorate_pooler.login TO quorate_pooler";
+const HAS_LOOKUP: &str = "SELECT nspname::text FROM pg_namespace n JOIN pg_roles r ON r.oid = nspowner \
+    WHERE nspname = 'quorate_pooler' AND rolsuper";
+
+/// Something that the primary lacks.
+pub(super) enum Missing {
+    Role(&'static str),
+    /// The lookup function in this database.
+    Lookup(String),
+    /// A pooled database, which is not created.
+    Database(String),
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Role(PEER_USER) => {
+                write!(f, "create the superuser {PEER_USER}, for connections between the servers")
+            }
+            Self::Role(POOLER_USER) => {
+                write!(f, "create the role {POOLER_USER}, with which PgBouncer looks up passwords")
+            }
+            Self::Role(role) => {
+                write!(f, "create the role {role}, for test writes through the routes")
+            }
+            Self::Lookup(name) => {
+                write!(f, "create the schema {POOLER_USER} in {name}, for that lookup")
+            }
+            Self::Database(name) => write!(
+                f,
+                "WARNING: PgBouncer cannot serve {name} until you create that database, and run this \
+                 command again"
+            ),
+        }
+    }
+}
+
+/// A route's login as [`POOLER_USER`].
+pub(super) fn pooler_login(client: &Login) -> Login {
+    let password_file = Some(Path::new(ETC).join(POOLER_PASSWORD));
+    Login { user: Some(POOLER_USER.into()), password_file, ..client.clone() }
+}
+
+/// A password as the server stores it, so that its log never has the password itself.
+pub(super) fn hashed(password: &str) -> String {
+    literal(&postgres_protocol::password::scram_sha_256(password.as_bytes()))
+}
+
+pub(super) struct Roles<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) postgres: &'a PostgresConfig,
+    /// Whether [`PEER_USER`] is among them.
+    pub(super) has_peer: bool,
+}
+
+impl Roles<'_> {
+    fn login(&self, role: &str) -> Option<Login> {
+        let mut routes = self.cluster.routes.iter();
+        match role {
+            POOLER_USER => routes
+                .find(|route| !looked_up_databases(route).is_empty())
+                .map(|route| pooler_login(&route.client)),
+            _ => routes
+                .map(|route| route.client.clone())
+                .find(|own| own.user.as_deref() == Some(role)),
+        }
+    }
+
+    /// `None` on a standby.
+    pub(super) async fn missing(&self) -> Result<Option<Vec<Missing>>> {
+        let session = Session::connect(self.postgres).await?;
+        let roles =
+            session.values("SELECT rolname FROM pg_roles WHERE NOT pg_is_in_recovery()").await?;
+        if roles.is_empty() {
+            return Ok(None);
+        }
+        let of_routes =
+            [ROUTE_USER, POOLER_USER].into_iter().filter(|role| self.login(role).is_some());
+        let needed = self.has_peer.then_some(PEER_USER).into_iter().chain(of_routes);
+        let needed = needed.filter(|name| roles.iter().all(|role| role != name));
+        let mut missing = Vec::from_iter(needed.map(Missing::Role));
+        let databases = session.databases().await?;
+        let pooled = self.cluster.routes.iter().flat_map(looked_up_databases);
+        for name in std::collections::BTreeSet::from_iter(pooled) {
+            if databases.iter().all(|own| own != name) {
+                missing.push(Missing::Database(name.into()));
+            } else if Session::connect_to(self.postgres, name)
+                .await?
+                .values(HAS_LOOKUP)
+                .await?
+                .is_empty()
+            {
+                missing.push(Missing::Lookup(name.into()));
+            }
+        }
+        Ok(Some(missing))
+    }
+
+    /// Creates what a running primary lacks. A role that exists is never changed.
+    pub(super) async fn create(&self) -> Result<()> {
+        let Ok(session) = Session::connect(self.postgres).await else { return Ok(()) };
+        for missing in self.missing().await?.into_iter().flatten() {
+            match missing {
+                Missing::Role(role) => {
+                    session.execute_unbounded(&self.creation_of(role)?).await?;
+                    say!("Created the role {role}.");
+                }
+                Missing::Lookup(name) => {
+                    let grant =
+                        format!("GRANT CONNECT ON DATABASE {} TO {POOLER_USER}", identifier(&name));
+                    let own = Session::connect_to(self.postgres, &name).await?;
+                    own.execute_unbounded(&format!("{CREATE_LOOKUP}; {grant}")).await?;
+                    say!("Created the schema {POOLER_USER} in {name}.");
+                }
+                Missing::Database(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn creation_of(&self, role: &str) -> Result<String> {
+        let no_password = || eyre!("no file has a password for {role}");
+        if role == PEER_USER {
+            let hash = hashed(&passfile::password(self.postgres, role).ok_or_else(no_password)?);
+            // No standby can acknowledge a commit before this role exists.
+            return Ok(format!(
+                "SET LOCAL synchronous_commit = local; \
+                 CREATE ROLE {role} LOGIN SUPERUSER REPLICATION PASSWORD {hash}"
+            ));
+        }
+        let login = self.login(role).ok_or_else(no_password)?;
+        let password = crate::wire::outbound::password(&login).map_err(|why| eyre!(why))?;
+        let hash = hashed(password.ok_or_else(no_password)?.expose_secret());
+        Ok(format!("CREATE ROLE {role} LOGIN PASSWORD {hash}"))
+    }
+}

@@ -1,0 +1,146 @@
+//! The pooler, the virtual IP and the backups of a new cluster.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use chrono::{NaiveTime, Timelike as _};
+
+use super::bundle::{self, POOLER_PASSWORD, ROUTE_PASSWORD};
+use super::deployment::{POSTGRES_PORT, quoted};
+use super::{Deployment, FileSet, SetupError};
+use crate::config::hba::{POOLER_USER, ROUTE_USER};
+use crate::model::words::joined;
+
+/// pgBackRest's configuration. It is quorate's own, so that no file of the host's owner changes.
+pub(crate) const BACKUP_CONFIG: &str = "pgbackrest.conf";
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Production {
+    /// The databases that a PgBouncer on each data node serves.
+    pub(crate) pooled: Vec<String>,
+    /// The address, and its interface.
+    pub(crate) virtual_ip: Option<(Ipv4Addr, String)>,
+    pub(crate) backups: Option<Backups>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Backups {
+    /// The contents of [`BACKUP_CONFIG`].
+    pub(crate) config: String,
+    /// The time of the daily backup, in UTC.
+    pub(crate) at: NaiveTime,
+}
+
+impl Backups {
+    /// The configuration for a directory that all hosts share.
+    pub(crate) fn config_for(repository: &str, days: u16) -> String {
+        format!(
+            "[global]\nrepo1-path={repository}\nrepo1-retention-full-type=time\n\
+             repo1-retention-full={days}\nstart-fast=y\n"
+        )
+    }
+
+    fn schedules(&self) -> String {
+        let time = format!("{} {}", self.at.minute(), self.at.hour());
+        format!(
+            "# The same file beside every plane.yaml.\ntime_zone: UTC\njobs:\n  \
+             - {{name: full-backup, cron: \"{time} * * sun\", run: backup, type: full}}\n  \
+             - {{name: backup, cron: \"{time} * * mon-sat\", run: backup}}\n"
+        )
+    }
+}
+
+impl Production {
+    /// The Debian packages that a data node needs for it.
+    pub(crate) fn packages(&self) -> Vec<&'static str> {
+        let all = [
+            (!self.pooled.is_empty()).then_some("pgbouncer"),
+            self.virtual_ip.as_ref().map(|_| "sudo iputils-arping"),
+            self.backups.as_ref().map(|_| "pgbackrest"),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    pub(super) fn check(&self, deployment: &Deployment) -> Result<(), String> {
+        let is_plain = |name: &&String| {
+            !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
+        };
+        let holder = self.virtual_ip.as_ref().and_then(|(address, _)| {
+            deployment.nodes.iter().find(|node| node.address.host == address.to_string())
+        });
+        let has_postgres = deployment.nodes.iter().any(|node| node.server.is_some());
+        if !self.packages().is_empty() && (deployment.is_local() || !has_postgres) {
+            Err("PgBouncer, a virtual IP and backups need PostgreSQL on separate hosts".into())
+        } else if let Some(name) = self.pooled.iter().find(|name| !is_plain(name)) {
+            Err(format!("--pgbouncer takes names of letters, digits, '_' and '-', not {name:?}"))
+        } else if let Some(node) = holder {
+            Err(format!("--virtual-ip is the address of {}; choose a free one", node.name))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The sections `routes` and `backup` of `cluster.yaml`.
+    pub(super) fn cluster_lines(&self, deployment: &Deployment) -> String {
+        let servers = Vec::from_iter(deployment.nodes.iter().filter(|node| node.server.is_some()));
+        let client = |address: &str| {
+            format!(
+                "client: {{address: \"{address}\", user: {ROUTE_USER}, password_file: {ROUTE_PASSWORD}}}"
+            )
+        };
+        let mut text = String::new();
+        if !self.pooled.is_empty() {
+            let entry = |name: &String| {
+                format!("\n        {}: pool_mode=transaction auth_user={POOLER_USER}", quoted(name))
+            };
+            text += &format!(
+                "  - name: pooler\n    nodes: [{}]\n    {}\n    pgbouncer:\n      \
+                 file: /etc/pgbouncer/quorate/databases.ini\n      databases:{}\n",
+                joined(servers.iter().map(|node| quoted(&node.name)), ", "),
+                client("127.0.0.1:6432"),
+                String::from_iter(self.pooled.iter().map(entry)),
+            );
+        }
+        if let Some((address, interface)) = &self.virtual_ip {
+            let port = servers.first().and_then(|node| node.address.port).unwrap_or(POSTGRES_PORT);
+            text += &format!(
+                "  - name: address\n    {}\n    \
+                 virtual_ip: {{address: {address}, interface: {}, run_with: [sudo, -n]}}\n",
+                client(&format!("{address}:{port}")),
+                quoted(interface),
+            );
+        }
+        if !text.is_empty() {
+            text.insert_str(0, "routes:\n");
+        }
+        if self.backups.is_some() {
+            let stanza = quoted(&deployment.cluster);
+            text += &format!("backup: {{stanza: {stanza}, config: {BACKUP_CONFIG}}}\n");
+        }
+        text
+    }
+
+    /// Adds what the data nodes and the planes need.
+    pub(super) fn add(
+        &self,
+        deployment: &Deployment,
+        files: &mut FileSet,
+    ) -> Result<(), SetupError> {
+        let password = bundle::password()? + "\n";
+        let nodes = deployment.nodes.iter().zip(deployment.node_directories());
+        for (_, directory) in nodes.filter(|(node, _)| node.server.is_some()) {
+            if !self.pooled.is_empty() {
+                files.add_secret(directory.join(POOLER_PASSWORD), &password);
+            }
+            if let Some(backups) = &self.backups {
+                files.add_secret(directory.join(BACKUP_CONFIG), &backups.config);
+            }
+        }
+        if let Some(backups) = &self.backups {
+            for (directory, ..) in deployment.planes() {
+                files.add(Path::new(&directory).join("schedules.yaml"), backups.schedules());
+            }
+        }
+        Ok(())
+    }
+}

@@ -8,6 +8,7 @@
 mod finish;
 pub(super) mod needs;
 mod node;
+mod password;
 mod plan;
 mod postgres;
 mod redis;
@@ -23,7 +24,7 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 
 use self::node::Node;
-use self::plan::Plan;
+use self::plan::{Consent, Plan};
 use super::output::{self, say};
 use super::{Outcome, host};
 use crate::config;
@@ -33,15 +34,21 @@ pub(super) struct Arguments {
     /// The node's directory, the plane's, or both.
     ///
     /// A directory with a new cluster.yaml, such as `shared`, prepares this host for its routes and backups.
-    #[arg(required = true, value_name = "DIR")]
+    #[arg(required_unless_present_any = ["passfile", "roles"], value_name = "DIR")]
     directories: Vec<PathBuf>,
-    /// List the changes without making them.
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not ask. This does not imply --move-data.
-    #[arg(long, short)]
-    yes: bool,
+    /// Change the replication password to that in this .pgpass file, or in standard input for `-`.
+    ///
+    /// Run it on the primary's host first. Nothing restarts.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["directories", "move_data"])]
+    passfile: Option<PathBuf>,
+    /// Only create the roles that a primary lacks, as a container does.
+    #[arg(long, hide = true, exclusive = true)]
+    roles: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Consent to stopping a server that is to become a new standby, and to moving its data aside.
+    ///
+    /// --yes does not imply this.
     #[arg(long)]
     move_data: bool,
 }
@@ -89,12 +96,12 @@ impl Given {
     }
 }
 
-fn refuse(why: &str) -> Outcome {
-    eprintln!("quorate: refused (install): {}", output::text(why));
+fn refuse(command: &str, why: &str) -> Outcome {
+    eprintln!("quorate: refused ({command}): {}", output::text(why));
     Outcome::Refused
 }
 
-fn confirms(question: &str) -> Result<bool> {
+pub(super) fn confirms(question: &str) -> Result<bool> {
     let mut answer = String::new();
     if std::io::stdin().is_terminal() {
         eprint!("{question} [y/N] ");
@@ -103,7 +110,7 @@ fn confirms(question: &str) -> Result<bool> {
     Ok(["y", "yes"].contains(&&*answer.trim().to_lowercase()))
 }
 
-fn list<'a>(heading: &str, items: impl IntoIterator<Item = &'a String>) {
+pub(super) fn list<'a>(heading: &str, items: impl IntoIterator<Item = &'a String>) {
     for (index, item) in items.into_iter().enumerate() {
         if index == 0 {
             say!("{heading}");
@@ -114,22 +121,52 @@ fn list<'a>(heading: &str, items: impl IntoIterator<Item = &'a String>) {
     }
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let given = Given::sort(&arguments.directories)?;
+/// Checks that this host can be changed, and keeps other commands from changing it meanwhile.
+fn lock_host() -> Result<Result<std::fs::File, &'static str>> {
     if !rustix::process::geteuid().is_root() {
-        return Ok(refuse("run this command as root"));
+        return Ok(Err("run this command as root"));
     } else if !Path::new("/run/systemd/system").exists() {
-        return Ok(refuse(
+        return Ok(Err(
             "this host does not run systemd; see \"Installing by hand\" in docs/start/installation.md",
         ));
     }
     let lock = std::fs::File::create("/run/quorate-install.lock")?;
     if lock.try_lock().is_err() {
-        return Ok(refuse("another `quorate install` is running on this host"));
+        return Ok(Err("another `quorate install` is running on this host"));
     }
     // The services' users have to read what is created here, and cannot enter root's home.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     std::env::set_current_dir("/")?;
+    Ok(Ok(lock))
+}
+
+fn create_roles() -> Result<Outcome> {
+    let config = config::AgentConfig::read(Path::new(host::AGENT))?;
+    if let Some(postgres) = &config.postgres {
+        let has_peer = postgres.peer_user() == crate::setup::bundle::PEER_USER;
+        let roles = roles::Roles { cluster: &config.cluster, postgres, has_peer };
+        super::runtime()?.block_on(roles.create())?;
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
+    if arguments.roles {
+        return create_roles();
+    }
+    let given = Given::sort(&arguments.directories)?;
+    let passfile = arguments.passfile.as_deref().map(password::read).transpose()?;
+    let _lock = match lock_host()? {
+        Ok(lock) => lock,
+        Err(why) => return Ok(refuse("install", why)),
+    };
+    if let Some(text) = passfile {
+        let outcome = password::plan(text)?.offer("install", arguments.consent)?;
+        return Ok(outcome.unwrap_or_else(|| {
+            say!("This host has the new password.");
+            Outcome::Done
+        }));
+    }
     let node = Node::inspect(&given)?;
     let mut plan = Plan::default();
     // One part that cannot be planned must not hide the obstacles of the others.
@@ -143,34 +180,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     failures.extend(services::plan(&given, node.as_ref(), &mut plan).err());
     if !plan.obstacles.is_empty() || failures.len() > 1 {
         plan.obstacles.extend(failures.iter().map(|why| format!("{why:#}")));
-        plan.obstacles.iter().for_each(|why| _ = refuse(why));
-        return Ok(Outcome::Refused);
     } else if let Some(failure) = failures.pop() {
         return Err(failure);
     }
-    let changes = Vec::from_iter(plan.changes());
-    list("On this host, quorate install will:", changes.iter().copied());
-    if changes.is_empty() {
-        say!("Nothing on this host needs to change.");
-    }
+    plan.may_move = arguments.move_data;
     let remaining = plan.remaining.clone();
-    if arguments.dry_run {
-        list("Left to you:", &remaining);
-        return Ok(Outcome::Done);
+    if let Some(outcome) = plan.offer("install", arguments.consent)? {
+        return Ok(outcome);
     }
-    for directory in plan.moved.iter().filter(|_| !arguments.move_data) {
-        let question =
-            format!("Stop using the data in {}, and move it aside?", directory.display());
-        if arguments.yes || !confirms(&question)? {
-            return Ok(refuse(
-                "data is moved aside only with your consent (--move-data); nothing was changed",
-            ));
-        }
-    }
-    if !changes.is_empty() && !arguments.yes && !confirms("Go ahead?")? {
-        return Ok(refuse("the changes were not confirmed (--yes); nothing was changed"));
-    }
-    plan.carry_out()?;
     if given.plane.is_some() {
         finish::plane(Path::new(host::PLANE))?;
     }

@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use color_eyre::Result;
 use color_eyre::eyre::{WrapErr as _, eyre};
 
+use super::{confirms, list, refuse};
+use crate::cli::Outcome;
+use crate::cli::output::say;
 use crate::config;
 use crate::model::conf::{bytes_of, text_of};
 use crate::os::account::Account;
@@ -24,6 +27,16 @@ impl Access {
     }
 }
 
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct Consent {
+    /// List the changes without making them.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask.
+    #[arg(long, short)]
+    yes: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Plan {
     listed: Vec<String>,
@@ -36,6 +49,8 @@ pub(super) struct Plan {
     pub(super) remaining: Vec<String>,
     /// The data directories that are moved aside.
     pub(super) moved: Vec<PathBuf>,
+    /// Whether the operator has consented to that.
+    pub(super) may_move: bool,
 }
 
 /// A file of the host, in any encoding; `None` if it does not exist.
@@ -81,8 +96,35 @@ fn write(path: &Path, contents: &[u8], Access(owner, mode): Access) -> io::Resul
 }
 
 impl Plan {
-    pub(super) fn changes(&self) -> impl Iterator<Item = &String> {
-        self.listed.iter().chain(&self.announced)
+    /// Shows the changes, asks, and makes them. Returns the outcome of the command if they were not made.
+    pub(super) fn offer(self, command: &str, consent: Consent) -> Result<Option<Outcome>> {
+        let refused = |why: &str| Some(refuse(command, why));
+        if !self.obstacles.is_empty() {
+            self.obstacles.iter().for_each(|why| _ = refused(why));
+            return Ok(Some(Outcome::Refused));
+        }
+        let changes = Vec::from_iter(self.listed.iter().chain(&self.announced));
+        list(&format!("On this host, quorate {command} will:"), changes.iter().copied());
+        if changes.is_empty() {
+            say!("Nothing on this host needs to change.");
+        }
+        if consent.dry_run {
+            list("Left to you:", &self.remaining);
+            return Ok(Some(Outcome::Done));
+        }
+        for directory in self.moved.iter().filter(|_| !self.may_move) {
+            let question =
+                format!("Stop using the data in {}, and move it aside?", directory.display());
+            if consent.yes || !confirms(&question)? {
+                return Ok(refused(
+                    "data is moved aside only with your consent (--move-data); nothing was changed",
+                ));
+            }
+        }
+        if !changes.is_empty() && !consent.yes && !confirms("Go ahead?")? {
+            return Ok(refused("the changes were not confirmed (--yes); nothing was changed"));
+        }
+        self.carry_out().map(|()| None)
     }
 
     /// Adds a step. Several may share a description, and one without is harmless to repeat.

@@ -32,7 +32,7 @@ use crate::wire::{CallReply, CallRequest, Client, node_changes};
 const ELECTION_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
-pub(super) enum Task<'a> {
+pub(in crate::cli) enum Task<'a> {
     /// For this many days.
     Renew(u32),
     /// A name or a serial number.
@@ -321,7 +321,7 @@ fn print_effects(change: &CertificateChange, leader: &Description, print: fn(&st
         .for_each(|effect| print(&format!("  {}", output::text(effect))));
 }
 
-pub(super) fn run(dir: &Path, task: Task<'_>, delivery: &Delivery) -> Result<Outcome> {
+pub(in crate::cli) fn run(dir: &Path, task: Task<'_>, delivery: &Delivery) -> Result<Outcome> {
     let mut pki = Pki::open(dir)?;
     let identity = delivery.person.identity()?;
     let done = crate::cli::runtime()?.block_on(deliver(&mut pki, &identity, task, delivery))?;

@@ -2,14 +2,14 @@
 
 mod delivery;
 mod hosts;
+mod password;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, value_parser};
 use color_eyre::Result;
 
-use self::delivery::Task;
-pub(super) use self::delivery::show_proposed;
+pub(super) use self::delivery::{Task, run as deliver, show_proposed};
 use super::Outcome;
 use super::output::{self, Format, say};
 use super::revisions::Delivery;
@@ -55,15 +55,15 @@ enum Command {
         #[command(flatten)]
         validity: Validity,
     },
-    /// Replace a certificate and its key, or an approval key.
+    /// Replace a certificate and its key, an approval key, or the replication password.
     ///
     /// Running agents and planes load a new certificate within 3 s. The old certificate stays valid
     /// until it expires or is revoked.
-    #[command(mut_arg("reason", |reason| reason.required_unless_present("directory")))]
+    #[command(mut_arg("reason", |reason| reason.required_unless_present_any(["directory", "replication_password"])))]
     #[command(mut_arg("dry_run", |flag| flag.help(DRY_RUN)))]
     Renew {
         /// The directory of a user, a node or the plane.
-        #[arg(required_unless_present = "all", conflicts_with_all = ["all", "dry_run", "reason", "signatures"])]
+        #[arg(required_unless_present_any = ["all", "replication_password"], conflicts_with_all = ["all", "dry_run", "reason", "signatures"])]
         directory: Option<PathBuf>,
         /// Renew the certificates of the running agents, planes and etcd members, on their hosts.
         #[arg(long, conflicts_with = "approval_key")]
@@ -73,6 +73,9 @@ enum Command {
         /// Replace the user's approval key instead. This does not need the authority.
         #[arg(long, conflicts_with = "days")]
         approval_key: bool,
+        /// Write a new replication password to the nodes' directories, and print the command for each host.
+        #[arg(long, conflicts_with_all = ["directory", "all", "approval_key", "days", "dry_run", "signatures"])]
+        replication_password: bool,
         #[command(flatten)]
         validity: Validity,
     },
@@ -119,6 +122,7 @@ fn execute(command: &Command, dir: &Path) -> Result<Outcome> {
                 Pki::open(dir)?.issue_in(cluster.as_deref(), (name, *kind), validity.days, out)?;
             say!("Wrote {}. Add this line to allowlist.yaml {RELOAD}:\n{entry}", out.display());
         }
+        Command::Renew { replication_password: true, .. } => password::renew(dir)?,
         Command::Renew { directory: Some(directory), approval_key: true, .. } => {
             let (public, old) = pki::rotate_approval_key(directory)?;
             say!("Replaced the approval key. The old key is in {}.", old.display());

@@ -13,8 +13,8 @@ steps:
   - id: prepare
     title: Prepare the new files
     task: |
-      On every data node, copy replication_passfile to FILE.new with `cp -p`, and put the new password in it.
-      Do the same for routes, links and backups that log in as this user, and in the directories that init wrote.
+      Run `quorate pki renew --replication-password` in the directory that init wrote.
+      For a role of your own, write a .pgpass file instead, and prepare the routes, links and backups that use it.
       Do not type the password here.
     help: An application that uses the same role could not open new connections. Give it its own role first.
   - id: hold
@@ -24,8 +24,8 @@ steps:
   - id: change
     title: Change the password, then the files
     task: |
-      In psql on ${cluster.primary}, run `\password USER`, which keeps the password out of the server log.
-      At once, run `mv FILE.new FILE` on every data node. Open connections continue.
+      Pass the new file to `quorate install --passfile`, first on ${cluster.primary}, and at once on every other data node.
+      Open connections continue.
   - id: prove
     title: Wait until every node has logged in again
     check: {that: "nodes.all(n, n.role == 'witness' || n.logs_in)", for: 70s, timeout: 10m}

@@ -1,0 +1,97 @@
+//! `quorate install --passfile`: a new replication password on this host.
+
+use std::path::Path;
+
+use color_eyre::Result;
+use color_eyre::eyre::eyre;
+
+use super::plan::{self, Plan};
+use super::roles::hashed;
+use crate::agent::adapter::postgres::passfile;
+use crate::agent::adapter::postgres::release::query_peer;
+use crate::agent::adapter::postgres::session::Session;
+use crate::cli::{host, runtime};
+use crate::config::agent::PostgresConfig;
+use crate::config::{self, AgentConfig};
+use crate::model::link::sql::{identifier, literal};
+use crate::setup::files;
+
+pub(super) fn read(file: &Path) -> Result<String> {
+    Ok(config::read_text(if file == "-" { "/dev/stdin".as_ref() } else { file })?)
+}
+
+/// Whether this server's role has the password; `None` unless it is a running primary.
+async fn primary_accepts(postgres: &PostgresConfig, password: &str) -> Option<bool> {
+    let role = postgres.peer_user();
+    let sql = format!(
+        "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = {} AND NOT pg_is_in_recovery()",
+        literal(role)
+    );
+    let stored = Session::connect(postgres).await.ok()?.values(&sql).await.ok()?.pop()?;
+    Some(passfile::is_accepted(&stored, role, password) == Some(true))
+}
+
+/// Why no other server admits this login; `None` if one does.
+async fn refusal_of_peers(config: &AgentConfig, login: &PostgresConfig) -> Option<String> {
+    let mut refusal = "there is none".into();
+    for node in config.cluster.data_nodes().filter(|node| node.node_id != config.node.node_id) {
+        let why = query_peer(config, login, &node.node_id, "SELECT 1").await.err()?;
+        refusal = format!("{}: {why}", node.node_id);
+    }
+    Some(refusal)
+}
+
+/// `text` is the new password file.
+pub(super) fn plan(text: String) -> Result<Plan> {
+    let config = AgentConfig::read(Path::new(host::AGENT))?;
+    let postgres = config.postgres.clone().ok_or_else(|| eyre!("this node has no PostgreSQL"))?;
+    let is_own = |file: &_| config.passwords.iter().all(|secret| secret.copy != *file);
+    let file = postgres.replication_passfile.clone().filter(is_own).ok_or_else(|| {
+        eyre!(
+            "this agent has no postgres.replication_passfile, or takes the password from a secret"
+        )
+    })?;
+    let user = host::agent_user(&config)?;
+    let copy = tempfile::NamedTempFile::new_in("/run")?;
+    std::fs::write(&copy, &text)?;
+    std::os::unix::fs::fchown(&copy, Some(user.uid), None)?;
+    let new = PostgresConfig { replication_passfile: Some(copy.path().into()), ..postgres.clone() };
+    let role = postgres.peer_user().to_owned();
+    let password = passfile::password(&new, &role).filter(|password| !password.is_empty());
+    let password = password.ok_or_else(|| eyre!("the file has no line *:*:*:{role}:PASSWORD"))?;
+    let (accepts, refusal) = user.act(|| {
+        runtime().map(|runtime| {
+            runtime.block_on(async {
+                // After an interruption, the server may want the new password on its socket too.
+                match primary_accepts(&postgres, &password)
+                    .await
+                    .or(primary_accepts(&new, &password).await)
+                {
+                    None => (None, refusal_of_peers(&config, &new).await),
+                    accepts => (accepts, None),
+                }
+            })
+        })
+    })??;
+    let mut plan = Plan::default();
+    if let Some(why) = refusal {
+        let hint = "run this command on the primary's host first";
+        plan.obstacles.push(format!("no other server accepts this password ({why}). Hint: {hint}"));
+    }
+    if accepts == Some(false) {
+        let sql = format!("ALTER ROLE {} PASSWORD {}", identifier(&role), hashed(&password));
+        let what = format!(
+            "change the password of {role}; a standby cannot reconnect until its host has it too"
+        );
+        plan.step(&what, move || {
+            let change = async || Session::connect(&postgres).await?.execute_unbounded(&sql).await;
+            user.act(|| Ok(runtime()?.block_on(change())?))?
+        });
+    }
+    if plan::read(&file)?.as_ref() != Some(&text) {
+        plan.change(&format!("replace {}", file.display()), &file, move |file| {
+            files::replace(file, &text).map_err(std::io::Error::other)
+        });
+    }
+    Ok(plan)
+}

@@ -41,6 +41,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 10] = [
             "doctor",
             "adopt",
             "release",
+            "uninstall",
             "approval-key",
             "token",
         ],

@@ -45,6 +45,10 @@ pub(super) fn resume(ResumeArguments { person, reason }: ResumeArguments) -> Res
     run(&Arguments { person, lasts: None, end: true, reason: Some(reason) })
 }
 
+pub(super) fn begin(person: IdentityArguments, lasts: Duration, reason: &str) -> Result<Outcome> {
+    run(&Arguments { person, lasts: Some(lasts), end: false, reason: Some(reason.into()) })
+}
+
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let lasts = arguments.lasts.map(Span::from);

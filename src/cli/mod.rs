@@ -247,6 +247,12 @@ enum Command {
     /// copy of each file that it edits, and is safe to run again. Exits 3 if it changed nothing, 5 if the
     /// cluster is not complete yet, 6 if steps are left to you, and 7 if `doctor` has errors.
     Install(install::Arguments),
+    /// Take this host out of quorate's control.
+    ///
+    /// To leave quorate, run it with --prepare on the workstation, and then as root on each host. It
+    /// releases the node, and restarts the server under its own unit. It lists what it will change, asks,
+    /// and is safe to run again. Exits 6 if steps are left to you.
+    Uninstall(install::uninstall::Arguments),
     /// Issue, renew, revoke and list certificates.
     Pki(pki::Arguments),
     /// Validate, compare, apply or roll back configuration files.
@@ -444,6 +450,7 @@ pub fn main() -> ExitCode {
         Some(Command::Why(arguments)) => why::why(&arguments),
         Some(Command::Init(arguments)) => init::run(*arguments),
         Some(Command::Install(arguments)) => install::run(&arguments),
+        Some(Command::Uninstall(arguments)) => install::uninstall::run(&arguments),
         Some(Command::Pki(arguments)) => pki::run(&arguments),
         Some(Command::Config(arguments)) => config::run(&arguments),
         Some(Command::Reload(arguments)) => reload::run(&arguments),

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::model::WallTime;
 use crate::os;
 
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Debug, Default, Args)]
 pub(super) struct Period {
     /// Start of the period: a date (UTC), an RFC 3339 time, or an age such as `90d`.
     #[arg(long, value_name = "TIME", value_parser = |text: &str| WallTime::parse(text, os::wall(), false))]

@@ -36,33 +36,40 @@ pub(super) struct Arguments {
     /// Confirm with this node's name and release it.
     #[arg(long, visible_alias = "confirm", value_name = "NODE")]
     begin: Option<String>,
-    /// Tokens printed by the earlier releases of other nodes, separated by commas.
-    #[arg(long, value_delimiter = ',', value_name = "NODE=TOKEN")]
-    released: Vec<String>,
-    /// Primary that this standby will stream from, if its agent does not know.
-    #[arg(long, value_name = "NODE")]
-    primary: Option<String>,
+    #[command(flatten)]
+    progress: Progress,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
 }
 
+// How far the release of the cluster is.
+#[derive(Debug, Args)]
+pub(super) struct Progress {
+    /// Tokens printed by the earlier releases of other nodes, separated by commas.
+    #[arg(long, value_delimiter = ',', value_name = "NODE=TOKEN")]
+    pub(super) released: Vec<String>,
+    /// Primary that this standby will stream from, if its agent does not know.
+    #[arg(long, value_name = "NODE")]
+    pub(super) primary: Option<String>,
+}
+
 /// The result of the preflight checks.
 #[derive(Debug, Serialize)]
-struct Preflight {
+pub(super) struct Preflight {
     node: NodeId,
     /// `primary`, or `standby`.
     role: &'static str,
     /// The node that a standby will stream from; `None` on the primary or if unknown.
-    primary: Option<NodeId>,
+    pub(super) primary: Option<NodeId>,
     /// The voters that are not released yet, including this node.
     owned: Vec<NodeId>,
     /// The number of voters needed to elect a primary.
     quorum: usize,
     /// Unmet requirements; the release can start only if this is empty.
-    missing: Vec<String>,
+    pub(super) missing: Vec<String>,
     /// What becomes of each route.
-    routes: Vec<String>,
+    pub(super) routes: Vec<String>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -96,7 +103,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
             Ok(report) => report,
             Err(_) if arguments.begin.is_some() && config.state_dir.join(RELEASED).exists() => {
                 // Resume an interrupted release: the marker file keeps the agent from starting.
-                let upstream = arguments.primary.as_deref().map(NodeId::from);
+                let upstream = arguments.progress.primary.as_deref().map(NodeId::from);
                 return restore_settings(&config, upstream.as_ref()).await;
             }
             Err(why) => {
@@ -104,10 +111,10 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
                 return Ok(Outcome::Refused);
             }
         };
-        let look = inspect(&config, arguments, &own).await;
+        let look = inspect(&config, &arguments.progress, &own).await;
         match Format::or_default(arguments.output) {
             Format::Json => output::json(&look),
-            Format::Table => table(&look),
+            Format::Table => table(&look, arguments.begin.is_some()),
         }
         if !look.missing.is_empty() {
             return Ok(Outcome::Refused);
@@ -132,7 +139,11 @@ fn word(member: &Member) -> String {
     member.incarnation.to_string().chars().take(8).collect()
 }
 
-async fn inspect(config: &AgentConfig, arguments: &Arguments, own: &NodeReport) -> Preflight {
+pub(super) async fn inspect(
+    config: &AgentConfig,
+    arguments: &Progress,
+    own: &NodeReport,
+) -> Preflight {
     let mut missing = vec![];
     let me = &config.node.node_id;
     let members = &own.vote.members;
@@ -248,7 +259,7 @@ fn fate(route: &Route, lease: Span) -> String {
     format!("{}: {fate}", route.name)
 }
 
-fn table(look: &Preflight) {
+fn table(look: &Preflight, begins: bool) {
     let of = look.primary.as_ref().map_or(String::new(), |p| format!(" of {p}"));
     say!("{}  {}{of}", look.node, look.role);
     let names: Vec<&str> = look.owned.iter().map(NodeId::as_str).collect();
@@ -259,7 +270,7 @@ fn table(look: &Preflight) {
     for missing in &look.missing {
         say!("missing: {missing}");
     }
-    if look.missing.is_empty() {
+    if look.missing.is_empty() && !begins {
         say!(
             "ready to release. To start, repeat this command with --begin {}\n  (the server \
              keeps running; this node no longer fails over, fences or votes)",
@@ -268,24 +279,21 @@ fn table(look: &Preflight) {
     }
 }
 
-async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Result<Outcome> {
+/// The token of a node that has been released.
+pub(super) fn saved_token(config: &AgentConfig) -> Option<String> {
+    let text = os::read_text(config.state_dir.join(RELEASED)).ok()?;
+    Some(text.split_whitespace().last()?.into())
+}
+
+/// Ends the agent and its guard for good, and leaves the server running. After an error, nothing has changed.
+pub(super) async fn end_agent(config: &AgentConfig, own: &NodeReport) -> Result<(), String> {
     let mark = config.state_dir.join(RELEASED);
-    let refuse = |what: String| {
-        eprintln!("quorate: {what}; nothing was released");
-        Ok(Outcome::NotDone)
-    };
-    let Some(agent) = Process::of(own.pids.agent) else {
-        return refuse(format!(
-            "the agent (process {}) is not running on this host",
-            own.pids.agent
-        ));
-    };
+    let agent = Process::of(own.pids.agent).ok_or_else(|| {
+        format!("the agent (process {}) is not running on this host", own.pids.agent)
+    })?;
     // Write the marker file first, so that a restarted agent does not take the server back.
-    let word = word(&own.member);
-    let text = format!("{}; release token: {word}\n", os::wall().rfc3339());
-    if let Err(error) = os::write_durably(&mark, &text) {
-        return refuse(format!("{}: {error}", mark.display()));
-    }
+    let text = format!("{}; release token: {}\n", os::wall().rfc3339(), word(&own.member));
+    os::write_durably(&mark, &text).map_err(|error| format!("{}: {error}", mark.display()))?;
     // A frozen agent can neither kill the database nor start another guard.
     os::signal(agent.pid, Signal::STOP);
     let guard = own.pids.guard.and_then(Process::of);
@@ -298,12 +306,22 @@ async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Resu
         if process.still_runs() {
             os::signal(agent.pid, Signal::CONT);
             let _ = std::fs::remove_file(&mark);
-            return refuse(format!(
+            return Err(format!(
                 "process {} survived SIGKILL (does another user own it?)",
                 process.pid
             ));
         }
     }
+    Ok(())
+}
+
+async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Result<Outcome> {
+    if let Err(why) = end_agent(config, own).await {
+        eprintln!("quorate: {why}; nothing was released");
+        return Ok(Outcome::NotDone);
+    }
+    let mark = config.state_dir.join(RELEASED);
+    let word = word(&own.member);
     say!("the agent and its guard have stopped; the release token is saved in {}", mark.display());
     if !own.pids.postmaster.is_some_and(os::runs) {
         eprintln!(
@@ -318,23 +336,27 @@ async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Resu
     Ok(done)
 }
 
-/// Restores the server's settings for use without an agent.
+/// Restores the server's settings for use without an agent, and says what was done.
+pub(super) async fn restore(
+    config: &AgentConfig,
+    upstream: Option<&NodeId>,
+) -> Result<Vec<String>, String> {
+    let mut done = vec![];
+    if let Some(postgres) = &config.postgres {
+        done = give_back(config, postgres, upstream).await?;
+        if os::managers::is_patroni_paused(&postgres.data_dir).is_some() {
+            done.push(give_to_patroni(postgres).await?);
+        }
+    }
+    if let Some(redis) = PlainRedis::of(config) {
+        done.extend(redis.give_back(config, upstream).await?);
+    }
+    Ok(done)
+}
+
 async fn restore_settings(config: &AgentConfig, upstream: Option<&NodeId>) -> Result<Outcome> {
     let node = &config.node.node_id;
-    let restore = async {
-        let mut done = vec![];
-        if let Some(postgres) = &config.postgres {
-            done = give_back(config, postgres, upstream).await?;
-            if os::managers::is_patroni_paused(&postgres.data_dir).is_some() {
-                done.push(give_to_patroni(postgres).await?);
-            }
-        }
-        if let Some(redis) = PlainRedis::of(config) {
-            done.extend(redis.give_back(config, upstream).await?);
-        }
-        Ok::<_, String>(done)
-    };
-    match restore.await {
+    match restore(config, upstream).await {
         Ok(done) => {
             for done in done {
                 say!("{done}");

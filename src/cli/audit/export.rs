@@ -65,6 +65,12 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
     Ok(outcome(&last))
 }
 
+/// Exports the whole log.
+pub(in crate::cli) async fn whole(client: &Client, file: PathBuf) -> Result<Outcome> {
+    let period = Period::default();
+    run(client, &Arguments { file, format: None, period, actor: None, kind: None }).await
+}
+
 /// Reports an export of a log that the plane considers broken.
 pub(in crate::cli) fn outcome(last: &ExportPage) -> Outcome {
     let Some(why) = &last.broken else { return Outcome::Done };

@@ -15,6 +15,7 @@ mod redis;
 mod roles;
 mod routes;
 mod services;
+pub(super) mod uninstall;
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};

@@ -70,6 +70,21 @@ pub(super) fn unit_of(pid: u32) -> Option<String> {
     (main == pid.to_string()).then_some(unit)
 }
 
+/// Stops a server cleanly, through its unit if it has one.
+pub(super) fn stop_server(server: os::Process) -> Result<()> {
+    match unit_of(server.pid) {
+        Some(unit) => _ = systemctl(&["stop", &unit])?,
+        None if server.still_runs() => os::signal(server.pid, Signal::INT),
+        None => {}
+    }
+    let stopped = super::finish::until(super::finish::PATIENCE, async || {
+        (!server.still_runs()).then_some(()).ok_or(())
+    });
+    crate::cli::runtime()?
+        .block_on(stopped)
+        .map_err(|()| eyre!("process {} does not stop", server.pid))
+}
+
 impl Node {
     pub(super) fn inspect(given: &Given) -> Result<Option<Self>> {
         let Some(declaring) = given.shared.as_ref().or(given.node.as_ref()) else {
@@ -183,19 +198,7 @@ impl Node {
         }
         plan.systemctl("", &["stop", AGENT_UNIT]);
         if let Some(server) = server.and_then(os::Process::of) {
-            plan.step(&format!("stop the server in {shown}"), move || {
-                match unit_of(server.pid) {
-                    Some(unit) => _ = systemctl(&["stop", &unit])?,
-                    None if server.still_runs() => os::signal(server.pid, Signal::INT),
-                    None => {}
-                }
-                let stopped = super::finish::until(super::finish::PATIENCE, async || {
-                    (!server.still_runs()).then_some(()).ok_or(())
-                });
-                crate::cli::runtime()?
-                    .block_on(stopped)
-                    .map_err(|()| eyre!("process {} does not stop", server.pid))
-            });
+            plan.step(&format!("stop the server in {shown}"), move || stop_server(server));
         }
         // An agent that has seen this server would otherwise wait for its adoption.
         plan.change("", &self.config.state_dir.join(WAITS), |marker| {

@@ -13,7 +13,7 @@
 //! and `timeline_gaps` fills gaps in the history files.
 
 pub(super) mod archiver;
-pub(super) mod backlog;
+pub(crate) mod backlog;
 mod recovery;
 pub(super) mod timeline_gaps;
 

@@ -1,0 +1,97 @@
+//! `quorate uninstall --retired`: stops everything on the host of a retired node, and deletes its keys.
+
+use std::path::Path;
+
+use color_eyre::Result;
+
+use super::{delete, delete_sudoers, disable};
+use crate::cli::host::{self, AGENT, ETC, PLANE};
+use crate::cli::install::node::{AGENT_UNIT, reports, stop_server};
+use crate::cli::install::plan::{self, Plan};
+use crate::cli::install::routes::PGBOUNCER_INI;
+use crate::cli::install::services::{ETCD_UNIT, PLANE_UNIT};
+use crate::cli::runtime;
+use crate::config::{self, AgentConfig};
+use crate::os;
+use crate::setup::files;
+use crate::setup::production::BACKUP_CONFIG;
+
+pub(super) fn plan() -> Result<Plan> {
+    let mut plan = Plan::default();
+    let etc = Path::new(ETC);
+    let mut secrets = vec![etc.join(BACKUP_CONFIG)];
+    // A plane without a member of its own is not the node's, and may be the only one.
+    if etc.join(config::member::FILE).exists() {
+        disable(&[PLANE_UNIT, ETCD_UNIT], &mut plan);
+        secrets.push(config::plane::read_state_dir(PLANE.as_ref())?.join("certificates"));
+        secrets.push(etc.join("plane"));
+    }
+    disable(&[AGENT_UNIT], &mut plan);
+    // Without that directory, an earlier run has stopped the server.
+    if etc.join("agent").exists() {
+        let config = AgentConfig::read(AGENT.as_ref())?;
+        stop_node(&config, &mut plan)?;
+        secrets.extend(["certificates", "passwords"].map(|name| config.state_dir.join(name)));
+    }
+    stop_pooler(&mut plan)?;
+    delete_sudoers(&mut plan);
+    secrets.iter().chain([&etc.join("agent")]).for_each(|path| delete(path, &mut plan));
+    Ok(plan)
+}
+
+fn stop_node(config: &AgentConfig, plan: &mut Plan) -> Result<()> {
+    let me = &config.node.node_id;
+    let mut processes = vec![];
+    for (node, report) in runtime()?.block_on(reports(config)) {
+        match report {
+            Ok(own) if node == *me && own.holding.is_none() => {
+                processes.extend([own.pids.postmaster, own.pids.guard]);
+            }
+            Ok(_) if plan.obstacles.is_empty() => plan.obstacles.push(format!(
+                "{me} is still in the cluster. Hint: first run `quorate node retire {me}`"
+            )),
+            _ => {}
+        }
+    }
+    let Some(data_dir) = config.data_dir() else { return Ok(()) };
+    let user = host::agent_user(config)?;
+    let guard = processes.pop().flatten().and_then(os::Process::of);
+    let server = os::postmaster(data_dir).or(processes.pop().flatten()).and_then(os::Process::of);
+    if let Some(server) = server {
+        // The process IDs come from the agent's user, so root does not send the signals.
+        plan.step(&format!("stop the server in {}", data_dir.display()), move || {
+            user.act(|| {
+                stop_server(server)?;
+                let running = guard.filter(os::Process::still_runs);
+                running.inspect(|guard| os::signal(guard.pid, rustix::process::Signal::KILL));
+                Ok(())
+            })?
+        });
+    }
+    plan.announced.push(format!("keep the data in {}, for you to wipe", data_dir.display()));
+    Ok(())
+}
+
+/// A PgBouncer that no agent updates would keep sending clients to the last primary.
+fn stop_pooler(plan: &mut Plan) -> Result<()> {
+    let ini = Path::new(PGBOUNCER_INI);
+    if !plan::read(ini)?.is_some_and(|text| text.contains("%include /etc/pgbouncer/quorate/")) {
+        return Ok(());
+    }
+    disable(&["pgbouncer.service"], plan);
+    let file = ini.with_file_name("userlist.txt");
+    let users = plan::read(&file)?.unwrap_or_default();
+    let kept = users.split_inclusive('\n').filter(|line| !line.starts_with("\"quorate_"));
+    let kept = String::from_iter(kept);
+    if kept != users {
+        plan.change(
+            &format!("remove quorate's users from {}", file.display()),
+            &file,
+            move |file| {
+                files::replace(file, &crate::model::conf::bytes_of(&kept))
+                    .map_err(std::io::Error::other)
+            },
+        );
+    }
+    Ok(())
+}

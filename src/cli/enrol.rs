@@ -46,7 +46,7 @@ pub(super) struct Arguments {
     delivery: Delivery,
 }
 
-fn cluster_of(files: &Texts) -> Result<Cluster> {
+pub(super) fn cluster_of(files: &Texts) -> Result<Cluster> {
     Ok(config::cluster::parse(
         "cluster.yaml".as_ref(),
         files.get("cluster.yaml").map_or("", |text| text),

@@ -58,6 +58,11 @@ impl IdentityArguments {
         self.cluster.as_ref().filter(is_file).map(PathBuf::from)
     }
 
+    /// The same user, for this cluster at these planes.
+    pub(super) fn at(&self, cluster: &ClusterId, plane: String) -> Self {
+        Self { cluster: Some(cluster.to_string()), plane: Some(plane), ..self.clone() }
+    }
+
     /// The other options, and the value of `--cluster`.
     pub(super) fn without_cluster(&self) -> (Self, Option<String>) {
         (Self { cluster: None, ..self.clone() }, self.cluster.clone())

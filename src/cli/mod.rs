@@ -62,6 +62,7 @@ mod remedy;
 mod replay;
 mod report;
 mod resilience;
+mod retire;
 mod revisions;
 mod rolling;
 mod rollout;

@@ -41,6 +41,12 @@ enum What {
     Add(Change),
     /// Remove a node from the voter set and the synchronous set.
     Remove(Change),
+    /// Take a standby or a witness out of the cluster for good.
+    ///
+    /// Run it where the authority is kept. It lists its steps, and asks. It removes the node's vote, its
+    /// entries in the shared files and its plane, and revokes its certificates. Run it again after an
+    /// interruption. Afterwards, run `quorate uninstall --retired` on the node's host.
+    Retire(super::retire::Arguments),
     /// Readmit a node that was reinstalled.
     ///
     /// The new installation replaces the old one in the voter set.
@@ -203,6 +209,7 @@ impl<T: serde::Serialize + serde::de::DeserializeOwned> Signed<T> {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match &arguments.what {
         What::Enrol(arguments) => super::enrol::run(arguments),
+        What::Retire(arguments) => super::retire::run(arguments),
         What::Activity(arguments) => {
             super::runtime()?.block_on(super::inspect::activity(arguments))
         }
@@ -241,15 +248,22 @@ fn restart(asked: &Restart) -> Result<Outcome> {
 }
 
 fn change(one: &Change, what: NodeChange) -> Result<Outcome> {
-    let identity = one.person.identity()?;
-    let node = NodeId::from(one.node.as_str());
+    change_as(&one.person.identity()?, what, &one.node.as_str().into(), &one.reason)
+}
+
+pub(super) fn change_as(
+    identity: &Identity,
+    what: NodeChange,
+    node: &NodeId,
+    reason: &str,
+) -> Result<Outcome> {
     let signed = matches!(what, NodeChange::Add | NodeChange::Remove | NodeChange::Readmit);
-    let key = if signed { Some(approval_key(&identity)?) } else { None };
+    let key = if signed { Some(approval_key(identity)?) } else { None };
     let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
     let signer = key.as_ref().map(|key| Signer { key, name: &identity.name, expires });
     let ended = super::runtime()?.block_on(async {
-        let client = IdentityArguments::client(&identity)?;
-        Ok::<_, color_eyre::Report>(client.change_node(what, &node, &one.reason, signer).await?)
+        let client = IdentityArguments::client(identity)?;
+        Ok::<_, color_eyre::Report>(client.change_node(what, node, reason, signer).await?)
     })?;
     print_change(ended)
 }

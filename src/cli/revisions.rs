@@ -38,7 +38,7 @@ pub(super) struct Delivery {
     pub(super) reason: Option<String>,
     /// A sign-off written by `quorate sign`; repeat it for each approver.
     #[arg(long = "signature", value_name = "FILE")]
-    signatures: Vec<PathBuf>,
+    pub(super) signatures: Vec<PathBuf>,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     pub(super) output: Option<Format>,
@@ -155,6 +155,14 @@ impl Hosts {
     async fn dry_run(&self, new: Revision) -> Result<ReloadRequest> {
         let revisions = [self.since(self.of_plane().saturating_add(1)).await?, vec![new]].concat();
         Ok(ReloadRequest { dry_run: true, revisions, ..ReloadRequest::default() })
+    }
+
+    /// Why a host would refuse a revision with these files now.
+    pub(super) async fn objection(&self, files: Texts) -> Result<Option<String>> {
+        let (recipients, _) = self.recipients(&super::enrol::cluster_of(&files)?);
+        let request = self.dry_run(self.newest.child(files, os::wall())).await?;
+        let report = Report::of(recipients, &request).await;
+        Ok(report.failure().map(|(name, failure)| format!("{name}: {}", failure.why)))
     }
 
     /// The number of the plane's revision.

@@ -11,6 +11,8 @@ use super::problem::Spanned;
 use super::secret::{Secret, SecretEntry};
 use super::{Problem, relative_to};
 
+const PREFIX: &str = "/quorate";
+
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -121,6 +123,26 @@ pub struct EtcdConfig {
     pub compact: bool,
 }
 
+impl EtcdConfig {
+    /// For a command that reaches the planes' own members from another host, with the certificate in `keys`.
+    pub(crate) fn of_members(addresses: impl Iterator<Item = String>, keys: &Path) -> Self {
+        Self {
+            endpoints: addresses.map(|address| format!("https://{address}")).collect(),
+            regions: vec![],
+            name: String::new(),
+            plane_region: None,
+            plane_host: None,
+            member: None,
+            prefix: PREFIX.into(),
+            lease: Duration::from_secs(5),
+            ca: Some(keys.join("ca.pem")),
+            certificate: Some((keys.join("cert.pem"), keys.join("key.pem"))),
+            login: None,
+            compact: false,
+        }
+    }
+}
+
 impl StoreConfig {
     pub(super) fn check(
         path: &Path,
@@ -213,7 +235,7 @@ fn check_etcd(
         plane_region: region.clone(),
         plane_host: host.clone(),
         member: file(&entry.member),
-        prefix: entry.prefix.as_deref().unwrap_or("/quorate").trim_end_matches('/').to_owned(),
+        prefix: entry.prefix.as_deref().unwrap_or(PREFIX).trim_end_matches('/').to_owned(),
         lease: Duration::from_secs(entry.lease_s.as_ref().map_or(5, |lease| lease.value.0)),
         ca: file(&entry.ca),
         certificate: file(&entry.cert).zip(file(&entry.key)),

@@ -21,6 +21,7 @@ pub mod pki;
 pub(crate) mod planes;
 pub(crate) mod production;
 mod renewal;
+pub(crate) mod retirement;
 pub mod server;
 
 pub use authority::Authority;

@@ -68,6 +68,17 @@ impl Newcomer {
         }
     }
 
+    /// Gives a new node the PgBouncer of its model. Without that, it would refuse those clients as the primary.
+    fn edit_routes(&self, routes: &mut Value) {
+        let like = json!(self.like.node_id);
+        for route in routes.as_array_mut().into_iter().flatten().filter(|_| !self.is_witness) {
+            let has_like = route["nodes"].as_array().is_some_and(|nodes| nodes.contains(&like));
+            if has_like && route.get("pgbouncer").is_some() {
+                push(&mut route["nodes"], json!(self.name));
+            }
+        }
+    }
+
     /// One of the shared files, with this node.
     pub(crate) fn added_to(&self, path: &Path, text: &str) -> Result<String, SetupError> {
         Kind::Node.check_name(&self.name)?;
@@ -76,7 +87,8 @@ impl Newcomer {
             let add = |regions: &mut Value| {
                 self.region.iter().for_each(|region| push(regions, json!(region)))
             };
-            return edited(path, &text, "regions", add);
+            let text = edited(path, &text, "regions", add)?;
+            return edited(path, &text, "routes", |routes| self.edit_routes(routes));
         } else if !path.ends_with("allowlist.yaml") || self.like.node_id.as_str() == self.name {
             return Ok(text.into());
         }
@@ -206,34 +218,41 @@ impl Newcomer {
 
     /// Adds the node to `shared`, so that the next revision keeps it, and to the users' files.
     pub(crate) fn record(&self, cluster: &Cluster) -> Result<(), SetupError> {
-        for path in FILES
-            .map(|name| self.root.join("shared").join(name))
-            .iter()
-            .filter(|path| path.exists())
-        {
-            files::replace(path, &self.added_to(path, &read_text(path)?)?)?;
-        }
-        let users = self.root.join("users").read_dir().into_iter().flatten().flatten();
-        let paths = users
-            .map(|user| user.path().join("identity.yaml"))
-            .chain([self.root.join("authority/addresses.yaml")]);
-        let address =
-            json!(cluster.node(&self.name.as_str().into()).map(|node| &node.agent_address));
-        for path in paths.filter(|path| path.exists()) {
-            let add = |agents: &mut Value| {
-                _ = agents
-                    .as_object_mut()
-                    .map(|agents| agents.insert(self.name.clone(), address.clone()))
-            };
-            let mut text = edited(&path, &read_text(&path)?, "agents", add)?;
-            if self.plane_port.is_some() {
-                text =
-                    edited(&path, &text, "plane", |all| *all = json!(cluster.plane_addresses()))?;
-            }
-            files::replace(&path, &text)?;
-        }
-        Ok(())
+        let edit = |path: &Path, text: &str| self.added_to(path, text);
+        record(&self.root, cluster, (&self.name, self.plane_port.is_some()), edit)
     }
+}
+
+/// Records a node's arrival or departure below `root`: `edit` changes each file in `shared`, and the users'
+/// files get the addresses of `cluster`.
+pub(crate) fn record(
+    root: &Path,
+    cluster: &Cluster,
+    (name, has_plane): (&str, bool),
+    edit: impl Fn(&Path, &str) -> Result<String, SetupError>,
+) -> Result<(), SetupError> {
+    for path in FILES.map(|name| root.join("shared").join(name)).iter().filter(|path| path.exists())
+    {
+        files::replace(path, &edit(path, &read_text(path)?)?)?;
+    }
+    let users = root.join("users").read_dir().into_iter().flatten().flatten();
+    let paths = users
+        .map(|user| user.path().join("identity.yaml"))
+        .chain([root.join("authority/addresses.yaml")]);
+    let update = |agents: &mut Value| {
+        _ = agents.as_object_mut().map(|agents| match cluster.node(&name.into()) {
+            Some(node) => agents.insert(name.into(), json!(node.agent_address)),
+            None => agents.remove(name),
+        });
+    };
+    for path in paths.filter(|path| path.exists()) {
+        let mut text = edited(&path, &read_text(&path)?, "agents", update)?;
+        if has_plane {
+            text = edited(&path, &text, "plane", |all| *all = json!(cluster.plane_addresses()))?;
+        }
+        files::replace(&path, &text)?;
+    }
+    Ok(())
 }
 
 /// An `agent.yaml` with the paths to which a major upgrade has moved this host's directories.

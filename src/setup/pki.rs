@@ -399,6 +399,18 @@ impl Pki {
         Ok(Self::open(&own)?.authority)
     }
 
+    /// Writes a certificate for the planes' own etcd to `directory`. It is valid for a day.
+    pub(crate) fn issue_for_etcd(&self, directory: &Path) -> Result<(), SetupError> {
+        let authority = self.etcd_authority()?;
+        let mut files = FileSet::default();
+        files.add_certificate(
+            Path::new(""),
+            &authority,
+            &planes::issue(&authority, "localhost", 1)?,
+        );
+        files.write(directory)
+    }
+
     /// Revokes the certificate with this serial number, or all of this name or host, and returns them.
     ///
     /// # Errors

@@ -498,3 +498,72 @@ fn a_first_witness_gets_no_password_and_a_revoked_certificate_is_replaced() {
     assert!(agent.node.role == Role::Witness && agent.postgres.is_none());
     assert_eq!(super::bundle::files_below(&newcomer.directory().join("agent")).len(), 3);
 }
+
+fn in_production() -> Deployment {
+    use super::production::{Backups, Production};
+    let mut deployment = orders();
+    deployment.nodes.push(member("db3", "10.0.0.3", "/var/lib/postgresql/15/main"));
+    let at = chrono::NaiveTime::from_hms_opt(2, 30, 0).unwrap();
+    deployment.layout.production = Production {
+        pooled: vec!["shop".into()],
+        virtual_ip: Some(([10, 0, 0, 100].into(), "eth0".into())),
+        backups: Some(Backups { config: Backups::config_for("/mnt/backups", 7), at }),
+    };
+    deployment
+}
+
+#[test]
+fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() {
+    let out = written(&in_production());
+    let path = |name: &str| out.path().join(name);
+    assert_eq!(problems(out.path()), [""; 0]);
+    let schedules = std::fs::read_to_string(path("plane/schedules.yaml")).unwrap();
+    assert!(schedules.contains("30 2 * * sun"), "{schedules}");
+    for file in ["pgbackrest.conf", "agent/pooler.password"] {
+        assert_eq!(
+            ["db1", "vote"].map(|node| path(&format!("nodes/{node}/{file}")).exists()),
+            [true, false]
+        );
+    }
+    let mut agent = AgentConfig::read(&path("nodes/db1/agent.yaml")).unwrap();
+    agent.cluster.pg_hba = vec!["host shop intern all reject".into()];
+    let postgres = agent.postgres.unwrap();
+    let lines = |file: &str, is_resolved: bool| {
+        crate::config::hba::lines(&agent.cluster, &postgres, file, |node| {
+            node.hostname.parse().into_iter().filter(|_| is_resolved).collect()
+        })
+    };
+    let first = lines("", true);
+    let of_poolers = first.iter().skip_while(|line| !line.ends_with("reject")).skip(1);
+    assert_eq!(
+        of_poolers.filter(|line| line.starts_with("host \"shop\" all")).count(),
+        3,
+        "{first:?}"
+    );
+    assert_eq!(lines(&crate::config::hba::with_block("", &first).unwrap(), false), first);
+}
+
+#[test]
+fn a_retired_bootstrap_node_leaves_its_routes_and_hands_on_its_role() {
+    let out = written(&in_production());
+    let file = out.path().join("shared/cluster.yaml");
+    let without = |name, text: &str| super::retirement::without(name, "db3", &file, text);
+    let text = without("db1", &std::fs::read_to_string(&file).unwrap()).unwrap();
+    assert!(!text.contains("db1") && text.contains("# The same file"), "{text}");
+    let cluster = crate::config::cluster::parse(&file, &text).unwrap();
+    assert_eq!(cluster.node(&"db3".into()).unwrap().role, Role::Primary);
+    assert_eq!(without("db1", &text).unwrap(), text);
+    let last = without("db3", &without("no", &text).unwrap());
+    assert!(last.unwrap_err().to_string().contains("only db3 runs the route"));
+}
+
+#[test]
+fn an_expired_certificate_is_no_error_once_its_host_has_renewed_it() {
+    let out = written(&orders());
+    let own = out.path().join("nodes/db1/agent");
+    let pki = Pki::open(out.path()).unwrap();
+    let (_, new) = pki.renew(&own, 0).unwrap();
+    assert_eq!(problems(out.path()).len(), 1);
+    pki.mark_replaced(&new.serial).unwrap();
+    assert_eq!(problems(out.path()), [""; 0]);
+}

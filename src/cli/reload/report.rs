@@ -27,7 +27,7 @@ const INCIDENTS_MAX: usize = 3;
 
 /// Why a process did not reload.
 pub(crate) struct Failure {
-    why: String,
+    pub(crate) why: String,
     /// `None` if it was not reached.
     outcome: Option<Outcome>,
 }

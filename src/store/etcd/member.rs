@@ -44,7 +44,10 @@ fn remove_member(client: &Client, member: Member) -> Result<(), StoreError> {
             member.client_urls.join(", ")
         )));
     }
-    let id = member.id;
+    remove_by_id(client, member.id)
+}
+
+fn remove_by_id(client: &Client, id: u64) -> Result<(), StoreError> {
     client.call(move |session| async move {
         ClusterClient::new(session.channel).member_remove(MemberId { id }).await.map(drop)
     })
@@ -59,6 +62,12 @@ fn name_of(member: &Member) -> &str {
 pub(super) fn remove(client: &Client, name: &str) -> Result<bool, StoreError> {
     let found = members(client)?.into_iter().find(|member| name_of(member) == name);
     Ok(found.map(|member| remove_member(client, member)).transpose()?.is_some())
+}
+
+/// Removes the member of a retired host, which then stops. etcd refuses if the others would have no quorum.
+pub(crate) fn expel(client: &Client, name: &str) -> Result<(), StoreError> {
+    let found = members(client)?.into_iter().find(|member| name_of(member) == name);
+    found.map_or(Ok(()), |member| remove_by_id(client, member.id))
 }
 
 /// Keeps the other members' addresses in the plane's directory, for when this host's member has lost its data.

@@ -193,6 +193,11 @@ pub fn end_of(path: &Path, from: u64) -> String {
     read().unwrap_or_default()
 }
 
+/// Whether the entry point of quorate's container image has started this process.
+pub(crate) fn is_in_own_image() -> bool {
+    std::env::var_os("QUORATE_IN_CONTAINER").is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -189,7 +189,10 @@ impl Certificates {
         if etcd.certificate.is_some_and(|(renewed, _)| renewed == file) {
             return Ok(true);
         }
-        if !processes::service_of(pid).is_some_and(|unit| unit.ends_with("quorate-etcd.service")) {
+        // Only the unit and the image's entry point start it again.
+        let is_unit =
+            processes::service_of(pid).is_some_and(|unit| unit.ends_with("quorate-etcd.service"));
+        if !is_unit && !os::is_in_own_image() {
             return Err(refusal("quorate-etcd.service does not run the member"));
         }
         tracing::info!("restarting the etcd member for its new certificate");

@@ -20,7 +20,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Whether the host or container is shutting down, and not only this process.
 pub(crate) async fn host_is_shutting_down() -> bool {
     // The entry point of our image signals the agent only when the container stops.
-    if std::process::id() == 1 || std::env::var_os("QUORATE_IN_CONTAINER").is_some() {
+    if std::process::id() == 1 || os::is_in_own_image() {
         return true;
     }
     let mut asked = tokio::process::Command::new("systemctl");

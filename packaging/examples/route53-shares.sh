@@ -1,6 +1,6 @@
 #!/bin/sh
 # Sets the weights of Amazon Route 53 records to a service's shares; see docs/operate/traffic.md.
-# Checked against the provider's documentation. It has not been run against the service.
+# Tested against moto. It has not been run against the service.
 #
 #   command: [/usr/local/bin/route53-shares.sh, ZONE_ID, shop.example.com]
 #   timeout_s: 120
@@ -36,7 +36,9 @@ for attempt in 1 2 3; do
           else {Changes: [
             ($marker | values | {Action: "DELETE", ResourceRecordSet: .}),
             {Action: "CREATE", ResourceRecordSet: {
-              Name: "_quorate.\($name)", Type: "TXT", TTL: 60,
+              Name: "_quorate.\($name)", Type: "TXT",
+              # The record has to differ from the deleted one. UPSERT would not compare the epoch.
+              TTL: (if $stored == $epoch then ($marker.TTL // 0) % 86400 + 1 else 60 end),
               ResourceRecords: [{Value: "\"\($epoch)\""}]}},
             (.[] | .Weight = $weights[.SetIdentifier] | {Action: "UPSERT", ResourceRecordSet: .})]}
           end')

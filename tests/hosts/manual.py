@@ -54,7 +54,7 @@ class Site:
                 for line in lines:
                     # The reader fills in their version of PostgreSQL, and the tokens that were printed.
                     line = re.sub(r"\b15\b", self.version, line)
-                    line = re.sub(r"(\w+=)WORD", lambda name: re.search(rf"--released ({name[1]}\w+)", "".join(outputs))[1], line)
+                    line = re.sub(r"(\w+=)WORD", lambda name: re.search(rf"--released ({name[1]}[0-9a-f]+)", "".join(outputs))[1], line)
                     line = re.sub("DIGEST", lambda _: re.findall(DIGEST, "".join(outputs))[-1], line)
                     if self.follows_hints and line.startswith("quorate install"):
                         self.provide(host, line)

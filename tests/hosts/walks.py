@@ -146,17 +146,14 @@ def _change_nodes(site, writers):
     writers[0].longest_gap()
     [db4] = site.boot(db4=4)
     assert "quorate node add db4" in site.follow("operate/hosts.md", "Adding a node")[-2]
+    _open_pooler(db4)
     site.healthy()
     _gap("adding db4", writers[0], 3)
     assert "db4" in db1.run("quorate reload --dry-run --identity old-identity")
-    db1.run("quorate node remove db4")
-    db4.run(f"systemctl disable --now quorate-agent && pg_ctlcluster --skip-systemctl-redirect {site.version} main stop")
-    db4.run("pgrep -x quorate-guard && apt-get purge -y quorate")
-    until("the guard to exit", lambda: db4.attempt("pgrep -x quorate-guard")[0] == 1)
+    site.follow("operate/hosts.md", "Retiring a node")
+    db4.run("apt-get purge -y quorate")
     site.hosts.pop("db4").cut()
-    for file in ("cluster", "allowlist"):
-        db1.run(f"sed -i /db4/d orders/shared/{file}.yaml && quorate config apply orders/shared --reason retired")
-        site.healthy()
+    site.healthy()
     site.hosts["db2"].cut()
     [db2] = site.boot(db2=12)
     writers[0].addresses = "10.0.0.1,10.0.0.12,10.0.0.3"
@@ -182,8 +179,8 @@ def cluster(site):
     _gap("the upgrade", writers[1], 3)
     assert "the agent is running" in db1.run("dpkg --remove quorate", expected=1)
     assert "10.0.0.100 disappears" in "".join(site.follow("start/installation.md", "Releasing a cluster"))
-    site.follow("start/installation.md", "Uninstalling")
     for host in site.hosts.values():
+        host.run(f"quorate uninstall --primary db1 --yes && apt-mark manual postgresql-{site.version} && apt-get purge -y quorate")
         host.run("test -z \"$(pgrep quorate; find /usr /etc/systemd /etc/sudoers.d -name '*quorate*')\"")
         host.reboot()
     until("plain replication", lambda: db1.sql("SELECT count(*) FROM pg_stat_replication") == "2")

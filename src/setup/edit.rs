@@ -153,7 +153,7 @@ mod tests {
         ] {
             assert_eq!(pushed(text).unwrap(), expected);
         }
-        assert!(pushed("{a: [x]}").unwrap_err().to_string().ends_with(r#"set a: ["x", "new"]"#));
+        assert!(pushed("{a: x}").unwrap_err().to_string().ends_with(r#"set a: ["x", "new"]"#));
         let moved =
             edited("f".as_ref(), "a: [{id: db, host: db}]", "a", |a| a[0]["host"] = "h".into());
         assert_eq!(moved.unwrap(), "a: [{id: db, host: h}]");

@@ -123,8 +123,8 @@ fn curl_plans_simulates_and_executes_with_approvals_and_meets_the_limits() {
         "total_failover_time tier0_compliant steps/database_promotion steps/validation",
     );
     let steps = cluster.steady().run.map(|run| run.steps).unwrap_or_default();
-    let after_warming: u64 =
-        steps[1..].iter().filter_map(|step| step.took).map(|took| took.as_millis()).sum();
+    let after_warming = steps[1..].iter().filter_map(|step| step.took).reduce(|a, b| a + b);
+    let after_warming = after_warming.unwrap().as_millis();
     assert_eq!(moved.1["total_failover_time"], json!(after_warming as f64 / 1e3), "{steps:?}");
     cluster.steady();
     assert_eq!(api.send("/status", &[]).1["current_region"], moved.1["target_region"]);

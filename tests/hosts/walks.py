@@ -57,6 +57,11 @@ def _codes(host):
     return {finding["code"] for finding in host.status().get("findings", [])}
 
 
+def _await_failure(host, name):
+    """A new host can boot before the lost one is missed, and `enrol` refuses to replace a running node."""
+    until(f"{name} to fail", lambda: any((node["node"], node["verdict"]) == (name, "failed") for node in host.status().get("nodes", [])))
+
+
 def _leader_besides(site, primary):
     """Waits until a plane on another host leads a healthy cluster, and returns that host."""
     def leader():
@@ -156,6 +161,7 @@ def _change_nodes(site, writers):
     site.healthy()
     site.hosts["db2"].cut()
     [db2] = site.boot(db2=12)
+    _await_failure(db1, "db2")
     writers[0].addresses = "10.0.0.1,10.0.0.12,10.0.0.3"
     assert "quorate node readmit db2" in site.follow("operate/hosts.md", "Replacing a host")[-2]
     _open_pooler(db2)
@@ -266,6 +272,7 @@ def planes(site):
     _leader_besides(site, db1)
     db2.cut()
     [db2] = site.boot(db2=12)
+    _await_failure(db1, "db2")
     site.follow("operate/hosts.md", "Replacing a host")
     site.healthy()
     assert len(json.loads(_etcdctl(db2, "member", "list").stdout)["members"]) == 3

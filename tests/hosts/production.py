@@ -3,7 +3,6 @@
 import re
 
 import psycopg2
-
 from machines import until
 from manual import ANSWERS
 from walks import UNCHANGED, _existing_server, _gap, _leader_besides, _make_primary

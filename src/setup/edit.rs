@@ -157,15 +157,15 @@ mod tests {
         let moved =
             edited("f".as_ref(), "a: [{id: db, host: db}]", "a", |a| a[0]["host"] = "h".into());
         assert_eq!(moved.unwrap(), "a: [{id: db, host: h}]");
-        let text = "a:\n  - id: x # first\n    on: [y]\n  - id: y\n    on: [x, y] # both\n";
+        let text = "a:\n  - id: x # first\n    on: [z]\n  - id: z\n    on: [x, z] # both\n";
         let after = |change: fn(&mut Value)| edited("f".as_ref(), text, "a", change).unwrap();
         assert_eq!(
             after(|a| _ = a.as_array_mut().unwrap().pop()),
-            "a:\n  - id: x # first\n    on: [y]\n"
+            "a:\n  - id: x # first\n    on: [z]\n"
         );
         assert_eq!(
             after(|a| a[1]["on"] = ["x"].as_slice().into()),
-            text.replace("[x, y]", "[\"x\"]")
+            text.replace("[x, z]", "[\"x\"]")
         );
     }
 }

@@ -59,7 +59,9 @@ def _codes(host):
 
 def _await_failure(host, name):
     """A new host can boot before the lost one is missed, and `enrol` refuses to replace a running node."""
-    until(f"{name} to fail", lambda: any((node["node"], node["verdict"]) == (name, "failed") for node in host.status().get("nodes", [])))
+    def is_silent(node):
+        return node["node"] == name and (node.get("heartbeat_age") or 6e9) > 5e9
+    until(f"{name} to be silent for 5 s", lambda: any(map(is_silent, host.status().get("nodes", []))))
 
 
 def _leader_besides(site, primary):

@@ -11,7 +11,7 @@ use crate::model::error::{ErrorKind, ServerError};
 use crate::model::event::{EventFacts, ServerChange, ServerEvent};
 use crate::model::finding::Code;
 use crate::model::notification::{Condition, EventKind};
-use crate::model::observation::{LockWaits, NodeReport, ResourceState, Setback};
+use crate::model::observation::{Certificate, LockWaits, NodeReport, ResourceState, Setback};
 use crate::model::probe::ProbeState;
 use crate::model::readiness::ArchiveFails;
 use crate::model::record::Record;
@@ -67,6 +67,32 @@ fn independent_faults_stay_apart() {
         fail_archive(e, 1);
     });
     assert_eq!(titles(&view).len(), 3, "{:?}", titles(&view));
+}
+
+#[test]
+fn certificates_that_expire_on_one_day_are_one_cause() {
+    let day = |number: i64| WallTime(number * 86_400_000);
+    let expiring = |days: [i64; 3]| {
+        after(10, move |e| {
+            for (number, until) in (1..).zip(days) {
+                e.node(number).certificates = vec![Certificate {
+                    what: "own".into(),
+                    until: day(until) + Span::secs(number as u64),
+                    left: Span::secs(9),
+                    lifetime: Span::secs(99),
+                }];
+            }
+            let plane = serde_json::json!({"name": "n2", "role": "standby", "behind": 0, "expiring": day(9)});
+            e.facts().planes = vec![serde_json::from_value(plane).unwrap()];
+        })
+    };
+    let view = expiring([9, 9, 9]);
+    assert_eq!(
+        titles(&view),
+        ["the certificates of n1, n2 and n3 are valid only until 1970-01-10"]
+    );
+    assert!(!next(&view).text.contains("replace the files"));
+    assert_eq!(titles(&expiring([9, 9, 2])).len(), 2);
 }
 
 #[test]

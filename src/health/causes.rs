@@ -212,7 +212,9 @@ fn are_equal(view: &ClusterView, first: &Finding, second: &Finding) -> bool {
     };
     let has_target =
         matches!(first.action, Action::DropSlot { .. } | Action::TerminateSession { .. });
+    let is_renewed = |one| is_among(one, &[CertificateExpiring, PlaneCertificateExpiring]);
     has_target && first.action == second.action
+        || is_renewed(first) && first.plural.is_some() && first.plural == second.plural
         || first.code == second.code
             && (first.subject == second.subject || is_of_node(first) && is_of_node(second))
             && form(first) == form(second)

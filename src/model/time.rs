@@ -181,6 +181,10 @@ impl WallTime {
     pub fn seconds(self) -> String {
         self.format("%Y-%m-%d %H:%M:%SZ")
     }
+    /// The day in UTC: `2026-11-21`.
+    pub(crate) fn date(self) -> String {
+        self.format("%Y-%m-%d")
+    }
     fn format(self, pattern: &str) -> String {
         chrono::DateTime::from_timestamp_millis(self.0)
             .map_or_else(|| "unknown".into(), |t| t.format(pattern).to_string())

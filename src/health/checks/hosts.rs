@@ -12,7 +12,7 @@ use crate::model::reason::{Amiss, Chore, NodeReason};
 use crate::model::text::shortened;
 use crate::model::view::{NodeView, Verdict};
 use crate::model::writes::Writes;
-use crate::model::{DatabaseKind, NodeId, Span, freshness, revision};
+use crate::model::{DatabaseKind, NodeId, Span, WallTime, freshness, revision};
 
 /// A file system with fewer free bytes counts as full.
 const FULL_BELOW: u64 = 1 << 20;
@@ -223,12 +223,20 @@ fn expiring<'a>(
 ) -> Option<Finding> {
     let first = all.filter(|one| certificates::is_ending(one)).min_by_key(|one| one.until)?;
     let ends = first.ends(whose);
+    let finding = Code::CertificateExpiring.about(subject).saying(ends.clone());
     // The engine's sentence is for files that their owner replaces.
-    let detail = match first.what.as_str() {
-        "own" => ends.clone(),
-        _ => Amiss::Certificate { whose: whose.into(), certificate: first.clone() }.to_string(),
-    };
-    Some(Code::CertificateExpiring.about(subject).saying(ends).detailed(detail))
+    Some(match first.what.as_str() {
+        "own" if first.left == Span::ZERO => finding.detailed(ends),
+        "own" => finding.detailed(ends).of_several(valid_until(first.until)),
+        _ => finding.detailed(
+            Amiss::Certificate { whose: whose.into(), certificate: first.clone() }.to_string(),
+        ),
+    })
+}
+
+/// The summary of the services' certificates that end on one day, as those of one renewal do.
+pub(super) fn valid_until(end: WallTime) -> String {
+    format!("the certificates of {{}} are valid only until {}", end.date())
 }
 
 pub(super) fn certificates(case: &Case<'_>, answers: &mut Answers) {

@@ -51,12 +51,11 @@ pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
         });
         let is_alone = standbys().next().is_none() && case.view.supervisor.is_none();
         let expiring = facts.planes.iter().filter_map(|plane| {
-            let detail = format!(
-                "a certificate of plane {} expires at {}",
-                plane.name,
-                plane.expiring?.seconds()
-            );
-            Some(Code::PlaneCertificateExpiring.about(&plane.name).detailed(detail))
+            let end = plane.expiring?;
+            let detail =
+                format!("a certificate of plane {} expires at {}", plane.name, end.seconds());
+            let finding = Code::PlaneCertificateExpiring.about(&plane.name).detailed(detail);
+            Some(finding.of_several(super::hosts::valid_until(end)))
         });
         let crowded = (facts.clusters > CLUSTERS_MEASURED).then(|| {
             let detail = format!(

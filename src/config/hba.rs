@@ -2,6 +2,8 @@
 //!
 //! The block is first in the file, and the nodes' lines are first in the block. No other rule can
 //! therefore lock out replication. Rules for the Unix socket, which the agent uses, are refused.
+//!
+//! The lines for PgBouncer's clients are in a second block at the end, so that the owner's rules apply first.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -145,13 +147,20 @@ pub(super) fn check(
     rules.iter().enumerate().map(one).collect()
 }
 
-/// The lines of the block. A node whose `addresses` are not known keeps those that it has in `file`.
+/// The agent's lines, before and after the owner's.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Blocks {
+    pub(crate) first: Vec<String>,
+    pub(crate) last: Vec<String>,
+}
+
+/// The lines of the blocks. A node whose `addresses` are not known keeps those that it has in `file`.
 pub(crate) fn lines(
     cluster: &Cluster,
     postgres: &PostgresConfig,
     file: &str,
     addresses: impl Fn(&Node) -> Vec<IpAddr>,
-) -> Vec<String> {
+) -> Blocks {
     let options = postgres.replication_options.as_deref().unwrap_or_default();
     let needs_tls = ["sslmode=require", "sslmode=verify"].iter().any(|mode| options.contains(mode));
     let kind = if needs_tls { "hostssl" } else { "host" };
@@ -166,9 +175,9 @@ pub(crate) fn lines(
         let addresses = addresses(node);
         let label = format!(" # {what} {}", node.node_id);
         if addresses.is_empty() {
-            let block = file.lines().skip_while(|line| !line.starts_with(BEGIN));
-            let block = block.take_while(|line| !line.starts_with(END));
-            return Vec::from_iter(block.filter(|line| line.ends_with(&label)).map(String::from));
+            let blocks = file.split(BEGIN).skip(1).filter_map(|rest| rest.split(END).next());
+            let earlier = blocks.flat_map(str::lines).filter(|line| line.ends_with(&label));
+            return Vec::from_iter(earlier.map(String::from));
         }
         let network = |one: &IpAddr| format!("{one}/{}", if one.is_ipv4() { 32 } else { 128 });
         addresses.iter().flat_map(|one| rules(&network(one))).map(|line| line + &label).collect()
@@ -183,18 +192,21 @@ pub(crate) fn lines(
     }
     // A connection to the virtual IP comes from that address.
     lines.extend(route("samehost"));
-    lines.extend(cluster.pg_hba.iter().cloned());
-    // These come last, so that a declared rule can reject a user.
+    let mut last = vec![];
     for node in &cluster.nodes {
         let own = cluster.routes.iter().filter(|route| route.nodes.contains(&node.node_id));
         let names = own.flat_map(looked_up_databases).map(|name| format!("\"{name}\""));
         let names = Vec::from_iter(names.filter(|name| is_name(name))).join(",");
         if !names.is_empty() {
-            let rule = |address: &str| vec![format!("host {names} all {address} md5")];
-            lines.extend(for_node(node, "PgBouncer on", &rule));
+            let lookup =
+                |address: &str| vec![format!("host {names} {POOLER_USER} {address} scram-sha-256")];
+            lines.extend(for_node(node, "lookups from", &lookup));
+            let clients = |address: &str| vec![format!("host {names} all {address} md5")];
+            last.extend(for_node(node, "PgBouncer on", &clients));
         }
     }
-    lines
+    lines.extend(cluster.pg_hba.iter().cloned());
+    Blocks { first: lines, last }
 }
 
 /// The databases in which a route's PgBouncer looks up passwords as [`POOLER_USER`].
@@ -207,12 +219,15 @@ pub(crate) fn looked_up_databases(route: &Route) -> Vec<&str> {
     found.collect()
 }
 
-/// The file with these lines as its block. Everything else is kept byte for byte.
-pub(crate) fn with_block(file: &str, lines: &[String]) -> Result<String, String> {
-    let mut text = format!(
-        "{BEGIN}: the agent rewrites this block; see pg_hba in cluster.yaml\n{}\n{END}\n",
-        lines.join("\n")
-    );
+/// The file with these blocks. Everything else is kept byte for byte.
+pub(crate) fn with_blocks(file: &str, Blocks { first, last }: &Blocks) -> Result<String, String> {
+    let block = |lines: &[String]| {
+        format!(
+            "{BEGIN}: the agent rewrites this block; see pg_hba in cluster.yaml\n{}\n{END}\n",
+            lines.join("\n")
+        )
+    };
+    let mut text = block(first);
     let mut open = None;
     for (number, line) in (1..).zip(file.split_inclusive('\n')) {
         match (open, line.starts_with(BEGIN), line.starts_with(END)) {
@@ -222,6 +237,10 @@ pub(crate) fn with_block(file: &str, lines: &[String]) -> Result<String, String>
             (Some(_), true, _) => break,
             (Some(_), _, is_end) => open = open.filter(|_| !is_end),
         }
+    }
+    if !last.is_empty() {
+        text.extend((!text.ends_with('\n')).then_some('\n'));
+        text += &block(last);
     }
     open.map_or(Ok(text), |number| Err(format!("line {number} has no {END:?} after it")))
 }
@@ -261,13 +280,16 @@ mod tests {
 
     #[test]
     fn the_block_moves_to_the_top_and_nothing_else_changes() {
-        let (own, line) = ("# mine\r\nlocal all all peer", |text: &str| [text.to_owned()]);
-        let first = with_block(own, &line("old")).unwrap();
-        assert_eq!(with_block(&first, &line("old")).unwrap(), first);
-        let second = with_block(&format!("above\n{first}"), &line("new")).unwrap();
+        let own = "# mine\r\nlocal all all peer";
+        let line = |text: &str| Blocks { first: vec![text.into()], last: vec![] };
+        let first = with_blocks(own, &line("old")).unwrap();
+        assert_eq!(with_blocks(&first, &line("old")).unwrap(), first);
+        let second = with_blocks(&format!("above\n{first}"), &line("new")).unwrap();
         assert_eq!(second.split_once('\n').unwrap().1, format!("new\n{END}\nabove\n{own}"));
         for marker in [BEGIN, END] {
-            assert!(with_block(&first.replace(marker, "#"), &[]).unwrap_err().contains(marker));
+            assert!(
+                with_blocks(&first.replace(marker, "#"), &line("")).unwrap_err().contains(marker)
+            );
         }
     }
 

@@ -534,13 +534,18 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
         })
     };
     let first = lines("", true);
-    let of_poolers = first.iter().skip_while(|line| !line.ends_with("reject")).skip(1);
-    assert_eq!(
-        of_poolers.filter(|line| line.starts_with("host \"shop\" all")).count(),
-        3,
-        "{first:?}"
+    let with_blocks = |file: &str| crate::config::hba::with_blocks(file, &first).unwrap();
+    let file = with_blocks("host all blocked all reject");
+    // A declared rule and the owner's apply to PgBouncer's clients, but not to its lookups.
+    let users = file.lines().filter_map(|line| line.split(' ').nth(2));
+    let mut users = Vec::from_iter(
+        users.filter(|user| ["quorate_pooler", "intern", "blocked", "all"].contains(user)),
     );
-    assert_eq!(lines(&crate::config::hba::with_block("", &first).unwrap(), false), first);
+    users.dedup();
+    assert_eq!(users, ["quorate_pooler", "intern", "blocked", "all"], "{file}");
+    assert_eq!(with_blocks(&file), file);
+    assert!(with_blocks(&format!("{file}# added\n")).contains("reject\n# added\n"));
+    assert_eq!(lines(&file, false), first);
 }
 
 #[test]

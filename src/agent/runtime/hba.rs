@@ -116,7 +116,7 @@ async fn update(
     let old = text_of(&std::fs::read(&path).map_err(|error| about(&error))?);
     let lines =
         hba::lines(&config.cluster, postgres, &old, |node| addresses[&node.node_id].clone());
-    let new = hba::with_block(&old, &lines).map_err(|why| about(&why))?;
+    let new = hba::with_blocks(&old, &lines).map_err(|why| about(&why))?;
     if new != old {
         let original = path.with_added_extension(files::ASIDE);
         if !original.exists() {

@@ -120,6 +120,11 @@ fn haproxy(node: &Node, backend: &Backend, plan: &mut Plan) -> Result<()> {
     Ok(())
 }
 
+/// sudo skips a file with a dot in its name, which includes the copies and temporary files.
+pub(super) fn sudoers_file(ip: &VirtualIp) -> String {
+    format!("/etc/sudoers.d/quorate-vip-{}", joined(ip.address.octets(), "_"))
+}
+
 fn sudoers(node: &Node, ip: &VirtualIp, plan: &mut Plan) -> Result<()> {
     let user = &node.user.name;
     let address = ip.address;
@@ -139,10 +144,8 @@ fn sudoers(node: &Node, ip: &VirtualIp, plan: &mut Plan) -> Result<()> {
         return Ok(());
     }
     require("sudo", "sudo", plan);
-    // sudo skips a file with a dot in its name, which includes the copies and temporary files.
-    let name = joined(address.octets(), "_");
-    let (file, alias) =
-        (format!("/etc/sudoers.d/quorate-vip-{name}"), format!("QUORATE_VIP_{name}"));
+    let file = sudoers_file(ip);
+    let alias = format!("QUORATE_VIP_{}", joined(address.octets(), "_"));
     let rules = format!(
         "# Written by quorate install. The agent runs these every second, so they are not logged.\n\
          Cmnd_Alias {alias} = \\\n{commands}\nDefaults!{alias} !syslog, !pam_session\n{user} ALL=(root) NOPASSWD: {alias}\n"
@@ -210,15 +213,39 @@ impl Ini {
             .collect()
     }
 
+    /// The owner's entries in `[databases]`. `file` has those of the route.
+    fn own_databases(&self, file: &Path) -> impl Iterator<Item = &str> {
+        let include = format!("%include {}", file.display());
+        let lines = self.section("databases").map(|(_, line)| line);
+        lines.filter(move |line| !line.starts_with('[') && *line != include)
+    }
+
+    fn is_local(&self) -> bool {
+        self.value("listen_addr").is_none_or(|own| own == "localhost")
+    }
+
     /// The lines that open PgBouncer to the databases' users; `None` if its owner admits users in another way.
-    fn lacking_for_lookups(&self) -> Option<Vec<(&'static str, String)>> {
+    ///
+    /// `users` is its `auth_file`, if that was read. With users or databases of the owner's, it keeps its addresses.
+    fn lacking_for_lookups(
+        &self,
+        file: &Path,
+        users: Option<&str>,
+    ) -> Option<Vec<(&'static str, String)>> {
         let query = self.value("auth_query");
         let asks_passwords =
             matches!(self.value("auth_type"), None | Some("md5" | "scram-sha-256"));
-        let is_free = query.map_or(self.value("auth_user").is_none(), |own| own == roles::LOOKUP);
+        // The query applies to every database. An included file may name an auth_user too.
+        let looks_up = self.value("auth_user").is_some()
+            || self
+                .own_databases(file)
+                .any(|line| line.contains("auth_user") || line.starts_with('%'));
+        let is_free = query.map_or(!looks_up, |own| own == roles::LOOKUP);
+        let is_owners = |line: &str| line.starts_with('"') && !line.starts_with("\"quorate_");
+        let is_unused = self.own_databases(file).next().is_none()
+            && users.is_some_and(|text| !text.lines().map(str::trim).any(is_owners));
         // Only the first time, so that the owner can take it back.
-        let opens =
-            query.is_none() && self.value("listen_addr").is_none_or(|own| own == "localhost");
+        let opens = query.is_none() && self.is_local() && is_unused;
         let lines = [
             query.is_none().then(|| format!("auth_query = {}", roles::LOOKUP)),
             opens.then(|| OPEN.into()),
@@ -259,9 +286,29 @@ fn pgbouncer(
         ));
         return Ok(());
     };
+    // That file belongs to PgBouncer's user, and must not choose where root writes.
+    let auth_file = ini.value("auth_file").map(PathBuf::from);
+    let is_elsewhere = auth_file.as_ref().is_some_and(|file| file.parent() != path.parent());
+    let auth_file = auth_file.filter(|file| !is_elsewhere && file.exists());
+    let mut users = auth_file.as_deref().map_or(Ok(None), plan::read)?.unwrap_or_default();
     let mut lacking = ini.lacking(&pooler.file, &admin);
-    match lookup.map_or(Some(vec![]), |_| ini.lacking_for_lookups()) {
-        Some(lines) => lacking.extend(lines),
+    let known_users = (!is_elsewhere).then_some(users.as_str());
+    match lookup.map_or(Some(vec![]), |_| ini.lacking_for_lookups(&pooler.file, known_users)) {
+        Some(lines) if lines.is_empty() => {}
+        Some(lines) => {
+            if ini.is_local() && lines.iter().all(|(_, line)| line != OPEN) {
+                plan.remaining.push(format!(
+                    "PgBouncer has databases or users of yours, so it stays on loopback. If other \
+                     hosts may reach those too, set this in {PGBOUNCER_INI}, and restart it:\n{OPEN}"
+                ));
+            }
+            plan.announced.push(
+                "WARNING: PgBouncer will admit clients from any address that reaches it; pg_hba.conf \
+                 sees them as coming from this host"
+                    .into(),
+            );
+            lacking.extend(lines);
+        }
         None => plan.remaining.push(format!(
             "{PGBOUNCER_INI} admits users in its own way; remove auth_user from the route in cluster.yaml, or set:\n\
              auth_query = {}",
@@ -279,17 +326,11 @@ fn pgbouncer(
     {
         plan.remaining.push(format!("a connected client blocks a switchover unless {PGBOUNCER_INI} has:\npool_mode = transaction"));
     }
-    // That file belongs to PgBouncer's user, and must not choose where root writes.
-    match ini
-        .value("auth_file")
-        .map(Path::new)
-        .filter(|file| file.parent() == path.parent() && file.exists())
-    {
+    match &auth_file {
         None => {
             plan.remaining.push(format!("add {admin} and its password to PgBouncer's auth_file"))
         }
         Some(file) => {
-            let mut users = plan::read(file)?.unwrap_or_default();
             for login in [client, &pooler.admin].into_iter().chain(lookup) {
                 let password = route_password(node, login);
                 let name = identifier(&user(login));
@@ -353,7 +394,8 @@ mod tests {
     fn pgbouncer_is_opened_only_with_passwords_and_without_an_owners_lookup() {
         let added = |lines: &str| {
             let ini = Ini(format!("[pgbouncer]\n{lines}").lines().map(Into::into).collect());
-            ini.lacking_for_lookups().map(|lines| lines.len())
+            ini.lacking_for_lookups("/q.ini".as_ref(), Some("\"quorate_route\" \"a\""))
+                .map(|lines| lines.len())
         };
         assert_eq!(added("listen_addr = localhost\nauth_type = md5"), Some(2));
         assert_eq!(added("listen_addr = 10.0.0.1"), Some(1));
@@ -361,8 +403,26 @@ mod tests {
             added(&format!("listen_addr = localhost\nauth_query = {}", roles::LOOKUP)),
             Some(0)
         );
-        for own in ["auth_type = trust", "auth_user = mine", "auth_query = SELECT 1"] {
+        for own in [
+            "auth_type = trust",
+            "auth_user = mine",
+            "auth_query = SELECT 1",
+            "[databases]\nlegacy = auth_user=mine",
+            "[databases]\n%include /mine.ini",
+        ] {
             assert_eq!(added(own), None, "{own}");
         }
+    }
+
+    #[test]
+    fn pgbouncer_stays_on_loopback_with_an_owners_databases_or_users() {
+        let opens = |databases: &str, users| {
+            let ini = Ini(vec!["[databases]".into(), databases.into()]);
+            let lines = ini.lacking_for_lookups("/q.ini".as_ref(), users).unwrap();
+            lines.iter().any(|(_, line)| line == OPEN)
+        };
+        assert!(opens("%include /q.ini", Some("")));
+        assert!(!opens("maint = user=postgres", Some("")));
+        assert!(!opens("", Some("\"cron\" \"secret\"")) && !opens("", None));
     }
 }

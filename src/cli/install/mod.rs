@@ -5,6 +5,7 @@
 //! the host, so a second run continues an interrupted one. `finish` adopts the primary, follows the
 //! clones, and runs `doctor`.
 
+mod backups;
 mod finish;
 pub(super) mod needs;
 mod node;

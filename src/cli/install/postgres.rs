@@ -4,6 +4,7 @@ use std::path::Path;
 
 use color_eyre::Result;
 
+use super::backups;
 use super::node::{Node, Stage};
 use super::plan::{Access, Plan};
 use super::roles::Roles;
@@ -18,7 +19,6 @@ use crate::model::text::counted;
 use crate::model::topology::Role;
 use crate::os;
 use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
-use crate::setup::production::BACKUP_CONFIG;
 
 pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     let Some(postgres) = &node.config.postgres else { return Ok(()) };
@@ -176,7 +176,7 @@ fn settings(
     }
     if let Some(backup) = &node.declared.backup {
         super::routes::require("pgbackrest", "pgbackrest", plan);
-        backup.config.iter().for_each(|file| check_repository(node, file, plan));
+        backups::check_repository(node, backup, plan);
         let word = |path: &Path| shell_words::quote(&path.to_string_lossy()).replace('%', "%%");
         let config = backup.config.as_ref().map(|file| format!(" --config={}", word(file)));
         let tool = format!(
@@ -191,6 +191,7 @@ fn settings(
                 plan.remaining.push(format!("the server archives its WAL in another way; make sure that it also runs:\n{push}"));
             }
             own => {
+                own.iter().for_each(|own| backups::check_command(node, backup, own, &push, plan));
                 wanted.extend(
                     (!files::is_on_at_start(future, "archive_mode"))
                         .then(|| ("archive_mode", "on".into())),
@@ -225,31 +226,6 @@ fn settings(
         plan.announced.push(
             "leave PostgreSQL running; `quorate node restart --all` applies those settings".into(),
         );
-    }
-}
-
-/// Checks the directory that `init --backup-repository` has named.
-fn check_repository(node: &Node, config: &Path, plan: &mut Plan) {
-    let source = node.source_of(config);
-    let is_new = source != config && config.ends_with(BACKUP_CONFIG);
-    let text = bundle::read(&source).ok().filter(|_| is_new).unwrap_or_default();
-    let value = |key| text.lines().find_map(|line| line.strip_prefix(key));
-    let is_remote = text.contains("repo1-type") || text.contains("repo1-host");
-    let Some(directory) = value("repo1-path=").filter(|_| !is_remote) else { return };
-    let user = &node.user.name;
-    let real = crate::config::real(directory.as_ref());
-    let is_mounted =
-        |path: &Path| path.parent().is_some() && os::sys::is_mount_root(path) != Some(false);
-    if !super::routes::can_write(node, &real).unwrap_or(false) {
-        plan.obstacles.push(format!(
-            "{user} cannot write to the backup repository {directory}. Hint: mount the shared file \
-             system there, and give the directory to {user}"
-        ));
-    } else if !real.ancestors().any(is_mounted) {
-        plan.announced.push(format!(
-            "WARNING: back up to {directory}, which is on this host's root file system; the other \
-             hosts have to mount it from here"
-        ));
     }
 }
 

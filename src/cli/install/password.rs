@@ -79,9 +79,15 @@ pub(super) fn plan(text: String) -> Result<Plan> {
         plan.obstacles.push(format!("no other server accepts this password ({why}). Hint: {hint}"));
     }
     if accepts == Some(false) {
-        let sql = format!("ALTER ROLE {} PASSWORD {}", identifier(&role), hashed(&password));
+        // The standbys may be unable to log in until this is done.
+        let sql = format!(
+            "SET LOCAL synchronous_commit = local; ALTER ROLE {} PASSWORD {}",
+            identifier(&role),
+            hashed(&password)
+        );
         let what = format!(
-            "change the password of {role}; a standby cannot reconnect until its host has it too"
+            "change the password of {role}; until the other hosts have it too, their standbys cannot \
+             reconnect, and commits would wait after a failover"
         );
         plan.step(&what, move || {
             let change = async || Session::connect(&postgres).await?.execute_unbounded(&sql).await;

@@ -143,7 +143,10 @@ impl Retirement<'_> {
         let has_plane = declares_plane
             || self.after.plane_nodes().next().is_some()
                 && view.planes.iter().any(|plane| plane.name == name);
-        let issued = Pki::open(self.authority())?.matching(name).unwrap_or_default();
+        let issued = Pki::open(self.authority())?.matching(name).wrap_err_with(|| {
+            let directory = self.authority().display();
+            format!("the authority in {directory} cannot revoke {name}. Hint: name its current copy with --authority")
+        })?;
         let is_valid = issued.iter().any(|entry| entry.state == "valid");
         let has_directory = self.directory().exists();
         let all = [
@@ -152,10 +155,19 @@ impl Retirement<'_> {
             (has_plane, Step::Plane),
             (self.edited(files, ALLOWLIST)? != *files, Step::Revision(ALLOWLIST)),
             // An interrupted revocation may not have reached the hosts.
-            (is_valid || has_directory && !issued.is_empty(), Step::Revocation),
+            (is_valid || has_directory, Step::Revocation),
             (is_valid || has_directory, Step::Directory),
         ];
         Ok(all.into_iter().filter_map(|(remains, step)| remains.then_some(step)).collect())
+    }
+
+    /// Why the revision without the node would be refused. Until that is applied, a node without a vote fails its routes.
+    fn objection(&self, delivery: &Delivery) -> Result<Option<String>> {
+        runtime()?.block_on(async {
+            let hosts = Hosts::of(&self.identity).await?;
+            let files = self.edited(&hosts.newest.files, CLUSTER)?;
+            hosts.objection(files, Some((&self.identity, delivery))).await
+        })
     }
 
     fn take(&self, step: Step, delivery: &Delivery) -> Result<Outcome> {
@@ -180,7 +192,7 @@ impl Retirement<'_> {
             patiently(|| {
                 let files = self.edited(&shared_files(identity)?, file)?;
                 let objection = runtime()?
-                    .block_on(async { Hosts::of(identity).await?.objection(files).await })?;
+                    .block_on(async { Hosts::of(identity).await?.objection(files, None).await })?;
                 objection.map_or(Ok(()), |why| Err(eyre!(why)))
             })?;
         }
@@ -266,11 +278,17 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let files = shared_files(&identity)?;
     let primary = holder(&view).map_err(|why| eyre!(why))?.member.node.clone();
     let refuse = |why: String| Ok(refused(&NotDone::new("node", why)));
-    let is_node = cluster_of(&files)?.node(&node).is_some()
-        || arguments.dir.join("nodes").join(node.as_str()).join("agent.yaml").exists();
+    // A path such as `db3/` is not a name, although it leads to the directory.
+    let is_in = |directory: &str| {
+        let mut entries = arguments.dir.join(directory).read_dir().into_iter().flatten().flatten();
+        entries.any(|entry| {
+            entry.file_name() == node.as_str() && entry.path().join("agent.yaml").exists()
+        })
+    };
+    let is_node = cluster_of(&files)?.node(&node).is_some() || is_in("nodes");
     if primary == node {
         return refuse(format!("{node} is the primary. Hint: quorate switchover"));
-    } else if !is_node && arguments.dir.join("retired").join(node.as_str()).exists() {
+    } else if !is_node && is_in("retired") {
         say!("{node} is retired already.");
         return Ok(Outcome::Done);
     } else if !is_node {
@@ -306,6 +324,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if arguments.dry_run {
         let next = steps.into_iter().find(|step| step.is_signed());
         return next.map_or(Ok(Outcome::Done), |step| retirement.take(step, &delivery));
+    }
+    if steps.starts_with(&[Step::Vote, Step::Revision(CLUSTER)])
+        && let Some(why) = retirement.objection(&delivery)?
+    {
+        return refuse(format!(
+            "{why}. Nothing was changed. Hint: --dry-run prints the digest for a sign-off"
+        ));
     }
     let mut result = Outcome::Done;
     for step in steps {

@@ -157,10 +157,29 @@ impl Hosts {
         Ok(ReloadRequest { dry_run: true, revisions, ..ReloadRequest::default() })
     }
 
-    /// Why a host would refuse a revision with these files now.
-    pub(super) async fn objection(&self, files: Texts) -> Result<Option<String>> {
+    /// Adds the signatures of the author and the approvers to the next revision.
+    fn sign(&self, new: &mut Revision, author: &Identity, delivery: &Delivery) -> Result<()> {
+        let users = config::revisions::allowlist_of(&self.newest)?;
+        let lacks =
+            users.revision_workflow().is_some_and(|own| delivery.signatures.len() < own.required);
+        let mut reason = delivery.reason.clone().unwrap_or_default();
+        reason.extend(lacks.then_some(crate::access::revision::WITHOUT_APPROVERS));
+        new.signatures = delivery.signatures(author, &new.digest(), &reason)?;
+        Ok(())
+    }
+
+    /// Why a host would refuse a revision with these files now. `signers` has their signatures checked too.
+    pub(super) async fn objection(
+        &self,
+        files: Texts,
+        signers: Option<(&Identity, &Delivery)>,
+    ) -> Result<Option<String>> {
         let (recipients, _) = self.recipients(&super::enrol::cluster_of(&files)?);
-        let request = self.dry_run(self.newest.child(files, os::wall())).await?;
+        let mut new = self.newest.child(files, os::wall());
+        if let Some((author, delivery)) = signers {
+            self.sign(&mut new, author, delivery)?;
+        }
+        let request = self.dry_run(new).await?;
         let report = Report::of(recipients, &request).await;
         Ok(report.failure().map(|(name, failure)| format!("{name}: {}", failure.why)))
     }
@@ -257,16 +276,8 @@ pub(super) async fn deliver(
     if format == Format::Table {
         report.print_changes(true);
     }
-    if let Some(reason) =
-        delivery.reason.as_ref().filter(|_| !delivery.dry_run && report.failure().is_none())
-    {
-        let users = config::revisions::allowlist_of(newest)?;
-        let lacks =
-            users.revision_workflow().is_some_and(|own| delivery.signatures.len() < own.required);
-        let reason =
-            [reason.as_str(), if lacks { crate::access::revision::WITHOUT_APPROVERS } else { "" }]
-                .concat();
-        new.signatures = delivery.signatures(identity, &digest, &reason)?;
+    if delivery.reason.is_some() && !delivery.dry_run && report.failure().is_none() {
+        hosts.sign(&mut new, identity, delivery)?;
         report.deliver(hosts.dry_run(new).await?).await;
     }
     let is_applied = !report.applied.is_empty();

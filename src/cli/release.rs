@@ -15,7 +15,9 @@ use serde::Serialize;
 use super::Outcome;
 use super::adopt::hello;
 use super::output::{self, Format, say};
-use crate::agent::adapter::postgres::lifecycle::release::{RELEASED, give_back, give_to_patroni};
+use crate::agent::adapter::postgres::lifecycle::release::{
+    RELEASED, give_back, give_to_patroni, query_peer,
+};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::redis::unmanaged::PlainRedis;
 use crate::agent::routing::virtual_ip;
@@ -104,6 +106,12 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
             Err(_) if arguments.begin.is_some() && config.state_dir.join(RELEASED).exists() => {
                 // Resume an interrupted release: the marker file keeps the agent from starting.
                 let upstream = arguments.progress.primary.as_deref().map(NodeId::from);
+                if let Some(named) = &upstream
+                    && let Some(why) = wrong_primary(&config, named, &[]).await
+                {
+                    eprintln!("quorate: refused (resource): {why}");
+                    return Ok(Outcome::Refused);
+                }
                 return restore_settings(&config, upstream.as_ref()).await;
             }
             Err(why) => {
@@ -175,7 +183,11 @@ pub(super) async fn inspect(
     }
     let holder = own.vote.holder.as_ref().map(|m| m.node.clone()).filter(|n| n != me);
     let named = arguments.primary.as_deref().map(NodeId::from);
-    let primary = named.or_else(|| own.resource.receiving_from.clone()).or(holder);
+    let known = Vec::from_iter(own.resource.receiving_from.iter().cloned().chain(holder));
+    if let Some(named) = named.as_ref().filter(|_| !holds) {
+        missing.extend(wrong_primary(config, named, &known).await);
+    }
+    let primary = named.or_else(|| known.first().cloned());
     match own.resource.state {
         ResourceState::Primary if holds => {
             if owned.len() > quorum {
@@ -235,6 +247,28 @@ pub(super) async fn inspect(
             .iter()
             .map(|route| fate(route, config.cluster.lease))
             .collect(),
+    }
+}
+
+/// Why a standby must not stream from the node that `--primary` names. `known` is what its agent follows.
+pub(super) async fn wrong_primary(
+    config: &AgentConfig,
+    named: &NodeId,
+    known: &[NodeId],
+) -> Option<String> {
+    if known.contains(named) {
+        return None;
+    }
+    let in_recovery = match &config.postgres {
+        Some(own) => query_peer(config, own, named, "SELECT pg_is_in_recovery()").await.ok(),
+        None => None,
+    };
+    match (in_recovery.map(|rows| rows == ["t"]), known.last()) {
+        (Some(false), _) | (None, None) => None,
+        (_, Some(primary)) => {
+            Some(format!("--primary names {named}, but the primary is {primary}"))
+        }
+        (Some(true), None) => Some(format!("--primary names {named}, which is a standby")),
     }
 }
 

@@ -17,9 +17,10 @@ use crate::cli::install::plan::{Access, Plan, systemctl};
 use crate::cli::install::services::{ETCD_UNIT, PLANE_UNIT};
 use crate::cli::output::say;
 use crate::cli::{host, release, runtime};
-use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
-use crate::model::NodeId;
+use crate::config::{self, AgentConfig};
+use crate::model::words::joined;
+use crate::model::{ClusterId, NodeId};
 use crate::os::{self, account::Account};
 
 /// Nothing advances these once the primary is released.
@@ -50,11 +51,10 @@ fn debian_unit(postgres: &PostgresConfig) -> Option<(PathBuf, String)> {
 
 pub(super) fn plan(arguments: &Arguments) -> Result<Plan> {
     let mut plan = Plan::default();
-    disable(&[PLANE_UNIT, ETCD_UNIT], &mut plan);
-    if !Path::new(host::AGENT).exists() {
-        return Ok(plan);
-    }
-    let config = AgentConfig::read(Path::new(host::AGENT))?;
+    let file = Path::new(host::AGENT);
+    let config = file.exists().then(|| AgentConfig::read(file)).transpose()?;
+    stop_plane(config.as_ref().map(|own| &own.cluster.cluster_id), &mut plan);
+    let Some(config) = config else { return Ok(plan) };
     let host = Host { user: host::agent_user(&config)?, config: Arc::new(config) };
     if host.config.data_dir().is_none() {
         let found = host.act(async |config| reports(config).await)?;
@@ -90,7 +90,7 @@ pub(super) fn plan(arguments: &Arguments) -> Result<Plan> {
     }
     if host.config.redis.is_some() {
         plan.remaining.push(
-            "give Redis back to its unit; see \"To Sentinel\" in docs/start/moving.md".into(),
+            "give Redis back to its unit, or it will not start after a reboot; see step 2 of \"To Sentinel\" in docs/start/moving.md".into(),
         );
     }
     if host.config.cluster.backup.is_some() {
@@ -99,7 +99,7 @@ pub(super) fn plan(arguments: &Arguments) -> Result<Plan> {
                 .into(),
         );
     }
-    delete_sudoers(&mut plan);
+    delete_sudoers(&host.config.cluster, &mut plan);
     let earlier = arguments.progress.released.clone();
     plan.step("", move || {
         let token = release::saved_token(&host.config).unwrap_or_default();
@@ -113,6 +113,23 @@ pub(super) fn plan(arguments: &Arguments) -> Result<Plan> {
     Ok(plan)
 }
 
+/// Stops this host's plane, unless other clusters depend on it.
+fn stop_plane(own: Option<&ClusterId>, plan: &mut Plan) {
+    let mut others = config::plane::listed_clusters(host::PLANE.as_ref()).unwrap_or_default();
+    // Without an agent here, a single cluster is taken to be the one that leaves.
+    let is_alone = own.is_none() && others.len() == 1;
+    others.retain(|id| !is_alone && Some(id) != own);
+    if others.is_empty() {
+        disable(&[PLANE_UNIT, ETCD_UNIT], plan);
+    } else {
+        plan.remaining.push(format!(
+            "remove the cluster from this host's plane, which keeps running for {}; see \"Adding \
+             and removing clusters\" in docs/operate/clusters.md",
+            joined(others, ", ")
+        ));
+    }
+}
+
 /// Ends the agent, unless an earlier run has. Returns the primary of a standby.
 fn release_node(host: &Host, arguments: &Arguments, plan: &mut Plan) -> Result<Option<NodeId>> {
     let me = &host.config.node.node_id;
@@ -123,6 +140,11 @@ fn release_node(host: &Host, arguments: &Arguments, plan: &mut Plan) -> Result<O
         if named.is_none() && signal.is_some_and(|file| file.exists()) {
             plan.obstacles
                 .push("this server is a standby. Hint: name its primary with --primary".into());
+        }
+        if let Some(named) = &named {
+            let wrong =
+                host.act(async |config| release::wrong_primary(config, named, &[]).await)?;
+            plan.obstacles.extend(wrong);
         }
         return Ok(named);
     }
@@ -148,28 +170,27 @@ fn restore_settings(
     plan: &mut Plan,
 ) {
     let own = host.clone();
-    plan.step(
-        "remove quorate's settings and replication slots, which keep WAL for offline standbys",
-        move || {
-            let is_stopped = own
-                .config
-                .postgres
-                .as_ref()
-                .is_some_and(|own| os::postmaster(&own.data_dir).is_none());
-            match own.act(async |config| release::restore(config, upstream.as_ref()).await)? {
-                // The files have been written, and only the reload has failed.
-                Err(_) if is_stopped => {}
-                Err(why) => return Err(eyre!(why)),
-                Ok(_) => {}
-            }
-            // This WAL is in no archive, and its owner has to know.
-            let data_dir = own.config.postgres.as_ref().map(|own| &own.data_dir);
-            let backlog =
-                data_dir.and_then(|dir| backlog::left_to_its_owner(&own.config.state_dir, dir));
-            backlog.into_iter().for_each(|text| say!("{text}"));
-            Ok(())
-        },
-    );
+    let slots = host
+        .config
+        .postgres
+        .as_ref()
+        .map(|_| " and replication slots, which keep WAL for offline standbys");
+    plan.step(&format!("remove quorate's settings{}", slots.unwrap_or_default()), move || {
+        let is_stopped =
+            own.config.postgres.as_ref().is_some_and(|own| os::postmaster(&own.data_dir).is_none());
+        match own.act(async |config| release::restore(config, upstream.as_ref()).await)? {
+            // The files have been written, and only the reload has failed.
+            Err(_) if is_stopped => {}
+            Err(why) => return Err(eyre!(why)),
+            Ok(_) => {}
+        }
+        // This WAL is in no archive, and its owner has to know.
+        let data_dir = own.config.postgres.as_ref().map(|own| &own.data_dir);
+        let backlog =
+            data_dir.and_then(|dir| backlog::left_to_its_owner(&own.config.state_dir, dir));
+        backlog.into_iter().for_each(|text| say!("{text}"));
+        Ok(())
+    });
     let Some(postgres) = host.config.postgres.as_ref().filter(|_| !keeps_synchronous) else {
         return;
     };

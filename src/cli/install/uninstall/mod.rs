@@ -18,6 +18,8 @@ use super::{list, lock_host, refuse};
 use crate::cli::Outcome;
 use crate::cli::identity::IdentityArguments;
 use crate::cli::release::Progress;
+use crate::model::route::Method;
+use crate::model::topology::Cluster;
 
 const COMMAND: &str = "uninstall";
 
@@ -60,11 +62,11 @@ fn delete(path: &Path, plan: &mut Plan) {
     }
 }
 
-/// Takes away the agent's privilege for virtual IPs.
-fn delete_sudoers(plan: &mut Plan) {
-    for file in Path::new("/etc/sudoers.d").read_dir().into_iter().flatten().flatten() {
-        if file.file_name().to_string_lossy().starts_with("quorate-vip-") {
-            delete(&file.path(), plan);
+/// Takes away the agent's privilege for this cluster's virtual IPs.
+fn delete_sudoers(cluster: &Cluster, plan: &mut Plan) {
+    for route in &cluster.routes {
+        if let Method::VirtualIp(ip) = &route.method {
+            delete(super::routes::sudoers_file(ip).as_ref(), plan);
         }
     }
 }

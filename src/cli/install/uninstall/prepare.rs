@@ -42,6 +42,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let voters = Vec::from_iter(report.vote.members.iter().map(|member| &member.node));
     let nodes = view.nodes.iter().map(|node| (&node.node, node.role));
     let mut plan = Plan::default();
+    let failed = view.nodes.iter().filter(|node| node.verdict.is_suspect_or_failed());
+    for node in failed.map(|node| &node.node).filter(|node| voters.contains(node)) {
+        plan.obstacles.push(format!(
+            "{node} is down, and every voter has to leave in turn. Hint: start it, or run `quorate node remove {node}`"
+        ));
+    }
+    if !arguments.dir.is_dir() {
+        plan.obstacles.push(format!("{} is not a directory", arguments.dir.display()));
+    }
     let file = arguments
         .dir
         .join(format!("audit-{}.jsonl", os::wall().seconds().replace(' ', "T").replace(':', "")));

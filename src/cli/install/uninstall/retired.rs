@@ -1,8 +1,10 @@
 //! `quorate uninstall --retired`: stops everything on the host of a retired node, and deletes its keys.
 
 use std::path::Path;
+use std::time::Duration;
 
 use color_eyre::Result;
+use futures_util::future::join_all;
 
 use super::{delete, delete_sudoers, disable};
 use crate::cli::host::{self, AGENT, ETC, PLANE};
@@ -10,11 +12,13 @@ use crate::cli::install::node::{AGENT_UNIT, reports, stop_server};
 use crate::cli::install::plan::{self, Plan};
 use crate::cli::install::routes::PGBOUNCER_INI;
 use crate::cli::install::services::{ETCD_UNIT, PLANE_UNIT};
-use crate::cli::runtime;
+use crate::cli::{release, runtime};
 use crate::config::{self, AgentConfig};
 use crate::os;
 use crate::setup::files;
 use crate::setup::production::BACKUP_CONFIG;
+
+const CONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) fn plan() -> Result<Plan> {
     let mut plan = Plan::default();
@@ -31,12 +35,23 @@ pub(super) fn plan() -> Result<Plan> {
     if etc.join("agent").exists() {
         let config = AgentConfig::read(AGENT.as_ref())?;
         stop_node(&config, &mut plan)?;
+        delete_sudoers(&config.cluster, &mut plan);
         secrets.extend(["certificates", "passwords"].map(|name| config.state_dir.join(name)));
     }
     stop_pooler(&mut plan)?;
-    delete_sudoers(&mut plan);
+
     secrets.iter().chain([&etc.join("agent")]).for_each(|path| delete(path, &mut plan));
     Ok(plan)
+}
+
+/// An agent that takes the connection, but sends no report, has refused this node's certificate.
+fn reaches_a_peer(config: &AgentConfig) -> Result<bool> {
+    let peers = config.cluster.nodes.iter().filter(|node| node.node_id != config.node.node_id);
+    let attempts = peers.map(async |node| {
+        let connection = tokio::net::TcpStream::connect(node.agent_address.as_str());
+        matches!(tokio::time::timeout(CONNECTS_WITHIN, connection).await, Ok(Ok(_)))
+    });
+    Ok(runtime()?.block_on(join_all(attempts)).contains(&true))
 }
 
 fn stop_node(config: &AgentConfig, plan: &mut Plan) -> Result<()> {
@@ -52,6 +67,14 @@ fn stop_node(config: &AgentConfig, plan: &mut Plan) -> Result<()> {
             )),
             _ => {}
         }
+    }
+    if release::saved_token(config).is_some() {
+        plan.obstacles
+            .push(format!("{me} was released and not retired, so its server may be in use"));
+    } else if !reaches_a_peer(config)? {
+        plan.announced.push(format!(
+            "WARNING: treat {me} as retired, although no other agent can be reached to confirm that"
+        ));
     }
     let Some(data_dir) = config.data_dir() else { return Ok(()) };
     let user = host::agent_user(config)?;

@@ -68,11 +68,17 @@ impl Production {
         let holder = self.virtual_ip.as_ref().and_then(|(address, _)| {
             deployment.nodes.iter().find(|node| node.address.host == address.to_string())
         });
+        let is_special = |ip: &Ipv4Addr| {
+            ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast()
+        };
         let has_postgres = deployment.nodes.iter().any(|node| node.server.is_some());
         if !self.packages().is_empty() && (deployment.is_local() || !has_postgres) {
             Err("PgBouncer, a virtual IP and backups need PostgreSQL on separate hosts".into())
         } else if let Some(name) = self.pooled.iter().find(|name| !is_plain(name)) {
             Err(format!("--pgbouncer takes names of letters, digits, '_' and '-', not {name:?}"))
+        } else if let Some((address, _)) = self.virtual_ip.as_ref().filter(|(ip, _)| is_special(ip))
+        {
+            Err(format!("--virtual-ip needs a free address in the nodes' network, not {address}"))
         } else if let Some(node) = holder {
             Err(format!("--virtual-ip is the address of {}; choose a free one", node.name))
         } else {

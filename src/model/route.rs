@@ -164,7 +164,7 @@ pub struct RouteReport {
     pub last_success: Option<super::WallTime>,
     /// The last pause of its pooler, and the plan that asked for it.
     pub pause: Option<(Digest, Pause)>,
-    /// What leads some clients elsewhere although the route works.
+    /// What keeps some clients from the primary although the test write works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// On a standby: why its agent could not update the route as primary.

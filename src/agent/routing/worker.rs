@@ -285,7 +285,9 @@ impl Worker {
                 .filter(|node| node.node_id != target.node && peer.is_none());
             let has_failed = matches!(self.report.result, Some(Err(_)));
             match pgbouncer::inspect(pooler, &Vec::from_iter(standbys), has_failed).await? {
-                Inspection::Running { warning } => self.report.warning = warning,
+                Inspection::Running { warning } => {
+                    self.report.warning = warning.or(self.pool.lookup_problem.clone())
+                }
                 Inspection::Paused(None) => {
                     self.error =
                         Some(ServerError::new(ErrorKind::Paused, "all databases are paused"));

@@ -211,7 +211,7 @@ codes! {
         warning("route {} is not tested", "check route {}, and its agents").unknown().writes(Unknown),
     DiversionBlocked "diversion_blocked" Routes =>
         warning("the automatic diversion is blocked", "if the region is lost, run quorate link divert --no-drain"),
-    RouteWarning "route_warning" Routes => warning("route {} leads some clients elsewhere", "correct route {}").engine(),
+    RouteWarning "route_warning" Routes => warning("route {} does not work for all clients", "correct route {}").engine(),
 
     LockWaits "lock_waits" Primary =>
         warning("sessions on {} wait for a lock", "end the transaction that holds it").after(5).incident(),

@@ -5,16 +5,16 @@ import re
 import psycopg2
 from machines import until
 from manual import ANSWERS
-from walks import UNCHANGED, _existing_server, _gap, _leader_besides, _make_primary
+from walks import UNCHANGED, _codes, _existing_server, _gap, _leader_besides, _make_primary
 from writer import Writer
 
 RBAC = "rbac: {approval_workflows: {policy_change: {required_approvers: 1, allowed_roles: [approver], timeout_sec: 600}}}"
 PASSFILE = "/etc/quorate/agent/replication.pgpass"
 
 
-def _is_admitted(user, password, port):
+def _is_admitted(user, password, port, host="10.0.0.100"):
     try:
-        return bool(psycopg2.connect(host="10.0.0.100", port=port, dbname="shop", user=user, password=password, connect_timeout=3))
+        return bool(psycopg2.connect(host=host, port=port, dbname="shop", user=user, password=password, connect_timeout=3))
     except psycopg2.OperationalError:
         return False
 
@@ -60,11 +60,15 @@ def _replace_node(site, writer):
     assert "is the primary" in db1.run("quorate node retire db1 --dir orders --dry-run", expected=3)
     assert "still in the cluster" in db3.run("quorate uninstall --retired --yes", expected=3)
 
+    assert "is not a node" in db1.run("quorate node retire db3/ --dir orders --dry-run", expected=3)
+    db1.run("quorate init --cluster other --user ann --out other --node x=10.9.0.1 --node y=10.9.0.2 --node z=10.9.0.3 --data-dir /srv")
+    assert "--authority" in db1.run("quorate node retire db3 --dir orders --authority other --dry-run", expected=1)
+
     print("  Retiring a node under an approval workflow", flush=True)
     db1.run(f"echo '{RBAC}' >orders/shared/rbac.yaml && quorate config apply orders/shared --reason approvals")
     retire = "quorate node retire db3 --dir orders"
-    db1.run(f"{retire} --reason alone --yes", expected=3)
-    assert "db3" in {node["node"] for node in db1.status()["nodes"]}
+    refusal = db1.run(f"{retire} --reason alone --yes", expected=3)
+    assert "Nothing was changed" in refusal and db1.status()["voters"] == 4
     for expected in (3, 3, 0):
         digest = re.findall(r"(?:quorate sign|Digest:)\s+([0-9a-f]{8,})", db1.run(f"{retire} --dry-run"))[-1]
         db1.run(f"quorate sign {digest} --identity orders/users/dba >sign-off.json")
@@ -93,6 +97,7 @@ def _lose_directory(site, writer):
 def _leave(site, writers):
     db1, db2, db4 = site.hosts.values()
     assert "release" in db1.run("quorate uninstall --yes", expected=3)
+    assert "the primary is db1" in db4.run("quorate uninstall --primary db2 --yes", expected=3)
     site.follow("start/installation.md", "Uninstalling", names={"db3": "db4"})
     db1.run("quorate audit verify --file orders/audit-*.jsonl")
     until("plain replication", lambda: db1.sql("SELECT count(*) FROM pg_stat_replication") == "2")
@@ -100,6 +105,8 @@ def _leave(site, writers):
         host.run(f"systemctl is-active postgresql@{site.version}-main && quorate uninstall --primary db1 --yes")
         until("no process of quorate", lambda host=host: host.attempt("pgrep quorate")[0] == 1, 20)
         assert host.sql("SELECT count(*) FROM pg_replication_slots") == "0"
+    assert "which is a standby" in db4.run("quorate uninstall --primary db2 --yes", expected=3)
+    assert "was released" in db1.run("quorate uninstall --retired --yes", expected=3)
     for host in (db2, db4):
         host.cut()
     db1.reboot()
@@ -115,3 +122,52 @@ def production(site):
     _replace_node(site, pooled)
     _lose_directory(site, pooled)
     _leave(site, [direct, pooled])
+
+
+def owner(site):
+    """The first host already has a PgBouncer and backups, which have to stay as they are."""
+    db1, db2, db3 = site.boot(db1=1, db2=2, db3=3)
+    writer = _existing_server(site, db1)
+    site.give_package(db2, db3)
+    for host in (db1, db2, db3):
+        host.run("apt-get install -y ./quorate_*.deb etcd-server pgbouncer pgbackrest")
+    db1.sql("CREATE ROLE blocked LOGIN PASSWORD 'secret'")
+    db1.run(f"""sed -i '1i host all blocked all reject' {site.etc}/pg_hba.conf
+        sed -i '/^\\[databases/a maint = host=/run/postgresql dbname=postgres user=postgres' /etc/pgbouncer/pgbouncer.ini
+        printf '[global]\\nrepo1-path=/var/lib/pgbackrest\\nstart-fast=y\\n[orders]\\npg1-path={site.data}\\n' >/etc/pgbackrest.conf
+        echo "archive_mode = on" >>{site.etc}/postgresql.conf
+        echo "archive_command = 'pgbackrest --stanza=orders archive-push %p'" >{site.etc}/conf.d/archive.conf
+        systemctl restart postgresql@{site.version}-main
+        for task in stanza-create backup; do runuser -u postgres -- pgbackrest --stanza=orders $task; done""")
+    [first] = (site.work / "repository/backup/orders").glob("*F")
+    init = ("rm -rf orders && quorate init --cluster orders --user oncall --user dba --out orders --planes 3 "
+            "--node db1=10.0.0.1 --node db2=10.0.0.2 --node db3=10.0.0.3 --pgbouncer shop")
+    db1.run(f"{init} --backup-repository /var/lib/pgbackrest")
+    refusal = db1.run("quorate install orders/nodes/db1 --yes", expected=3)
+    assert "would be deleted after 14 days" in refusal and "archive_command runs pgBackRest" in refusal
+
+    db1.run(f"rm {site.etc}/conf.d/archive.conf && systemctl reload postgresql && {init} --backup-config /etc/pgbackrest.conf")
+    for host in (db2, db3):
+        db1.run(f"scp -r orders/nodes/{host.name} {host.address}:")
+        host.run(f"quorate install {host.name}", answers=ANSWERS)
+    assert "stays on loopback" in db1.run("quorate install orders/nodes/db1", expected=6, answers=ANSWERS)
+    db1.exports.append("export QUORATE_IDENTITY=~/orders/users/oncall")
+    assert not _is_admitted("app", "secret", 6432, db1.address)
+    assert [_is_admitted(user, "secret", 6432, db2.address) for user in ("app", "blocked")] == [True, False]
+    db1.sql("DROP SCHEMA quorate_pooler CASCADE", "shop")
+    until("the missing lookup", lambda: "route_warning" in _codes(db1))
+    db1.run(re.search("`(quorate install[^`]*)`", str(db1.status()["findings"]))[1] + " --yes")
+    _make_primary(site, db2)
+    db1.run("quorate backup run --type full")
+    assert first.exists()
+
+    print("  A failover in the middle of a change of password", flush=True)
+    db1.run("quorate pki renew --replication-password --dir orders")
+    db1.run("ssh 10.0.0.2 quorate install --passfile - --yes <orders/nodes/db2/agent/replication.pgpass")
+    db2.cut()
+    primary = site.hosts[until("a successor", lambda: (name := db1.status().get("primary")) != "db2" and name)]
+    until("the refused login", lambda: "commits_blocked" in _codes(db1))
+    assert "db2 is down" in db1.run("quorate uninstall --prepare --yes", expected=3)
+    primary.run(f"timeout 20 quorate install --passfile {PASSFILE} --yes")
+    _gap("the return to the old password", writer, 120)
+    writer.check(primary)

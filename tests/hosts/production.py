@@ -5,7 +5,14 @@ import re
 import psycopg2
 from machines import until
 from manual import ANSWERS
-from walks import UNCHANGED, _codes, _existing_server, _gap, _leader_besides, _make_primary
+from walks import (
+    UNCHANGED,
+    _codes,
+    _existing_server,
+    _gap,
+    _leader_besides,
+    _make_primary,
+)
 from writer import Writer
 
 RBAC = "rbac: {approval_workflows: {policy_change: {required_approvers: 1, allowed_roles: [approver], timeout_sec: 600}}}"

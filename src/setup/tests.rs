@@ -549,6 +549,16 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
 }
 
 #[test]
+fn a_virtual_ip_that_is_special_or_belongs_to_a_node_is_refused() {
+    for address in ["0.0.0.0", "127.0.0.2", "224.0.0.1", "255.255.255.255", "10.0.0.3"] {
+        let mut deployment = in_production();
+        deployment.layout.production.virtual_ip = Some((address.parse().unwrap(), "eth0".into()));
+        let why = deployment.files().err().expect(address).to_string();
+        assert!(why.contains("--virtual-ip"), "{why}");
+    }
+}
+
+#[test]
 fn a_retired_bootstrap_node_leaves_its_routes_and_hands_on_its_role() {
     let out = written(&in_production());
     let file = out.path().join("shared/cluster.yaml");

@@ -113,12 +113,16 @@ pub(super) fn plan(arguments: &Arguments) -> Result<Plan> {
     Ok(plan)
 }
 
+/// The clusters of a plane that stay. Without an agent here, a single one is taken to be leaving.
+fn other_clusters(own: Option<&ClusterId>, listed: Vec<ClusterId>) -> Vec<ClusterId> {
+    let is_alone = own.is_none() && listed.len() == 1;
+    listed.into_iter().filter(|id| !is_alone && Some(id) != own).collect()
+}
+
 /// Stops this host's plane, unless other clusters depend on it.
 fn stop_plane(own: Option<&ClusterId>, plan: &mut Plan) {
-    let mut others = config::plane::listed_clusters(host::PLANE.as_ref()).unwrap_or_default();
-    // Without an agent here, a single cluster is taken to be the one that leaves.
-    let is_alone = own.is_none() && others.len() == 1;
-    others.retain(|id| !is_alone && Some(id) != own);
+    let listed = config::plane::listed_clusters(host::PLANE.as_ref()).unwrap_or_default();
+    let others = other_clusters(own, listed);
     if others.is_empty() {
         disable(&[PLANE_UNIT, ETCD_UNIT], plan);
     } else {
@@ -221,4 +225,22 @@ fn restart(host: &Host, unit: String, released: Option<NodeId>, plan: &mut Plan)
         systemctl(&["daemon-reload"])?;
         systemctl(&["start", &unit]).map(drop)
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plane_is_kept_for_every_cluster_but_the_one_that_leaves() {
+        let kept = |own: Option<&str>, listed: &[&str]| {
+            let listed = listed.iter().map(|id| ClusterId::new(*id)).collect();
+            joined(other_clusters(own.map(ClusterId::new).as_ref(), listed), " ")
+        };
+        assert_eq!(kept(Some("orders"), &["orders"]), "");
+        assert_eq!(kept(None, &["orders"]), "");
+        assert_eq!(kept(Some("orders"), &["orders", "users"]), "users");
+        assert_eq!(kept(Some("orders"), &["users"]), "users");
+        assert_eq!(kept(None, &["orders", "users"]), "orders users");
+    }
 }

@@ -79,6 +79,11 @@ impl Terms {
         Span(self.duration.0 / 6).clamp(least, Span::secs(2))
     }
 
+    /// How long before it would be killed a Redis is made read-only.
+    pub(crate) fn demotion_time(self) -> Span {
+        Span(self.duration.0 / 8).min(Span::secs(1))
+    }
+
     /// D+G: how long a grant binds the voter.
     pub fn promise(self) -> Span {
         self.duration + self.grace

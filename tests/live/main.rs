@@ -53,6 +53,7 @@ mod programs;
 mod rebuilding;
 mod receivers;
 mod redis;
+mod redis_fence;
 mod regions;
 mod rejected_checks;
 mod release;

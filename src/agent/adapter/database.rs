@@ -6,6 +6,7 @@ use super::Port;
 use super::combined::database::Both;
 use super::postgres::database::Postgres;
 use super::redis::database::Redis;
+use crate::agent::fencing::demotion::Demoter;
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::start_error::{StartError, other};
 use crate::config::AgentConfig;
@@ -40,6 +41,11 @@ pub(in crate::agent) trait Database: Send + Sync {
 
     /// Describes a Redis that uses the node's port, and whose data no agent has managed.
     fn foreign_redis(&self) -> Option<String> {
+        None
+    }
+
+    /// What makes the node's Redis read-only before its lease ends; `None` without Redis.
+    fn demoter(&self) -> Option<Demoter> {
         None
     }
 

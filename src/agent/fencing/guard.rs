@@ -1,9 +1,10 @@
 //! The guard: a small watchdog process that kills the server unless its deadline is extended in
 //! time. It outlives a crashed or frozen agent, and a restarted agent adopts it.
 //!
-//! It accepts three commands on a Unix socket, one per line:
+//! It accepts four commands on a Unix socket, one per line:
 //!
 //! - `until NANOSECONDS FOLDER[,FOLDER…]`, on the agent's clock; a folder is `DEVICE:INODE:BORN`
+//! - `demote JSON`: how to make the node's Redis read-only before each later deadline
 //! - `stand-down`
 //! - `status`
 //!
@@ -18,6 +19,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use super::deadline::Deadline;
+use super::demotion::{Demoter, Target};
 use crate::model::{Span, Timestamp};
 use crate::os;
 use crate::os::{Folders, processes};
@@ -60,29 +62,39 @@ pub fn run(state_dir: &Path) -> std::io::Result<()> {
     // For operators and tools. The agent gets the PID from the socket.
     let _ = std::fs::write(state_dir.join("guard.pid"), std::process::id().to_string());
     let deadline = Arc::new(Deadline::<Folders>::new()?);
+    let demoter = Demoter::start()?;
     {
         let deadline = Arc::clone(&deadline);
+        let demoter = demoter.clone();
         let state_dir = state_dir.to_owned();
-        std::thread::spawn(move || watch(&deadline, &state_dir));
+        std::thread::spawn(move || watch(&deadline, &demoter, &state_dir));
     }
     for stream in listener.incoming().flatten() {
         let deadline = Arc::clone(&deadline);
-        std::thread::spawn(move || serve(stream, &deadline));
+        let demoter = demoter.clone();
+        std::thread::spawn(move || serve(stream, &deadline, &demoter));
     }
     Ok(())
 }
 
-fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>) {
+fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>, demoter: &Demoter) {
     let Ok(read) = stream.try_clone() else { return };
     for line in BufReader::new(read).lines().map_while(Result::ok) {
-        match line.trim() {
-            "stand-down" => deadline.set(None),
-            "status" => {}
-            other => match other.strip_prefix("until ").and_then(parse) {
-                Some(armed) => deadline.set(Some((armed.until, armed.folders))),
-                // An unknown command closes the connection, and the agent replaces this guard.
-                None => return,
-            },
+        match line.trim().split_once(' ').unwrap_or((line.trim(), "")) {
+            ("status", "") => {}
+            ("stand-down", "") => {
+                deadline.set(None);
+                demoter.arm(None);
+            }
+            ("until", text) if let Some(armed) = parse(text) => {
+                deadline.set(Some((armed.until, armed.folders)));
+                demoter.arm(Some(armed.until));
+            }
+            ("demote", text) if let Ok(target) = serde_json::from_str(text) => {
+                demoter.set_target(target);
+            }
+            // An unknown command closes the connection, and the agent replaces this guard.
+            _ => return,
         }
         let armed =
             deadline.armed().map(|(until, directories)| Armed { until, folders: directories });
@@ -107,9 +119,9 @@ fn parse(text: &str) -> Option<Armed> {
     Some(Armed { until: Timestamp(until.parse().ok()?), folders: directories.ok()? })
 }
 
-fn watch(deadline: &Arc<Deadline<Folders>>, state_dir: &Path) {
+fn watch(deadline: &Arc<Deadline<Folders>>, demoter: &Demoter, state_dir: &Path) {
     loop {
-        let (until, directories) = deadline.passed(|| {
+        let (until, mut directories) = deadline.passed(|| {
             // This thread and the listener each have a reference, and so has each connection.
             let is_uninstalled = Arc::strong_count(deadline) == 2
                 && std::env::current_exe()
@@ -120,6 +132,7 @@ fn watch(deadline: &Arc<Deadline<Folders>>, state_dir: &Path) {
             }
         });
         let now = os::now();
+        let demoted = demoter.spared(until).is_some_and(|spared| directories.remove(&spared));
         let (killed, remaining) = os::kill_all_in(&directories, None, now + Span::secs(30));
         let server = super::managed_server::recorded(state_dir).ok().flatten();
         let latched = server.filter(|s| directories.contains(&s.folder)).is_some_and(|server| {
@@ -132,7 +145,7 @@ fn watch(deadline: &Arc<Deadline<Folders>>, state_dir: &Path) {
         });
         let text = format!(
             "{{\"at\":\"{}\",\"deadline\":{},\"late_ns\":{},\
-             \"killed\":{killed},\"remaining\":{remaining:?},\"latched\":{latched}}}\n",
+             \"killed\":{killed},\"remaining\":{remaining:?},\"latched\":{latched},\"demoted\":{demoted}}}\n",
             os::wall().rfc3339(),
             until.0,
             now.since(until).0
@@ -140,12 +153,16 @@ fn watch(deadline: &Arc<Deadline<Folders>>, state_dir: &Path) {
         let _ = std::fs::write(evidence(state_dir), text);
         // A log that blocks must not delay the next deadline.
         let _ = os::threads::named("guard").spawn(move || {
-            let survivors = remaining.len();
-            tracing::error!(
-                killed,
-                survivors,
-                "the lease was not renewed: the guard killed the server"
-            );
+            if demoted {
+                tracing::error!("the lease was not renewed: Redis is read-only");
+            }
+            if !demoted || killed > 0 {
+                tracing::error!(
+                    killed,
+                    survivors = remaining.len(),
+                    "the lease was not renewed: the guard killed the server"
+                );
+            }
         });
     }
 }
@@ -266,6 +283,11 @@ impl Guard {
                 "the guard is armed with {found:?}, expected {armed:?}"
             )))
         }
+    }
+
+    /// Tells the guard how to make Redis read-only, from the next call of `arm` on.
+    pub(super) fn set_target(&mut self, target: &Target) -> std::io::Result<()> {
+        self.exchange(&format!("demote {}", serde_json::to_string(target)?)).map(drop)
     }
 
     /// Disarms the guard. Call only when no writable server is running.

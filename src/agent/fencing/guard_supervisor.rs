@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
+use super::demotion::Demoter;
 use super::guard::{Armed, Guard};
 use super::managed_server::ManagedServer;
 use crate::model::Timestamp;
@@ -58,9 +59,10 @@ impl Keeper {
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn start(
+    pub(crate) fn start(
         state_dir: &Path,
         server: ManagedServer,
+        demoter: Option<Demoter>,
         adopted: Option<Guard>,
         armed: Option<Timestamp>,
     ) -> std::io::Result<Self> {
@@ -73,6 +75,8 @@ impl Keeper {
             managed: server,
             outdated: adopted.as_ref().is_some_and(Guard::is_outdated),
             guard: adopted,
+            demoter,
+            knows_target: None,
             waits,
             order: Arc::clone(&order),
             done: guarded.then_some(Order { number: 0, until: armed }),
@@ -127,7 +131,12 @@ struct Work {
     state_dir: PathBuf,
     managed: ManagedServer,
     guard: Option<Guard>,
-    /// The guard runs an older binary, and is replaced at the first order.
+    /// `None` without Redis.
+    demoter: Option<Demoter>,
+    /// The PID of the guard that was told how to demote Redis.
+    knows_target: Option<u32>,
+    /// The guard runs an older binary. It is replaced at the first order, or at once if it would
+    /// kill a Redis that a new one demotes.
     outdated: bool,
     /// An earlier guard is left running until the first order.
     waits: bool,
@@ -199,7 +208,9 @@ impl Work {
             self.done = Some(newest);
             return Ok(());
         }
-        let outdated = newest.number > 0 && std::mem::take(&mut self.outdated);
+        let runs = || self.managed.server().is_some_and(|server| server.process.still_runs());
+        let outdated = self.outdated && (newest.number > 0 || self.demoter.is_some() && runs());
+        self.outdated &= !outdated;
         if outdated || self.guard.as_ref().is_none_or(Guard::is_gone) {
             (self.guard, self.done) = (None, None);
             self.guard = Some(Guard::replace(&self.state_dir)?);
@@ -209,10 +220,15 @@ impl Work {
             return Ok(());
         }
         let Some(guard) = &mut self.guard else { return Ok(()) };
-        let told = match order.until {
+        let is_new = self.knows_target.replace(guard.pid) != Some(guard.pid);
+        let told = match self.demoter.as_ref().and_then(Demoter::target) {
+            Some(target) if is_new => guard.set_target(&target),
+            _ => Ok(()),
+        };
+        let told = told.and_then(|()| match order.until {
             Some(until) => guard.arm(&Armed { until, folders: self.managed.folders() }),
             None => guard.stand_down(),
-        };
+        });
         match told {
             Ok(()) => self.done = Some(order),
             // The guard died, froze, guards another directory or has another version. The next step

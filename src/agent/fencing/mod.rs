@@ -6,12 +6,15 @@
 //! - `self_fence::Fence` is a thread in the agent.
 //! - `guard::Guard` is a separate process, which `guard_supervisor` starts and keeps up to date.
 //!
+//! Both first try to make a Redis read-only (`demotion`), and leave it running if that is confirmed.
+//!
 //! `managed_server::ManagedServer` records which processes and directories belong to the server,
 //! and proves that it has stopped. `standby_latch` then makes it start as a standby. `copies`
 //! detects writable servers on copies of this node's data.
 
 pub mod copies;
 pub(super) mod deadline;
+pub(super) mod demotion;
 pub mod guard;
 pub mod guard_supervisor;
 pub mod managed_server;

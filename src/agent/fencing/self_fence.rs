@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::deadline::Deadline;
+use super::demotion::Demoter;
 use super::managed_server::ManagedServer;
 use crate::model::{Span, Timestamp};
 use crate::os;
@@ -14,28 +15,41 @@ const KILL_MAX: Span = Span::secs(30);
 
 /// The agent's handle to the self-fence thread.
 #[derive(Debug)]
-pub struct Fence(Arc<Deadline<()>>);
+pub struct Fence {
+    deadline: Arc<Deadline<()>>,
+    /// `None` without Redis.
+    demoter: Option<Demoter>,
+}
 
 impl Fence {
     /// Starts the thread.
     ///
     /// # Errors
     /// If no thread or file descriptor is available.
-    pub fn start(managed: ManagedServer) -> std::io::Result<Self> {
-        let fence = Self(Arc::new(Deadline::new()?));
-        let deadline = Arc::clone(&fence.0);
+    pub(crate) fn start(managed: ManagedServer, demoter: Option<Demoter>) -> std::io::Result<Self> {
+        let deadline = Arc::new(Deadline::new()?);
+        let fence = Self { deadline: Arc::clone(&deadline), demoter: demoter.clone() };
         os::threads::named("self-fence").spawn(move || {
             loop {
                 let (at, ()) = deadline.passed(|| ());
-                let server = managed.server().map(|s| s.process);
+                let spared = demoter.as_ref().and_then(|demoter| demoter.spared(at));
+                let mut directories = managed.known_folders();
+                directories.retain(|directory| Some(*directory) != spared);
+                let server = managed.server().filter(|server| Some(server.folder) != spared);
                 let until = os::now() + KILL_MAX;
-                let (killed, remaining) = os::kill_all_in(&managed.known_folders(), server, until);
-                let late = os::now().since(at);
-                tracing::error!(
-                    killed,
-                    survivors = remaining.len(),
-                    "lease expired: the database was killed {late} after its deadline"
-                );
+                let (killed, remaining) =
+                    os::kill_all_in(&directories, server.map(|server| server.process), until);
+                if spared.is_some() {
+                    tracing::error!("lease expired: Redis is read-only");
+                }
+                if spared.is_none() || killed > 0 {
+                    let late = os::now().since(at);
+                    tracing::error!(
+                        killed,
+                        survivors = remaining.len(),
+                        "lease expired: the database was killed {late} after its deadline"
+                    );
+                }
             }
         })?;
         Ok(fence)
@@ -43,12 +57,19 @@ impl Fence {
 
     /// Kills the server at `until`, unless the deadline is changed first.
     pub fn arm(&self, until: Timestamp) {
-        self.0.set(Some((until, ())));
+        self.set(Some(until));
     }
 
     /// Clears the deadline. Call only when no writable server is running.
     pub fn stand_down(&self) {
-        self.0.set(None);
+        self.set(None);
+    }
+
+    fn set(&self, until: Option<Timestamp>) {
+        self.deadline.set(until.map(|until| (until, ())));
+        if let Some(demoter) = &self.demoter {
+            demoter.arm(until);
+        }
     }
 }
 
@@ -69,7 +90,7 @@ mod tests {
         let server = ManagedServer::open(&state, &data, top.path(), 1).unwrap();
         server.note(child.id()).unwrap();
         std::fs::remove_dir(&data).unwrap();
-        let fence = Fence::start(server).unwrap();
+        let fence = Fence::start(server, None).unwrap();
         let began = os::now();
         fence.arm(began + Span::millis(150));
         fence.arm(began + Span::millis(300));

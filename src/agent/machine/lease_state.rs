@@ -52,12 +52,12 @@ const PROMOTION_MAX: Span = Span::secs(60);
 pub(super) const PLANNED_STOP_MAX: Span = Span::secs(20);
 
 impl LeaseState {
-    pub(super) fn next_wakeup(&self) -> Option<Timestamp> {
+    pub(super) fn next_wakeup(&self, fencing_time: Span) -> Option<Timestamp> {
         match self {
             LeaseState::None | LeaseState::Ending { .. } => None,
             LeaseState::Resuming { renew_at, until, .. } => Some((*renew_at).min(*until)),
             LeaseState::Holding { holder, renew_at, .. } => {
-                let end = holder.held_until().map(|until| until - Terms::KILL_TIME);
+                let end = holder.held_until().map(|until| until - fencing_time);
                 Some(end.map_or(*renew_at, |end| end.min(*renew_at)))
             }
         }
@@ -75,6 +75,20 @@ impl LeaseState {
 }
 
 impl Machine {
+    /// How long before the end of the lease the database is fenced.
+    pub(super) fn fencing_time(&self) -> Span {
+        if self.setup.database.demotes_in_place || self.setup.database.has_companion {
+            Terms::KILL_TIME + self.setup.terms.demotion_time()
+        } else {
+            Terms::KILL_TIME
+        }
+    }
+
+    /// Whether the server runs as a read-only replica with all the data of its last term.
+    fn is_demoted(&self) -> bool {
+        !self.resource.writable && self.resource.demoted.is_some()
+    }
+
     pub(super) fn resume(&mut self, now: Timestamp, record: &VoterRecord, output: &mut Output) {
         let Some((voters, entry)) = record.voters.clone().zip(record.last_won().cloned()) else {
             return;
@@ -202,7 +216,7 @@ impl Machine {
             self.begin_holding(now, holder, history, output);
             return;
         }
-        if now >= *until || self.resource.stopped.is_some() {
+        if now >= *until || self.resource.stopped.is_some() || self.is_demoted() {
             let epoch = holder.epoch();
             self.end(epoch, "the voters did not renew the lease after an agent restart", output);
             return;
@@ -230,6 +244,9 @@ impl Machine {
         if matches!(self.goal, Goal::HandOver { .. }) && self.advance_hand_over(now, output) {
             return;
         }
+        // A hand-over first waits for its successor.
+        let is_demoted = self.is_demoted() && !matches!(self.goal, Goal::HandOver { .. });
+        let fencing_time = self.fencing_time();
         let LeaseState::Holding { holder, promoted, stopping, since, .. } = &mut self.lease_state
         else {
             return;
@@ -248,8 +265,14 @@ impl Machine {
             self.given_back(now, epoch, was_promoted, output);
             return;
         }
+        if is_demoted && promoted.is_some() {
+            let note = format!("the server is read-only: releasing epoch {epoch}");
+            output.effects.push(Effect::Note(note));
+            self.given_back(now, epoch, true, output);
+            return;
+        }
         let end = holder.held_until().unwrap_or(Timestamp(0));
-        if now + Terms::KILL_TIME >= end && !planted(Bug::NoFence) {
+        if now + fencing_time >= end && !planted(Bug::NoFence) {
             self.end(epoch, "the lease expired", output);
             return;
         }
@@ -279,8 +302,7 @@ impl Machine {
     /// Releases the lease once the server is demoted, or stays primary if the successor did not catch
     /// up. Returns whether the lease was released.
     fn advance_hand_over(&mut self, now: Timestamp, output: &mut Output) -> bool {
-        let is_demoted =
-            self.is_settled() && !self.resource.writable && self.resource.demoted.is_some();
+        let is_demoted = self.is_settled() && self.is_demoted();
         let LeaseState::Holding { holder, stopping, .. } = &mut self.lease_state else {
             return false;
         };
@@ -517,9 +539,10 @@ impl Machine {
         })
     }
 
-    /// Kills the resource now. The lease is released once the stop is proved.
+    /// Fences the resource now. The lease is released once the stop or the demotion is proved.
     pub(super) fn end(&mut self, epoch: Epoch, why: &str, output: &mut Output) {
-        output.effects.push(Effect::Note(format!("epoch {epoch}: {why}; stopping the database")));
+        let action = if self.setup.database.demotes_in_place { "demoting" } else { "stopping" };
+        output.effects.push(Effect::Note(format!("epoch {epoch}: {why}; {action} the database")));
         why.clone_into(&mut self.complaint);
         self.attempt = None;
         let promoted = match &self.lease_state {
@@ -534,7 +557,8 @@ impl Machine {
 
     fn advance_ending(&mut self, now: Timestamp, output: &mut Output) {
         let LeaseState::Ending { epoch, promoted, .. } = self.lease_state else { return };
-        if self.resource.stopped.is_some() && self.is_settled() {
+        let is_read_only = self.setup.database.demotes_in_place && !self.resource.writable;
+        if (self.resource.stopped.is_some() || is_read_only) && self.is_settled() {
             self.given_back(now, epoch, promoted, output);
         }
     }
@@ -550,6 +574,8 @@ impl Machine {
         let final_position = stopped.map_or(self.resource.demoted, |s| s.final_position);
         let goal = match stopped {
             Some(_) => Goal::Stopped(Manner::Kill),
+            // A demoted server goes on with its shutdown.
+            None if self.goal == Goal::Stopped(Manner::Graceful) => self.goal.clone(),
             None => Goal::Standby { upstream: None, may_init: false },
         };
         // A promotion opens its timeline before the first write. Without that timeline nothing was

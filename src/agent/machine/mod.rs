@@ -70,7 +70,7 @@ pub use self::Output as Turn;
 /// The desired state of the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// No server process runs.
+    /// No server process runs, or a Redis is [fenced](Manner::Kill).
     Stopped(Manner),
     /// The primary stops accepting writes once `successor` has all of them. A database that is not
     /// demoted in place is stopped. If the adapter reports a failure while the server is
@@ -107,7 +107,7 @@ impl Goal {
     pub(crate) fn words(&self) -> String {
         match self {
             Self::Stopped(Manner::Graceful) => "stop cleanly".into(),
-            Self::Stopped(Manner::Kill) => "be killed".into(),
+            Self::Stopped(Manner::Kill) => "be fenced".into(),
             Self::HandOver { successor } => format!("hand over to {successor}"),
             Self::Standby { upstream: Some(Upstream { node, epoch, .. }), .. } => {
                 format!("stream from {node} in epoch {epoch}")
@@ -129,7 +129,8 @@ pub enum Manner {
     /// Checkpoint, send all WAL to the standbys, then stop. Forced only when the time limit is
     /// reached.
     Graceful,
-    /// Kill the server, because the lease is ending.
+    /// Kill the server, because the lease is ending. A Redis is made read-only instead if that
+    /// succeeds in time.
     Kill,
 }
 
@@ -552,7 +553,7 @@ impl Machine {
             attempt,
             self.idle_at,
             self.upgrading.hello_at,
-            self.lease_state.next_wakeup(),
+            self.lease_state.next_wakeup(self.fencing_time()),
         ]
         .into_iter()
         .flatten()

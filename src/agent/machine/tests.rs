@@ -83,9 +83,13 @@ fn ack(round: u64) -> Ack {
 
 /// n1's agent has restarted under a live guard, and n2 has renewed its lease.
 pub(super) fn holding() -> Machine {
+    holding_with(setup("n1"))
+}
+
+fn holding_with(setup: Setup) -> Machine {
     let (mut machine, output) = Machine::start(
         at(0),
-        setup("n1"),
+        setup,
         record("n1"),
         &Found { running_guarded: true, ..Found::default() },
     );
@@ -220,6 +224,40 @@ fn a_hung_database_that_keeps_its_data_in_memory_keeps_the_lease() {
     holder.granted(&member("n2"), at(3_000));
     holder.granted(&member("n1"), at(3_000));
     assert!(renewals(&machine.wakeup(at(2_500))) > 0);
+}
+
+#[test]
+fn a_redis_is_fenced_earlier_and_no_deadline_of_the_guard_moves() {
+    use crate::model::DatabaseKind::{Postgres, PostgresRedis, Redis};
+    for (kind, fenced_at) in [(Postgres, 1_801), (Redis, 1_551), (PostgresRedis, 1_551)] {
+        let mut machine = holding_with(Setup { database: kind.capabilities(), ..setup("n1") });
+        assert_eq!(machine.guarded_until, Some(at(2_001)));
+        while matches!(machine.tenure(), LeaseState::Holding { .. }) {
+            assert_eq!(guard(&machine.wakeup(machine.next_wakeup().unwrap())), None);
+        }
+        assert_eq!((machine.now, machine.goal()), (at(fenced_at), &Goal::Stopped(Manner::Kill)));
+    }
+}
+
+#[test]
+fn a_demoted_redis_releases_its_lease_with_its_final_offset_and_keeps_running() {
+    let detached = Goal::Standby { upstream: None, may_init: false };
+    let cases: [(fn(&mut Machine) -> Output, Goal); 3] = [
+        (|machine| machine.wakeup(at(1_600)), detached.clone()),
+        // The guard demoted it just before a renewal arrived.
+        (|machine| machine.wakeup(at(4)), detached),
+        (|machine| machine.leave(at(4)), Goal::Stopped(Manner::Graceful)),
+    ];
+    for (cause, goal) in cases {
+        let database = crate::model::DatabaseKind::Redis.capabilities();
+        let mut machine = holding_with(Setup { database, ..setup("n1") });
+        drop(cause(&mut machine));
+        let end = Some(Position { timeline: 2, lsn: crate::model::Lsn(90) });
+        let demoted = Resource { writable: false, demoted: end, ..writable(&machine) };
+        let output = machine.observed(machine.now, demoted);
+        assert!(output.effects.contains(&Effect::StandDown));
+        assert_eq!((machine.record().released[0].final_position, machine.goal()), (end, &goal));
+    }
 }
 
 fn guard(output: &Output) -> Option<Timestamp> {

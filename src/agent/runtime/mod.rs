@@ -220,12 +220,14 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let (mut supervisor, mut fence) = (None, None);
     if let Some(server) = &fenced {
         let threads = |e| other("cannot start the agent's threads", e);
-        let fence = fence.insert(Fence::start(server.clone()).map_err(threads)?);
+        let fence =
+            fence.insert(Fence::start(server.clone(), database.demoter()).map_err(threads)?);
         if let Some(until) = armed.filter(|_| found.running_guarded) {
             fence.arm(until);
         }
         supervisor = Some(
-            Keeper::start(&config.state_dir, server.clone(), adopted, armed).map_err(threads)?,
+            Keeper::start(&config.state_dir, server.clone(), database.demoter(), adopted, armed)
+                .map_err(threads)?,
         );
     }
     let reloader = Reloader::new(&config, &credentials);

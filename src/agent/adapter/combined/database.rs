@@ -7,6 +7,7 @@ use crate::agent::adapter::Port;
 use crate::agent::adapter::database::Database;
 use crate::agent::adapter::postgres::database::Postgres;
 use crate::agent::adapter::redis::database::Redis;
+use crate::agent::fencing::demotion::Demoter;
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
@@ -62,6 +63,10 @@ impl Database for Both {
 
     fn foreign_redis(&self) -> Option<String> {
         self.redis.foreign_redis()
+    }
+
+    fn demoter(&self) -> Option<Demoter> {
+        self.redis.demoter()
     }
 
     fn searched_for_copies(&self) -> Option<&ManagedServer> {

@@ -6,6 +6,7 @@ use crate::agent::adapter::Port;
 use crate::agent::adapter::copy_rule::CopyRule;
 use crate::agent::adapter::database::Database;
 use crate::agent::adapter::write_log::WriteLog;
+use crate::agent::fencing::demotion::Demoter;
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::start_error::StartError;
 use crate::config::AgentConfig;
@@ -72,6 +73,10 @@ impl Database for Redis {
     fn foreign_redis(&self) -> Option<String> {
         // Once it has managed a server here, the agent replaces any other in its data directory.
         self.server.as_ref()?.foreign().filter(|_| !super::was_managed(&self.config))
+    }
+
+    fn demoter(&self) -> Option<Demoter> {
+        Some(self.setup.as_ref()?.demoter.clone())
     }
 
     fn adopt(&self, config: &AgentConfig) {

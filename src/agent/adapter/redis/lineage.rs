@@ -127,6 +127,12 @@ impl Lineage {
         self.term.as_ref().is_some_and(|term| !term.demoted)
     }
 
+    /// Whether the server has the data that it was last promoted with.
+    pub(super) fn is_of_term(&self, info: &Info) -> bool {
+        let both = self.term.as_ref().zip(self.find(info.replid()));
+        !info.is_loading() && both.is_some_and(|(term, id)| id.history == term.history)
+    }
+
     /// The end of this node's last term as primary, while the server still has exactly that data.
     pub(super) fn demoted(&self, info: &Info) -> Option<Position> {
         let term = self.term.as_ref().filter(|term| term.demoted && is_detached(info))?;

@@ -31,24 +31,26 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use secrecy::ExposeSecret as _;
 use tokio::sync::{mpsc, watch};
 
 use super::background::Proving;
 use super::combined::Acceptance;
 use super::{Asked, ONE_WRITER, Port, Seen, Words};
+use crate::agent::fencing::demotion::{self, Demoter, NOWHERE, Target};
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::machine::{Goal, Manner, Resource};
 use crate::config::AgentConfig;
 use crate::config::redis::RedisConfig;
 use crate::config::secret::Secret;
+use crate::lease::Terms;
 use crate::model::observation::{Found, ResourceFacts, ResourceState, Setback, StopEvidence};
 use crate::model::{DatabaseKind, NodeId, Span, Timestamp};
 use crate::os;
 use crate::wire::redis::{ClientTls, Connection, Error, Info, Login};
 use lineage::Lineage;
 
-/// The upstream of a detached replica. Nothing can listen on port 0.
-const NOWHERE: (&str, u16) = ("127.0.0.1", 0);
+const PROMOTE: [&str; 3] = ["REPLICAOF", "NO", "ONE"];
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The same while the goal is not reached, or a replica is catching up.
 const POLL_SOON: Duration = Duration::from_millis(10);
@@ -83,6 +85,7 @@ pub struct Setup {
     lease: Span,
     state_dir: PathBuf,
     managed: ManagedServer,
+    demoter: Demoter,
     writes: super::write_log::WriteLog,
     copies: super::copy_rule::CopyRule,
 }
@@ -120,10 +123,19 @@ impl Setup {
             server::create_data_dir(&config.data_dir)
                 .map_err(|e| format!("cannot create {}: {e}", config.data_dir.display()))?;
         }
+        let login = login(config)?;
+        let demoter = Demoter::start().map_err(|e| format!("cannot start a thread: {e}"))?;
+        demoter.set_target(Target {
+            socket: config.socket.clone(),
+            user: login.user.clone(),
+            password: login.password.as_ref().map(|password| password.expose_secret().into()),
+            lead: Terms::for_duration(agent.cluster.lease).demotion_time(),
+        });
         Ok(Self {
             config: config.clone(),
             program: find_program(config.program.as_deref())?,
-            login: login(config)?,
+            login,
+            demoter,
             host: agent.node.hostname.clone(),
             peers: agent.cluster.data_nodes().filter_map(peer).collect(),
             marker: format!("quorate:{}", agent.cluster.cluster_id),
@@ -169,7 +181,7 @@ async fn demote_in(config: &RedisConfig, directories: os::Folders, process: Opti
     let demote = async {
         let mut connection = Connection::unix(&config.socket, &login(config)?).await?;
         if connection.info().await?.is_primary() {
-            connection.call::<()>(&["REPLICAOF", NOWHERE.0, "0"]).await?;
+            demotion::demote(&mut connection).await?;
             tracing::warn!("demoted a Redis primary that had no guard");
         }
         Ok::<(), String>(())
@@ -341,7 +353,7 @@ impl Driver {
 
     async fn reach(&mut self, goal: &Goal) -> Done {
         match goal {
-            Goal::Stopped(Manner::Kill) => self.kill("kill"),
+            Goal::Stopped(Manner::Kill) => self.fence().await,
             Goal::Stopped(Manner::Graceful) => self.shut_down().await,
             Goal::HandOver { successor } => self.hand_over(successor).await,
             Goal::Standby { upstream, may_init } => {
@@ -506,6 +518,7 @@ async fn call_on<T: redis::FromRedisValue>(
     words: &[&str],
 ) -> Result<T, Error> {
     // A client may have closed the kept connection with CLIENT KILL. Every command can be repeated.
+    let promotes = words == PROMOTE;
     let reused = kept.is_some();
     for is_last in [!reused, true] {
         let began = os::now();
@@ -513,6 +526,10 @@ async fn call_on<T: redis::FromRedisValue>(
             Some(connection) => connection,
             None => Connection::unix(&setup.config.socket, &setup.login).await?,
         };
+        // A demotion closes the connections that are open by now, so no promotion can follow it.
+        if promotes && !setup.demoter.is_pending() {
+            return Err(Error::Refused("the lease is about to expire".into()));
+        }
         match connection.call(words).await {
             Err(Error::Unreachable(_))
                 if !is_last && os::now().since(began) < Span::millis(100) => {}

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Done, Driver, Following, NOWHERE, POLL_SOON, Progress, exited, is_detached};
+use super::{Done, Driver, Following, NOWHERE, POLL_SOON, PROMOTE, Progress, exited, is_detached};
 use crate::agent::adapter::Seen;
+use crate::agent::fencing::demotion;
 use crate::agent::machine::Upstream;
+use crate::lease::Terms;
 use crate::model::database::ReplicationId;
 use crate::model::{Epoch, NodeId, Span};
 use crate::os;
@@ -18,8 +20,6 @@ const PAUSE_MS: &str = "3000";
 const FLUSH_MAX: Duration = Duration::from_millis(200);
 /// How long to wait for the primary's agent to name its replication ID.
 const ASK_MAX: Duration = Duration::from_millis(500);
-/// How long the final snapshot of a shutdown may take.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(15);
 
 /// Waits until `replica` has everything up to `end`.
 async fn reaches(replica: &mut Connection, end: &Info) -> Result<(), Error> {
@@ -42,12 +42,14 @@ impl Driver {
         self.resume_clients().await;
         let served = self.resource.history.is_some();
         let info = self.poll().await?;
-        if served && !info.is_primary() {
-            // Its data may already be another server's. Stopping it starts a failover.
-            self.found("REPLICAOF was run on the primary".into(), "killed the server".into());
-            self.resource.demoted = None;
-            self.kill("kill")?;
+        if served && !info.is_primary() && !is_detached(&info) {
+            self.undo_manual_demotion().await?;
             return Err("the primary was made a replica manually".into());
+        }
+        let was_fenced =
+            self.resource.demoted.is_some_and(|end| u64::from(end.timeline) == epoch.0);
+        if was_fenced || served && !info.is_primary() {
+            return Err("the server was made read-only because its lease was ending".into());
         }
         if !self.lineage.is_promoted(&info) {
             let placed = self.lineage.place(&info).filter(|_| !info.is_primary());
@@ -58,11 +60,65 @@ impl Driver {
             self.following = None;
             // From here it may accept writes, even if the reply is lost.
             self.resource.writable = true;
-            self.call::<()>(&["REPLICAOF", "NO", "ONE"]).await?;
+            self.call::<()>(&PROMOTE).await?;
             self.poll().await?;
         }
         self.check_writes().await?;
         Ok(Progress::Reached)
+    }
+
+    /// Detaches a primary that an operator pointed at another server. It is killed if its data is
+    /// already that server's, which must not pass for the cluster's.
+    async fn undo_manual_demotion(&mut self) -> Done<()> {
+        let detached = async {
+            self.call::<()>(&["REPLICAOF", NOWHERE.0, "0"]).await?;
+            Ok::<_, Error>(Info::parse(&self.call::<String>(&["INFO"]).await?))
+        };
+        let what = "REPLICAOF was run on the primary".to_owned();
+        if detached.await.is_ok_and(|info| self.lineage.is_of_term(&info)) {
+            self.found(what, "detached the server, which still has its data".into());
+            return self.poll().await.map(drop);
+        }
+        self.found(what, "killed the server".into());
+        self.resource.demoted = None;
+        self.kill("kill").map(drop)
+    }
+
+    /// Makes the server read-only, and kills it only if that is not confirmed in time.
+    pub(super) async fn fence(&mut self) -> Done {
+        if self.process.is_none() {
+            return self.kill("kill");
+        }
+        if self.resource.writable {
+            let limit = Terms::for_duration(self.setup.lease).demotion_time();
+            let insist = async {
+                // The guard's own demotion may close the connection.
+                while self.demote_now().await.is_err() {
+                    tokio::time::sleep(POLL_SOON).await;
+                }
+            };
+            if tokio::time::timeout(limit.std(), insist).await.is_err() {
+                return self.kill("kill");
+            }
+            self.resource.writable = false;
+        }
+        self.resume_clients().await;
+        // If the check fails, the lease is released without the final offset.
+        let _ = self.poll().await;
+        Ok(Progress::Reached)
+    }
+
+    async fn demote_now(&mut self) -> Result<(), Error> {
+        // A server at `maxclients` accepts no new connection.
+        let mut server = match self.connections.control.take() {
+            Some(kept) => kept,
+            None => Connection::unix(&self.setup.config.socket, &self.setup.login).await?,
+        };
+        let demoted = demotion::demote(&mut server).await;
+        if !matches!(demoted, Err(Error::Unreachable(_))) {
+            self.connections.control = Some(server);
+        }
+        demoted.map(drop)
     }
 
     pub(super) async fn stand_by(&mut self, upstream: Option<&Upstream>, may_init: bool) -> Done {
@@ -281,9 +337,8 @@ impl Driver {
         let _ = tokio::time::timeout(FLUSH_MAX, flushed).await;
         // Waiting writers get READONLY, and all clients look for the primary again.
         self.resume_clients().await;
-        for kind in ["normal", "pubsub"] {
-            // A client that stays connected only gets errors.
-            let _ = self.call::<()>(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"]).await;
+        if let Some(server) = &mut self.connections.control {
+            demotion::disconnect_clients(server).await;
         }
         Ok(end)
     }
@@ -296,15 +351,23 @@ impl Driver {
         }
     }
 
-    /// Stops the server cleanly, and kills it if that fails or takes too long.
+    /// Stops the server cleanly. A demoted server is never killed while it saves its data.
     pub(super) async fn shut_down(&mut self) -> Done {
-        if self.process.is_some()
-            && let Ok(info) = self.poll().await
-            && (!info.is_primary() || self.demote(None).await.is_ok())
+        if self.process.is_some() {
+            match self.poll().await {
+                Ok(info) if !info.is_primary() || self.demote(None).await.is_ok() => {}
+                Err(why) if !self.resource.writable => return Err(why),
+                _ => _ = self.fence().await?,
+            }
+            // The lease is released without waiting for the final snapshot.
+            self.publish().await;
+        }
+        if self.process.is_some() {
             // The server closes the connection without a reply.
-            && !matches!(self.call::<()>(&["SHUTDOWN", "NOW"]).await, Err(Error::Refused(_)))
-        {
-            let _ = tokio::time::timeout(SHUTDOWN_MAX, exited(self.process.as_ref())).await;
+            if let Err(Error::Refused(why)) = self.call::<()>(&["SHUTDOWN", "NOW"]).await {
+                return Err(format!("Redis does not shut down: {why}"));
+            }
+            exited(self.process.as_ref()).await;
         }
         self.kill("shutdown")
     }

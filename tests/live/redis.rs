@@ -432,3 +432,39 @@ fn a_full_or_busy_primary_is_killed_only_by_a_plan_that_accepts_the_loss() {
     assert_ne!(primary.as_str(), "node-1");
     assert_eq!(cluster.redis(primary.as_str(), &["GET", "kept"]), Ok("yes".to_owned()));
 }
+
+#[test]
+fn config_rewrite_outlasts_a_restart_and_the_agents_settings_still_come_last() {
+    let mut cluster = Cluster::prepared(redis_lab(), |lab| {
+        edit(&lab.join("node-3/agent.yaml"), "  config_file: redis.conf\n", "");
+        edit(&lab.join("node-1/redis.conf"), "\n", "\nuser leaver on >old ~* +@all\n");
+    });
+    cluster.steady_at("node-1");
+    let leaver = Login { user: Some("leaver".into()), password: Some("old".into()), tls: None };
+    cluster.redis_as::<()>(&leaver, "node-1", &["PING"]).unwrap();
+    for node in NODES {
+        cluster.redis::<()>(node, &["ACL", "DELUSER", "leaver"]).unwrap();
+        cluster.redis::<()>(node, &["CONFIG", "SET", "maxmemory-samples", "7"]).unwrap();
+        cluster.redis::<()>(node, &["CONFIG", "REWRITE"]).unwrap();
+    }
+    let mode = cluster.file("node-1", "redis.conf").metadata().unwrap().permissions();
+    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&mode) & 0o7, 0, "it may have the password");
+    // The primary's file has no replicaof, and a replica's names the former primary.
+    cluster.switch_over(&["--to", "node-2"]);
+    for node in ["node-1", "node-3"] {
+        let run = |cluster: &Cluster| {
+            let info = cluster.redis::<String>(node, &["INFO"]).ok()?;
+            Some(quorate::wire::redis::Info::parse(&info))
+        };
+        let before = run(&cluster).unwrap();
+        cluster.lab().kill(node, What::Redis).unwrap();
+        crate::harness::comes_true("the restart", 60, || {
+            let now = run(&cluster).filter(|now| now.run_id() != before.run_id());
+            now.inspect(|now| assert!(!now.is_primary())).is_some()
+        });
+        let samples = cluster.redis(node, &["CONFIG", "GET", "maxmemory-samples"]);
+        assert_eq!(samples, Ok(("maxmemory-samples".to_owned(), 7)));
+        assert!(cluster.redis_as::<()>(&leaver, node, &["PING"]).is_err());
+    }
+    cluster.steady();
+}

@@ -392,6 +392,11 @@ impl Driver {
         self.kill("found dead")?;
         let log = server::log_file(&self.setup);
         let logged = std::fs::metadata(&log).map_or(0, |file| file.len());
+        if let Some(saved) = server::save_rewritten(&self.setup.state_dir)? {
+            let what = "CONFIG REWRITE had written to the agent's own configuration file";
+            let done = format!("moved it to {}; copy your changes from there", saved.display());
+            self.found(what.into(), done);
+        }
         let pid = server::spawn(&self.setup).map_err(|e| format!("cannot start Redis: {e}"))?;
         self.process = os::watch_exit(pid).map(|exited| (pid, exited));
         self.starts.note_start(os::now());

@@ -181,15 +181,24 @@ impl PlainRedis {
             return Err("Redis is a replica, and its primary is unknown".into());
         }
         let mut done = vec![];
+        let is_private = self.config.socket.starts_with(&agent.state_dir);
         for file in self.config.config_file.iter().chain([&self.generated]) {
-            let is_role = |line: &&str| {
-                ["replicaof", "slaveof"]
-                    .contains(&&*line.split_whitespace().next().unwrap_or_default().to_lowercase())
+            // `CONFIG REWRITE` also records the agent's socket, which the unit may not create.
+            let socket = self.config.socket.to_string_lossy();
+            let is_agents = |line: &&str| match &*line
+                .split_whitespace()
+                .next()
+                .unwrap_or_default()
+                .to_lowercase()
+            {
+                "replicaof" | "slaveof" => true,
+                "unixsocket" => *file != self.generated && is_private && line.contains(&*socket),
+                _ => false,
             };
             let written = std::fs::read_to_string(file).and_then(|text| {
                 let kept: String = text
                     .lines()
-                    .filter(|line| !is_role(line))
+                    .filter(|line| !is_agents(line))
                     .flat_map(|line| [line, "\n"])
                     .collect();
                 // In place, because the directory may belong to root.
@@ -211,8 +220,8 @@ impl PlainRedis {
                 .map_err(|error| format!("{}: {error}", lineage.display()))?;
         }
         done.push(format!(
-            "until it is restarted by its own service, Redis runs with {}: restart it \
-             (SHUTDOWN SAVE) before you start a Sentinel or remove that file",
+            "until it is restarted by its own service, Redis runs with the settings in {}: \
+             restart it (SHUTDOWN SAVE) before you start a Sentinel",
             self.generated.display()
         ));
         Ok(done)

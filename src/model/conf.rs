@@ -56,3 +56,21 @@ pub(crate) fn bytes_of(text: &str) -> Vec<u8> {
     }
     bytes
 }
+
+/// How many standbys a value of `synchronous_standby_names` makes each commit wait for.
+pub(crate) fn standbys_waited_for(setting: &str) -> usize {
+    let count =
+        setting.split_once('(').filter(|(start, _)| !start.contains('"')).and_then(|(start, _)| {
+            start.trim().trim_start_matches(char::is_alphabetic).trim().parse().ok()
+        });
+    count.unwrap_or(usize::from(!setting.trim().is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_form_of_a_synchronous_set_has_its_count() {
+        let forms = ["", "*", "a, b", "ANY 2 (a, b)", " first 3(a,b,c)", "2 (a, b)", "\"2 (x\", b"];
+        assert_eq!(forms.map(super::standbys_waited_for), [0, 1, 1, 2, 3, 2, 1]);
+    }
+}

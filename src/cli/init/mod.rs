@@ -14,6 +14,7 @@ use color_eyre::Result;
 
 use super::Outcome;
 use super::output::say;
+use crate::agent::adapter::postgres::files as postgres_files;
 use crate::config;
 use crate::model::DatabaseKind;
 use crate::setup::deployment::{Address, Member, POSTGRES_PORT};
@@ -173,6 +174,18 @@ impl Arguments {
         if primary.address.is_loopback() && primary.server.as_ref().is_some_and(is_standby) {
             let why = format!("{} is a standby; list the primary first", primary.name);
             return Err(SetupError::Invalid(why).into());
+        }
+        // Commits go on waiting for as many standbys as they do now.
+        let own = primary.server.as_ref().and_then(|paths| {
+            let main =
+                paths.config_file.clone().unwrap_or_else(|| paths.data_dir.join("postgresql.conf"));
+            let name = "synchronous_standby_names";
+            let setting = postgres_files::auto_value(&paths.data_dir, name)
+                .or_else(|| postgres_files::configured_value(&main, name))?;
+            Some(crate::model::conf::standbys_waited_for(&setting))
+        });
+        if let Some(count) = own.filter(|count| (2..servers).contains(count)) {
+            layout.synchronous_standbys.get_or_insert(count);
         }
         let witness = |NamedAddress(name, address)| Member { name, address, server: None };
         nodes.extend(self.witness.into_iter().map(witness));

@@ -298,6 +298,8 @@ enum Command {
     /// Verify the cluster with a test write that is read back.
     Verify(why::VerifyArguments),
     /// Reset the failover cooldown, rate limit and crash-loop counters.
+    ///
+    /// This also ends the finding about logical slots that a role change has lost.
     #[command(alias = "acknowledge")]
     ResetLimits(why::AcknowledgeArguments),
     /// Suspend automatic failover for a limited time.

@@ -135,6 +135,8 @@ struct Restart {
     #[arg(long)]
     confirm: Option<String>,
     #[command(flatten)]
+    losses: super::submission::AcceptLoss,
+    #[command(flatten)]
     person: IdentityArguments,
     /// Reason to record in the audit log.
     #[arg(long, default_value = "requested on the command line")]
@@ -235,6 +237,7 @@ fn restart(asked: &Restart) -> Result<Outcome> {
             outdated: asked.outdated,
             confirm: asked.confirm.clone(),
             reason: &asked.reason,
+            accept_loss: &asked.losses.accept_loss,
         };
         return runtime.block_on(rolling::run(&identity, &wanted));
     };

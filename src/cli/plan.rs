@@ -12,8 +12,8 @@ use super::identity::IdentityArguments;
 use super::output::{self, Format, Output, say};
 use super::plan_output::{PlanFile, PlanSource, present, present_pending, read, show};
 use super::submission::{
-    CONFIRMED, Confirmation, Move, confirm_and_run, missing_approvals, move_role, propose, warn,
-    warnings,
+    AcceptLoss, CONFIRMED, Confirmation, Move, confirm_and_run, missing_approvals, move_role,
+    propose, warn, warnings,
 };
 use super::{Outcome, simulate};
 use crate::engine::PersonOrder;
@@ -51,6 +51,8 @@ struct ProposalArguments {
     /// Allow the plan even if the data loss is unknown.
     #[arg(long)]
     accept_unknown_loss: bool,
+    #[command(flatten)]
+    losses: AcceptLoss,
     /// Allow a candidate whose WAL replay is blocked or far behind.
     ///
     /// Promotion ends the blocking sessions, the pause or the apply delay. Clients wait until the
@@ -77,6 +79,7 @@ impl ProposalArguments {
             accept_unknown_loss: self.accept_unknown_loss,
             free_replay: self.free_replay,
             skip_warming: self.skip_warming,
+            accept_loss: self.losses.accept_loss.clone(),
             failback: self.failback,
             resume: self.resume,
             ..Proposal::default()
@@ -143,6 +146,8 @@ pub(super) struct SwitchoverArguments {
     /// Allow the plan even if the data loss is unknown.
     #[arg(long)]
     accept_unknown_loss: bool,
+    #[command(flatten)]
+    losses: AcceptLoss,
     /// Confirm with the name of the node to be demoted; prompted for on a terminal.
     #[arg(long)]
     confirm: Option<String>,
@@ -426,6 +431,7 @@ pub(super) fn switchover(arguments: &SwitchoverArguments) -> Result<Outcome> {
         maintenance: None,
         free_replay: arguments.free_replay,
         skip_warming: arguments.skip_warming,
+        accept_loss: arguments.losses.accept_loss.clone(),
         accept_unknown_loss: arguments.accept_unknown_loss,
     };
     super::runtime()?.block_on(async {

@@ -14,6 +14,7 @@ use super::submission::{Move, move_role};
 use super::{Outcome, node};
 use crate::config::Identity;
 use crate::model::NodeId;
+use crate::model::avoidable_loss::LossKind;
 use crate::model::maintenance::Maintenance;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::view::{ClusterState, ClusterView, NodeView, Phase};
@@ -37,6 +38,7 @@ pub(super) struct Rolling<'a> {
     pub(super) confirm: Option<String>,
     /// Reason to record in the audit log.
     pub(super) reason: &'a str,
+    pub(super) accept_loss: &'a [LossKind],
 }
 
 /// One server to restart.
@@ -210,6 +212,7 @@ pub(super) async fn run(identity: &Identity, wanted: &Rolling<'_>) -> Result<Out
             reason: wanted.reason.to_owned(),
             output: Some(Format::Table),
             confirm: Some(named),
+            accept_loss: wanted.accept_loss.into(),
             maintenance: Some(Box::new(Maintenance {
                 restarts: restarts.clone(),
                 ..Maintenance::default()

@@ -10,8 +10,9 @@ use serde_json::json;
 use super::Outcome;
 use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
-use super::submission::{Submission, submit};
+use super::submission::{AcceptLoss, Submission, submit};
 use crate::model::maintenance::parse_changes;
+use crate::model::plan::Proposal;
 use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 
@@ -32,6 +33,8 @@ enum Command {
         settings: Vec<String>,
         #[command(flatten)]
         submission: Submission,
+        #[command(flatten)]
+        losses: AcceptLoss,
     },
     /// Return settings to the values in each node's postgresql.conf.
     Reset {
@@ -40,6 +43,8 @@ enum Command {
         names: Vec<String>,
         #[command(flatten)]
         submission: Submission,
+        #[command(flatten)]
+        losses: AcceptLoss,
     },
     /// Show the cluster's settings, and the value that each server runs with.
     Show {
@@ -55,9 +60,11 @@ enum Command {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let (words, submission, form) = match &arguments.command {
-        Command::Set { settings, submission } => (settings, submission, "NAME=VALUE"),
-        Command::Reset { names, submission } => (names, submission, "NAME"),
+    let (words, submission, losses, form) = match &arguments.command {
+        Command::Set { settings, submission, losses } => {
+            (settings, submission, losses, "NAME=VALUE")
+        }
+        Command::Reset { names, submission, losses } => (names, submission, losses, "NAME"),
         Command::Show { names, person, output } => return show(names, person, *output),
     };
     let misfit = words.iter().find(|word| word.contains('=') != form.contains('='));
@@ -74,7 +81,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match super::runtime()?
         .block_on(async { Client::of(&identity)?.settings_proposal(&identity, changes).await })?
     {
-        Ok(proposal) => submit(submission, proposal),
+        Ok(proposal) => {
+            submit(submission, Proposal { accept_loss: losses.accept_loss.clone(), ..proposal })
+        }
         Err(refusal) => Ok(refused(&refusal)),
     }
 }

@@ -15,6 +15,7 @@ use super::plan_output::{PlanFile, present_pending, print_new_steps, print_resul
 use crate::config::Identity;
 use crate::engine::PersonOrder;
 use crate::model::approval::break_glass_digest;
+use crate::model::avoidable_loss::LossKind;
 use crate::model::cost::Warning;
 use crate::model::plan::{Plan, Proposal};
 use crate::model::record::RecordKind;
@@ -34,6 +35,13 @@ const WARNINGS_MAX: Duration = Duration::from_secs(5);
 
 /// The reason of an execution whose operator gave none.
 pub(super) const CONFIRMED: &str = "confirmed on the command line";
+
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct AcceptLoss {
+    /// Go ahead although this is lost; a refusal names the value to use.
+    #[arg(long, value_enum, value_name = "WHAT", value_delimiter = ',')]
+    pub(super) accept_loss: Vec<LossKind>,
+}
 
 /// The options of a command that makes a plan and executes it.
 #[derive(Debug, Args)]
@@ -109,6 +117,8 @@ pub(super) struct Move {
     pub(super) skip_warming: bool,
     /// See [`Proposal::accept_unknown_loss`].
     pub(super) accept_unknown_loss: bool,
+    /// See [`Proposal::accept_loss`].
+    pub(super) accept_loss: Vec<LossKind>,
     /// The restarts around the switchover.
     pub(super) maintenance: Option<Box<crate::model::maintenance::Maintenance>>,
 }
@@ -127,6 +137,7 @@ pub(super) async fn move_role(
         free_replay,
         skip_warming,
         accept_unknown_loss,
+        accept_loss,
         maintenance,
     } = wanted;
     let proposal = Proposal {
@@ -135,6 +146,7 @@ pub(super) async fn move_role(
         free_replay,
         skip_warming,
         accept_unknown_loss,
+        accept_loss,
         maintenance,
         ..Proposal::default()
     };

@@ -88,9 +88,9 @@ pub(super) struct File {
     service: Option<ServiceEntry>,
     /// [Backups](../operate/backups.md) through pgBackRest. Default: none.
     backup: Option<BackupEntry>,
-    /// `keep` makes standbys hold a copy of each [logical slot](postgresql.md#logical-replication), and
-    /// `required` also refuses a switchover that would lose one. Default: neither, or `required` in a
-    /// cluster that publishes a link.
+    /// `required` makes standbys hold a copy of each [logical slot](postgresql.md#logical-replication), and
+    /// refuses a switchover that would lose one. `keep` makes the copies but refuses nothing, and `discard`
+    /// makes none. Default: as `required` once there is a slot, but a standby that commits need is not restarted.
     logical_slots: Option<Spanned<SlotPolicy>>,
     /// At most 8 [links](../operate/links.md) to other clusters of the same plane. Default: none.
     #[serde(default)]
@@ -407,6 +407,10 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     }
     if let Some(key) = file.logical_slots.as_ref().filter(|_| !cluster.has_managed_postgres()) {
         return Err(Problem::at(path, key, "logical_slots needs PostgreSQL nodes with agents"));
+    }
+    let discards = file.logical_slots.as_ref().filter(|key| key.value == SlotPolicy::Discard);
+    if let Some(key) = discards.filter(|_| cluster.links.iter().any(|link| link.publishes)) {
+        return Err(Problem::at(path, key, "a cluster that publishes a link must keep its slots"));
     }
     let links = super::links::check(path, &file.links, &cluster)?;
     let backup = file.backup.map(|entry| entry.check(path, &cluster)).transpose()?;

@@ -107,6 +107,10 @@ pub(super) struct File {
     /// How a successor's cache is [warmed](../operate/operations.md#a-warm-successor). It applies only to PostgreSQL.
     #[serde(default)]
     warming: WarmingEntry,
+    /// `keep` refuses a planned change that would empty an [unlogged table](postgresql.md#unlogged-tables) with data, and
+    /// `disposable` allows it. Default: `keep`.
+    #[serde(default)]
+    unlogged_tables: crate::model::avoidable_loss::UnloggedPolicy,
 }
 
 #[derive(Default, Deserialize)]
@@ -362,6 +366,7 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         .filter(|days| *days > 0),
         redis: file.redis,
         warming: file.warming.check(path)?,
+        unlogged_tables: file.unlogged_tables,
         silences: file
             .silence
             .into_iter()

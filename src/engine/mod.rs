@@ -62,7 +62,9 @@ use serde::{Deserialize, Serialize};
 
 use self::planning::slots::SlotsBefore;
 use crate::model::approval::Authority;
+use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::constraints::AutomationOff;
+use crate::model::observation::ArmedFacts;
 use crate::model::outlook::{ForecastView, Rehearsed};
 use crate::model::plan::{Approval, Plan};
 use crate::model::reason::StateReason;
@@ -141,6 +143,12 @@ pub struct Run {
     /// The logical slots that the source had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<SlotsBefore>,
+    /// What the role change loses besides commits, as last known before the fence.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoidable: Vec<AvoidableLoss>,
+    /// The candidate's report of its victory. Its agent forgets that when it restarts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub won: Option<Box<ArmedFacts>>,
 }
 
 /// The engine's durable state, written with every decision that has records.
@@ -208,6 +216,9 @@ pub struct Snapshot {
     /// The backup tasks that have failed.
     #[serde(default, skip_serializing_if = "BackupFailures::is_empty")]
     pub backup_failures: BackupFailures,
+    /// The logical slots that role changes have lost since an operator last acknowledged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost_slots: BTreeSet<String>,
 }
 
 /// How many role changes and failures are kept for the cooldown, rate limit and crash-loop checks.
@@ -287,6 +298,7 @@ impl Engine {
             moves: vec![],
             fallen: vec![],
             acknowledged: WallTime::default(),
+            lost_slots: BTreeSet::new(),
             restarted: false,
             shares: None,
             drained: BTreeSet::new(),

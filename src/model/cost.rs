@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::avoidable_loss::Unlogged;
 use super::{ClusterId, Digest, NodeId, Span};
 
 /// A transaction or statement counts as long from this age.
@@ -28,8 +29,6 @@ pub(crate) struct Workload {
     pub(crate) work: Vec<Work>,
     /// How much there is, including what `work` omits.
     pub(crate) work_count: u64,
-    /// Only a primary lists them.
-    pub(crate) unlogged: Unlogged,
     /// The bytes in the data directory, without WAL and tablespaces.
     pub(crate) bytes: Option<u64>,
 }
@@ -57,17 +56,6 @@ pub(crate) enum WorkKind {
     Statement,
     #[serde(other)]
     Transaction,
-}
-
-/// The unlogged tables that have data.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Unlogged {
-    /// The largest, each with its database and its bytes.
-    pub(crate) largest: Vec<(String, String, u64)>,
-    pub(crate) count: u64,
-    /// Why some databases could not be read.
-    pub(crate) problem: Option<String>,
 }
 
 /// One answer of a plan's assessment.
@@ -119,9 +107,8 @@ pub(crate) enum Cost {
 /// A question for which there is no evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Gap {
-    /// Its running work and, on a primary, its unlogged tables.
+    /// Its running work.
     Server(NodeId),
-    Unlogged,
     Connections(NodeId),
     Space(NodeId),
     Peer(ClusterId),

@@ -19,6 +19,8 @@ pub enum SlotPolicy {
     Keep,
     /// The same, and a switchover that would lose one is refused.
     Required,
+    /// Standbys hold no copies, and a role change loses the slots.
+    Discard,
 }
 
 /// What an agent reports about logical replication.

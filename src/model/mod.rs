@@ -9,6 +9,7 @@
 //! fields and variants are part of a format.
 
 pub mod approval;
+pub mod avoidable_loss;
 pub(crate) mod backoff;
 pub mod backup;
 pub(crate) mod charts;

@@ -520,6 +520,9 @@ pub struct ResourceFacts {
     /// What in the server's own configuration or state would make a role change fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfit: Vec<String>,
+    /// A Redis replica's `maxmemory` in bytes, if it would evict keys that its primary keeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evicts_above: Option<u64>,
     /// The Redis beside this PostgreSQL, in a cluster that has both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub companion: Option<Box<Companion>>,

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::avoidable_loss::LossKind;
 use super::link::{Diversion, Divert};
 use super::loss::{FenceRung, LossAccount};
 use super::maintenance::Maintenance;
@@ -114,6 +115,9 @@ pub struct Proposal {
     /// Do not wait for the target's cache to be warmed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_warming: bool,
+    /// Accept these losses, which otherwise refuse a planned change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept_loss: Vec<LossKind>,
 }
 
 impl Proposal {
@@ -193,6 +197,9 @@ impl Proposal {
         }
         if self.skip_warming {
             words.push_str(" --skip-warming");
+        }
+        for kind in &self.accept_loss {
+            words.push_str(&format!(" {}", kind.option()));
         }
         words
     }
@@ -282,6 +289,9 @@ pub struct Plan {
     /// The major upgrade that it carries out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Box<Upgrade>>,
+    /// The losses that it causes, and that its requester has accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepted_losses: Vec<LossKind>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -325,6 +335,7 @@ impl Plan {
             upgrade: None,
             rollout: None,
             diversion: None,
+            accepted_losses: vec![],
             accept_estimated_loss: None,
         }
     }

@@ -83,6 +83,9 @@ pub struct Serving {
     /// The replication connections to this server; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub senders: Option<Vec<Sender>>,
+    /// The unlogged tables that had data when this server last ran as primary; `None` if there were none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unlogged: Option<super::avoidable_loss::Unlogged>,
 }
 
 /// Monitoring libraries, whose absence breaks nothing.
@@ -196,6 +199,13 @@ pub struct Slot {
 }
 
 impl Slot {
+    /// Whether it is a logical slot that a consumer can resume. PostgreSQL uses one named `pg_…_sync_…`
+    /// only during a subscription's first copy of a table.
+    pub(crate) fn is_worth_copying(&self) -> bool {
+        let copies_table = self.name.starts_with("pg_") && self.name.contains("_sync_");
+        self.logical && !self.lost && !copies_table
+    }
+
     /// Whether quorate offers to drop it. The names of its own slots and of its links' have this prefix.
     pub(crate) fn may_be_dropped(&self) -> bool {
         !self.active && !self.carried && !self.name.starts_with("quorate_")

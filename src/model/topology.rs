@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+use super::avoidable_loss::UnloggedPolicy;
 use super::logical::SlotPolicy;
 use super::protection::Protection;
 use super::share::{ConflictPolicy, Pattern, Shares};
@@ -231,12 +232,20 @@ impl Cluster {
         self.active_active().next()?.divert_after
     }
 
+    /// What the configuration asks for; `None` for the default, which applies once there is a slot.
     pub(crate) fn slot_policy(&self) -> Option<SlotPolicy> {
-        self.logical_slots.or(self
-            .links
-            .iter()
-            .any(|link| link.publishes)
-            .then_some(SlotPolicy::Required))
+        let publishes = self.links.iter().any(|link| link.publishes);
+        self.logical_slots.or(publishes.then_some(SlotPolicy::Required))
+    }
+
+    /// Whether the standbys get a copy of any logical slot.
+    pub(crate) fn keeps_slots(&self) -> bool {
+        self.has_managed_postgres() && self.logical_slots != Some(SlotPolicy::Discard)
+    }
+
+    /// Whether the configuration itself asks for those copies.
+    pub(crate) fn asks_for_slot_copies(&self) -> bool {
+        self.keeps_slots() && self.slot_policy().is_some()
     }
 
     pub(crate) fn has_managed_postgres(&self) -> bool {
@@ -279,6 +288,7 @@ impl Cluster {
             nodes.len() == new.nodes.len() && nodes.iter().zip(&new.nodes).all(is_same);
         let has_moved =
             |node: &Node| self.neighbours(&node.node_id).ne(new.neighbours(&node.node_id));
+        let discards = |policy| policy == Some(SlotPolicy::Discard);
         let keys = [
             ("cluster_id", *cluster_id != new.cluster_id),
             ("quorum_size", *quorum_size != new.quorum_size),
@@ -293,7 +303,7 @@ impl Cluster {
             ("synchronous_across", protection.across != new.protection.across),
             ("synchronous_fallback", protection.fallback != new.protection.fallback),
             ("pattern", (pattern, conflicts) != (&new.pattern, &new.conflicts)),
-            ("logical_slots", logical_slots.is_some() != new.logical_slots.is_some()),
+            ("logical_slots", discards(*logical_slots) != discards(new.logical_slots)),
             ("lease_ms", *lease != new.lease),
             ("engine", *engine != new.engine),
             ("service", *service != new.service),
@@ -465,6 +475,9 @@ pub struct Policy {
     /// How a successor's cache is warmed.
     #[serde(default, skip_serializing_if = "super::warming::WarmingPolicy::is_default")]
     pub warming: super::warming::WarmingPolicy,
+    /// Whether a planned change may empty unlogged tables.
+    #[serde(default, skip_serializing_if = "UnloggedPolicy::is_default")]
+    pub unlogged_tables: UnloggedPolicy,
 }
 
 impl Policy {

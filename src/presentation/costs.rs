@@ -1,7 +1,8 @@
 //! What a plan would cost, one line for each answer.
 
 use super::number;
-use crate::model::cost::{Cost, Gap, Unlogged, Warning, Work, WorkKind};
+use crate::model::avoidable_loss::Unlogged;
+use crate::model::cost::{Cost, Gap, Warning, Work, WorkKind};
 use crate::model::text::{counted, visible};
 use crate::model::words::joined;
 
@@ -74,8 +75,7 @@ fn text(cost: &Cost) -> String {
         }
         Cost::NotChecked { gap, why } => {
             let what = match gap {
-                Gap::Server(node) => format!("running work and unlogged tables on {node}"),
-                Gap::Unlogged => "unlogged tables".into(),
+                Gap::Server(node) => format!("running work on {node}"),
                 Gap::Connections(node) => format!("the connection limit of {node}"),
                 Gap::Space(node) => format!("whether the clone fits on {node}"),
                 Gap::Peer(cluster) => format!("the access rules of {cluster}"),
@@ -103,7 +103,7 @@ fn cancelled(Work { kind, pid, user, database, age, percent }: &Work) -> String 
 }
 
 /// The tables with their databases and sizes.
-pub(crate) fn unlogged(tables: &Unlogged) -> String {
+fn unlogged(tables: &Unlogged) -> String {
     let named = tables.largest.iter();
     let named = named
         .map(|(name, database, bytes)| format!("{name} in {database} ({})", number::bytes(*bytes)));
@@ -126,7 +126,7 @@ mod tests {
             percent: Some(22),
         };
         let largest = vec![("a\nb".into(), "d".into(), 2 << 20)];
-        let tables = Unlogged { largest, count: 3, problem: None };
+        let tables = Unlogged { largest, count: 3, unsupported: None };
         let all = warnings(&[Cost::Work { node: "n1".into(), work }, Cost::Emptied(tables)]);
         let [emptied, work] = [0, 1].map(|at| all[at].text.replace('\u{a0}', " "));
         assert!(emptied.ends_with("b in d (2 MiB), and 2 more") && !emptied.contains('\n'));

@@ -145,7 +145,11 @@ impl Word {
                 && report.vote.holder.as_ref().is_some_and(|holder| holder.node == *me),
             database_missing: serving.is_some_and(|s| !s.missing_database.is_empty()),
             keeps: serving.map_or(vec![], |s| s.keeps.clone()),
-            logical: slots.iter().filter(|s| s.logical).map(|s| s.name.clone()).collect(),
+            logical: slots
+                .iter()
+                .filter(|s| s.is_worth_copying())
+                .map(|s| s.name.clone())
+                .collect(),
         }
     }
 }

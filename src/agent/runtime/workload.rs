@@ -9,13 +9,13 @@ use tokio::time::timeout;
 use crate::agent::adapter::postgres::{activity, workload};
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
-use crate::model::cost::{Unlogged, Workload, WorkloadReply, WorkloadRequest};
+use crate::model::cost::{Workload, WorkloadReply, WorkloadRequest};
 use crate::os;
 use crate::wire::{self, proto::Envelope};
 
 /// The limit for each part of a reading.
 const PART_MAX: Duration = Duration::from_secs(2);
-/// Unlogged tables and the size take at most one part in this many of the time that a plan is pending.
+/// Measuring the size takes at most one part in this many of the time that a plan is pending.
 const REST_FACTOR: u32 = 30;
 
 type Requests = watch::Receiver<Option<(WorkloadRequest, Arc<AgentConfig>)>>;
@@ -44,22 +44,21 @@ impl Reader {
 }
 
 /// The part of a reading that grows with the number of databases and files.
-struct Tables {
+struct Size {
     request: WorkloadRequest,
     until: Instant,
-    unlogged: Unlogged,
     bytes: Option<u64>,
 }
 
 async fn answer(mut requests: Requests, plane: mpsc::Sender<Envelope>) {
-    let mut tables = None;
+    let mut size = None;
     while requests.changed().await.is_ok() {
         let Some((request, config)) = requests.borrow_and_update().clone() else { continue };
         let Some(postgres) = config.postgres.as_ref().filter(|_| config.resource.has_postgres())
         else {
             continue;
         };
-        let reading = read(postgres, &request, &mut tables).await;
+        let reading = read(postgres, &request, &mut size).await;
         let reply: WorkloadReply = (request.plan, reading);
         if plane.send(wire::seal(wire::WORKLOAD, &reply)).await.is_err() {
             return;
@@ -70,7 +69,7 @@ async fn answer(mut requests: Requests, plane: mpsc::Sender<Envelope>) {
 async fn read(
     postgres: &PostgresConfig,
     request: &WorkloadRequest,
-    last: &mut Option<Tables>,
+    last: &mut Option<Size>,
 ) -> Result<Workload, String> {
     let sessions = timeout(PART_MAX, workload::sessions(postgres)).await;
     let sessions = sessions.map_err(|_| "PostgreSQL did not answer in time")?;
@@ -79,18 +78,16 @@ async fn read(
         return Ok(found);
     }
     let began = Instant::now();
-    let tables = match last.take().filter(|last| last.request == *request && began < last.until) {
-        Some(tables) => tables,
+    let size = match last.take().filter(|last| last.request == *request && began < last.until) {
+        Some(size) => size,
         None => {
-            let unlogged = workload::unlogged(postgres, PART_MAX).await;
             let mut bytes = None;
             if request.has_size {
                 bytes = timeout(PART_MAX, workload::size(postgres)).await.ok().flatten();
             }
             let until = began + began.elapsed() * REST_FACTOR;
-            Tables { request: request.clone(), until, unlogged, bytes }
+            Size { request: request.clone(), until, bytes }
         }
     };
-    let Tables { unlogged, bytes, .. } = last.insert(tables);
-    Ok(Workload { unlogged: unlogged.clone(), bytes: *bytes, ..found })
+    Ok(Workload { bytes: last.insert(size).bytes, ..found })
 }

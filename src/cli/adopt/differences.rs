@@ -2,19 +2,22 @@
 //! and always as a standby.
 
 use std::path::Path;
-use std::time::Duration;
 
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
-use crate::agent::adapter::postgres::workload;
+use crate::agent::adapter::postgres::unlogged::Survey;
 use crate::agent::adapter::postgres::{
     Programs, ServerEnvironment, settings, users_value, without_secrets,
 };
+use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::config::real;
+use crate::model::avoidable_loss::{AvoidableLoss, LossKind, UnloggedPolicy};
+use crate::model::conf::standbys_waited_for;
 use crate::os;
 use crate::os::processes;
-use crate::presentation::costs;
+
+const SYNC_SETTING: &str = "SHOW synchronous_standby_names";
 
 /// Variables set by a login, a service manager, `pg_ctl` or the server itself; `*` marks a prefix.
 /// No command relies on their values.
@@ -123,17 +126,29 @@ fn lacking(had: &[String], given: &[String]) -> Vec<String> {
     names
 }
 
-/// Reports unlogged tables. Recovery empties them, and so does every start by an agent (PostgreSQL,
-/// `reinit.c`).
-pub(in crate::cli) async fn unlogged(postgres: &PostgresConfig) -> Option<String> {
-    let found = workload::unlogged(postgres, Duration::from_secs(600)).await;
-    let tables = (found.count > 0).then(|| costs::unlogged(&found));
-    let unread = found.problem.map(|why| format!("not checked: {why}"));
-    let listed = Vec::from_iter(tables.into_iter().chain(unread)).join("; ");
-    (!listed.is_empty()).then(|| {
-        format!(
-            "unlogged tables are emptied by adoption, despite the clean stop, and by every role \
-             change: {listed}; to keep their rows, use ALTER TABLE … SET LOGGED or dump them"
-        )
-    })
+/// What the adoption of a primary would lose without anyone having accepted it, each with its fix.
+pub(in crate::cli) async fn losses(
+    config: &AgentConfig,
+    postgres: &PostgresConfig,
+    accepted: &[LossKind],
+) -> Vec<String> {
+    let mut found = vec![];
+    let is_disposable = config.policy.unlogged_tables == UnloggedPolicy::Disposable;
+    if !is_disposable && !accepted.contains(&LossKind::UnloggedTables) {
+        match Survey::default().run(postgres, true).await {
+            Ok(tables) => found.extend(AvoidableLoss::at_restart(&tables).map(|it| it.refusal())),
+            Err(error) => found.push(format!("cannot look for unlogged tables: {error}")),
+        }
+    }
+    let shown = async { Session::connect(postgres).await?.values(SYNC_SETTING).await };
+    let setting = shown.await.unwrap_or_default().concat();
+    let (now, then) = (standbys_waited_for(&setting), config.cluster.synchronous_standbys);
+    if now > then && !accepted.contains(&LossKind::SynchronousStandbys) {
+        found.push(format!(
+            "commits wait for {now} of the standbys ({setting}), but would wait for {then}. Hint: \
+             set synchronous_standbys: {now} in cluster.yaml, or accept that with {}",
+            LossKind::SynchronousStandbys.option()
+        ));
+    }
+    found
 }

@@ -26,6 +26,7 @@ use crate::cli::doctor::{Finding, Verdict};
 use crate::cli::output::{Format, say};
 use crate::cli::{Outcome, doctor, output};
 use crate::config::AgentConfig;
+use crate::model::avoidable_loss::LossKind;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::topology::Role;
 use crate::model::{NodeId, Span, Timestamp};
@@ -51,6 +52,8 @@ pub(super) struct Arguments {
     /// With --begin: do not stop the server; the agent takes over when you next stop it.
     #[arg(long, requires = "begin")]
     at_next_stop: bool,
+    #[command(flatten)]
+    losses: super::submission::AcceptLoss,
     /// After the adoption: drop the slots that Patroni kept for its members, on every node.
     #[arg(long, conflicts_with = "begin")]
     drop_slots: bool,
@@ -103,10 +106,10 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
             eprintln!("the adoption has already begun; waiting for the primary");
             return Ok(wait_until_adopted(&config, None).await);
         }
-        let mut look = inspect(&config).await;
+        let mut look = inspect(&config, &arguments.losses.accept_loss).await;
         if arguments.begin.is_some() && !look.missing.is_empty() {
             tokio::time::sleep(REPORT_DELAY).await;
-            look = inspect(&config).await;
+            look = inspect(&config, &arguments.losses.accept_loss).await;
         }
         match Format::or_default(arguments.output) {
             Format::Json => output::json(&look),
@@ -122,7 +125,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     })
 }
 
-pub(super) async fn inspect(config: &AgentConfig) -> Preflight {
+pub(super) async fn inspect(config: &AgentConfig, accepted: &[LossKind]) -> Preflight {
     let findings = doctor::inspect(config).await;
     let (mut missing, mut beware) = (vec![], vec![]);
     // These findings block adoption: the agent must be able to start the server, nothing else may
@@ -203,7 +206,7 @@ pub(super) async fn inspect(config: &AgentConfig) -> Preflight {
         alone: false,
     };
     if let Some(postgres) = &config.postgres {
-        postgres::inspect(config, postgres, beside, &mut found).await;
+        postgres::inspect(config, postgres, beside, accepted, &mut found).await;
     }
     if let Some(redis) = PlainRedis::of(config) {
         redis::inspect(config, &redis, &mut found).await;

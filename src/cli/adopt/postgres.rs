@@ -13,6 +13,7 @@ use crate::agent::adapter::postgres::{
 use crate::agent::adapter::unmanaged::UnmanagedServer;
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
+use crate::model::avoidable_loss::LossKind;
 use crate::model::topology::Role;
 use crate::model::{NodeId, Span};
 use crate::os;
@@ -31,6 +32,7 @@ pub(super) async fn inspect(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     beside: usize,
+    accepted: &[LossKind],
     found: &mut Preflight,
 ) {
     let Preflight { missing, beware, .. } = found;
@@ -69,7 +71,7 @@ pub(super) async fn inspect(
                 |error| vec![format!("cannot check the server's command-line settings: {error}")],
             ));
             if server == "primary" {
-                beware.extend(differences::unlogged(postgres).await);
+                missing.extend(differences::losses(config, postgres, accepted).await);
             }
             streams
         }
@@ -133,20 +135,31 @@ pub(super) async fn inspect(
     (found.server, found.streams) = (server, streams);
 }
 
-/// Stops the server cleanly, which leaves every acknowledged commit on the streaming standbys.
+/// Stops the server cleanly, which leaves every acknowledged commit on the streaming standbys. A client
+/// that does not take the remaining WAL is disconnected, because crash recovery would empty unlogged tables.
 pub(super) async fn stop(programs: Programs, data_dir: PathBuf, server: u32) {
     os::signal(server, rustix::process::Signal::INT);
+    let disconnect = async {
+        loop {
+            let whom = waits_for_receivers(&programs, &data_dir, server, RECEIVERS_MAX).await;
+            eprintln!("{whom} is not receiving the remaining WAL; disconnecting it");
+            let children = os::processes::children(server).into_iter();
+            for sender in
+                children.filter(|pid| os::processes::command_of(*pid).contains("walsender"))
+            {
+                os::signal(sender, rustix::process::Signal::TERM);
+            }
+        }
+    };
     tokio::select! {
         () = waits_for_its_archiver(&programs, &data_dir, server, ARCHIVES_MAX) => eprintln!(
             "archive_command has not returned; not waiting for it. WAL files left in \
              pg_wal until it does: {}",
             unarchived(&data_dir).len()
         ),
-        whom = waits_for_receivers(&programs, &data_dir, server, RECEIVERS_MAX) => eprintln!(
-            "{whom} is not receiving the remaining WAL; not waiting for it. The server \
-             stops immediately and runs crash recovery at startup"
-        ),
+        () = disconnect => {}
     }
+    // The shutdown checkpoint is written by now.
     os::signal(server, rustix::process::Signal::QUIT);
 }
 

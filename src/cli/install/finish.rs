@@ -17,6 +17,7 @@ use crate::cli::{Outcome, adopt, host};
 use crate::config::AgentConfig;
 use crate::config::plane::PlaneFiles;
 use crate::model::Span;
+use crate::model::avoidable_loss::LossKind;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::topology::Role;
 use crate::os;
@@ -109,7 +110,7 @@ async fn as_agent(node: &Node, config: &AgentConfig) -> Result<Outcome> {
         true if has_begun && own.beside != "primary" => {
             adopt::wait_until_adopted(config, None).await
         }
-        true => adopt(config).await?,
+        true => adopt(config, &node.accepted).await?,
         false => Outcome::Done,
     };
     if outcome == Outcome::Done
@@ -166,9 +167,9 @@ async fn wait_for_agents(config: &AgentConfig) -> bool {
     silent.is_empty()
 }
 
-async fn adopt(config: &AgentConfig) -> Result<Outcome> {
+async fn adopt(config: &AgentConfig, accepted: &[LossKind]) -> Result<Outcome> {
     let is_ready = async || {
-        let mut found = adopt::inspect(config).await;
+        let mut found = adopt::inspect(config, accepted).await;
         if let Some(postgres) = &config.postgres {
             found.missing.extend(super::postgres::peer_role_problem(postgres).await);
         }

@@ -53,6 +53,8 @@ pub(super) struct Arguments {
     /// --yes does not imply this.
     #[arg(long)]
     move_data: bool,
+    #[command(flatten)]
+    losses: super::submission::AcceptLoss,
 }
 
 /// The directories on the command line, by what they contain.
@@ -169,7 +171,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Outcome::Done
         }));
     }
-    let node = Node::inspect(&given)?;
+    let node = Node::inspect(&given, &arguments.losses.accept_loss)?;
     let mut plan = Plan::default();
     // One part that cannot be planned must not hide the obstacles of the others.
     let mut failures = vec![];

@@ -15,6 +15,7 @@ use crate::agent::fencing::managed_server;
 use crate::cli::host::{self, AGENT, ETC};
 use crate::config::{self, AgentConfig};
 use crate::model::NodeId;
+use crate::model::avoidable_loss::LossKind;
 use crate::model::observation::NodeReport;
 use crate::model::topology::{Cluster, Role};
 use crate::os::{self, account::Account};
@@ -45,6 +46,8 @@ pub(super) struct Node {
     pub(super) stage: Stage,
     /// `None` if its agent does not run.
     pub(super) report: Option<NodeReport>,
+    /// What the adoption may lose.
+    pub(super) accepted: Vec<LossKind>,
 }
 
 /// Asks every agent, this node's included.
@@ -86,7 +89,7 @@ pub(super) fn stop_server(server: os::Process) -> Result<()> {
 }
 
 impl Node {
-    pub(super) fn inspect(given: &Given) -> Result<Option<Self>> {
+    pub(super) fn inspect(given: &Given, accepted: &[LossKind]) -> Result<Option<Self>> {
         let Some(declaring) = given.shared.as_ref().or(given.node.as_ref()) else {
             return Ok(None);
         };
@@ -119,6 +122,7 @@ impl Node {
         Ok(Some(Self {
             declared: config::cluster::parse(&Path::new(ETC).join("cluster.yaml"), &text)?,
             user: host::agent_user(&config)?,
+            accepted: accepted.into(),
             shared: given.shared.clone(),
             directory,
             config,

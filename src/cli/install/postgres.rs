@@ -275,10 +275,9 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
         Ok(Some(_)) => {
             plan.announced
                 .push("restart PostgreSQL once, as the primary; that ends all sessions".into());
-            plan.announced.extend(
-                node.act(async || differences::unlogged(&postgres).await)?
-                    .map(|tables| format!("WARNING: {tables}")),
-            );
+            let losses =
+                async || differences::losses(&node.config, &postgres, &node.accepted).await;
+            plan.obstacles.extend(node.act(losses)?);
         }
     }
     Ok(())

@@ -39,6 +39,8 @@ pub(super) struct Arguments {
     backup_elsewhere: bool,
     #[command(flatten)]
     submission: Submission,
+    #[command(flatten)]
+    losses: submission::AcceptLoss,
 }
 
 /// An obstacle, and the node that has it; `None` for the cluster.
@@ -50,7 +52,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
     let (wanted, obstacles) = super::runtime()?.block_on(survey(arguments))?;
     if obstacles.is_empty() && !arguments.check {
-        let proposal = Proposal { upgrade: Some(Box::new(wanted)), ..Proposal::default() };
+        let proposal = Proposal {
+            upgrade: Some(Box::new(wanted)),
+            accept_loss: arguments.losses.accept_loss.clone(),
+            ..Proposal::default()
+        };
         return submission::submit(&arguments.submission, proposal);
     }
     let Upgrade { from, to, size, .. } = wanted;

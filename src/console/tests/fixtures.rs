@@ -490,6 +490,7 @@ pub(super) fn failover() -> Plan {
         upgrade: None,
         rollout: None,
         diversion: None,
+        accepted_losses: vec![],
         accept_estimated_loss: None,
     }
 }

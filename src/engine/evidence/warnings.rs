@@ -67,8 +67,21 @@ impl Health<'_> {
             .map(|node| &node.node_id)
             .filter(|node| may_be_primary(node) && self.evidence().has_fresh_report(node));
         all.extend(standbys.find_map(|node| {
-            Some(Code::SlotNotCopied.concern(node, self.ranking().missing_copies(primary, node)?))
+            let missing = self.ranking().missing_copies(primary, node)?;
+            Some(Code::SlotNotCopied.concern(node, missing.to_string()))
         }));
+        all.extend(reports().filter(|(node, _)| may_be_primary(node)).filter_map(|(node, _)| {
+            let text = format!("{} (hint: raise maxmemory there)", self.ranking().evictions(node)?);
+            Some(Code::SuccessorUnfit.concern(node, text))
+        }));
+        if !self.durable.lost_slots.is_empty() {
+            let text = format!(
+                "a role change lost the logical slot {}, whose consumer may have missed changes \
+                 (hint: set it up again, then run quorate reset-limits)",
+                joined(&self.durable.lost_slots, ", ")
+            );
+            all.push(Code::SlotLeftBehind.concern("cluster", text));
+        }
         all.extend(self.slot_against_vacuum(primary));
         let mut servers =
             reports().filter_map(|(node, report)| Some((node, report.resource.serving.as_ref()?)));

@@ -9,7 +9,7 @@ use crate::engine::{Moved, RETRY_AFTER, Run, remember, rules};
 use crate::model::approval::Authority;
 use crate::model::command::{Command, Order};
 use crate::model::event::{EventFacts, Loss, PlanEnd};
-use crate::model::observation::{ArmedStage, NodeReport};
+use crate::model::observation::{ArmedFacts, ArmedStage, NodeReport};
 use crate::model::plan::{Approval, Plan, PlanKind, StepKind};
 use crate::model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
 use crate::model::words::troubled_slots;
@@ -106,6 +106,8 @@ impl Runner<'_> {
         self.triggers.gathering_since = None;
         let run = Run {
             slots: self.ranking().slots_before(&plan),
+            avoidable: self.ranking().avoidable_losses(&plan),
+            won: None,
             plan,
             digest,
             approvals: approvals.unwrap_or_default(),
@@ -130,6 +132,10 @@ impl Runner<'_> {
     pub(crate) fn advance(&mut self, decision: &mut DecisionBuilder) {
         while let Some(mut run) = self.durable.run.take() {
             let procedure = self.evidence().procedure(&run.plan);
+            let armed = self.evidence().armed(&run).filter(|armed| armed.epoch.is_some());
+            if run.won.is_none() && self.evidence().won(&run).is_some() {
+                run.won = armed.filter(|armed| armed.loss.is_some()).cloned().map(Box::new);
+            }
             if let Some(ending) = procedure.superseded(&self.planner(), &run) {
                 return self.end(decision, run, ending);
             }
@@ -370,6 +376,7 @@ impl Runner<'_> {
         parts.extend(unrouted.map(|step| Proof::Unrouted { said: step.found.clone() }.part(false)));
         // The cluster needs no operator because of a slot, so the outcome stands.
         parts.extend(self.ranking().slots_part(&run, loss.as_ref()));
+        parts.extend(run.emptied_part());
         let confidence = confidence(&parts);
         let why = parts
             .iter()
@@ -411,7 +418,12 @@ impl Runner<'_> {
         let outcome = ending.outcome;
         let why = &ending.why;
         let rto = ending.verification.as_ref().map(|found| found.outage);
-        let rpo = ending.verification.as_ref().and_then(|found| found.loss.clone());
+        // The proof does not depend on the steps after the vote.
+        let proved = || run.won.as_ref()?.loss.clone();
+        let rpo = ending.verification.as_ref().and_then(|found| found.loss.clone()).or_else(proved);
+        if run.won.is_some() && self.durable.holder.as_ref() == Some(&run.plan.to) {
+            self.durable.lost_slots.extend(run.lost_slots().iter().cloned());
+        }
         remember(&mut self.durable.ended, run.digest.clone());
         let fence = self.evidence().armed(&run).and_then(|a| a.fence);
         let interrupted =
@@ -424,7 +436,9 @@ impl Runner<'_> {
         let losses = self.redis().losses(&run, rpo.as_ref());
         let rpo = losses.as_ref().map(crate::model::database::Losses::overall).or(rpo);
         let times = rto.map(|_| self.planner().times(&run));
-        let measured = rto.zip(times).map_or(String::new(), |(t, times)| {
+        let unmeasured =
+            rpo.as_ref().map_or(String::new(), |loss| format!("; RPO {}", loss.short()));
+        let measured = rto.zip(times).map_or(unmeasured, |(t, times)| {
             format!(
                 "; RTO {t} ({times}), RPO {}",
                 rpo.as_ref().map_or("unknown".into(), |r| r.short())
@@ -492,10 +506,12 @@ impl<'a> Evidence<'a> {
     }
 
     /// The candidate's reported progress with this plan.
-    pub(crate) fn armed(&self, run: &Run) -> Option<&'a crate::model::observation::ArmedFacts> {
-        self.report(&run.plan.to.node)
-            .and_then(|r| r.armed.as_ref())
-            .filter(|a| a.plan == run.digest)
+    pub(crate) fn armed<'r>(&self, run: &'r Run) -> Option<&'r ArmedFacts>
+    where
+        'a: 'r,
+    {
+        let reported = self.report(&run.plan.to.node).and_then(|report| report.armed.as_ref());
+        reported.filter(|armed| armed.plan == run.digest).or(run.won.as_deref())
     }
 
     /// The report of the target's node, if it holds the lease of a newer epoch than the plan's.

@@ -29,6 +29,7 @@ pub fn confidence(parts: &[Part]) -> u64 {
         | PartName::Redis
         | PartName::Route
         | PartName::Slots
+        | PartName::Unlogged
         | PartName::Other(_) => 0,
     };
     let passed = parts.iter().filter(|part| is_proved(part) == Some(true));

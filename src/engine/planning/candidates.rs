@@ -195,6 +195,7 @@ impl Ranking<'_> {
                 before,
                 (defects.filter(|_| defects_first), Reverse(first), defects),
                 Reverse(self.redis().stranded_redis(from, &node.node_id)),
+                self.evictions(&node.node_id).is_some(),
                 from.map(|from| self.uncopied(from, &node.node_id).len()),
                 places,
                 -node.priority,

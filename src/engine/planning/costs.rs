@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::footprint::{Destination, Footprint};
 use crate::engine::Engine;
 use crate::engine::handlers::Planner;
+use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::cost::{Cost, Gap, Workload};
 use crate::model::observation::ResourceState;
 use crate::model::plan::Plan;
@@ -82,7 +83,15 @@ impl Case<'_> {
 
     /// What work is cut, and what is emptied.
     fn work(&self) -> Vec<Cost> {
-        let mut costs = vec![];
+        let losses = self.planner.ranking().avoidable_losses(self.plan);
+        let mut costs = Vec::from_iter(losses.into_iter().filter_map(|loss| match loss {
+            AvoidableLoss::Unlogged(tables) | AvoidableLoss::UnloggedAtRestart(tables) => {
+                Some(Cost::Emptied(tables))
+            }
+            AvoidableLoss::Keys { .. } => Some(Cost::Defect(loss.to_string())),
+            // The signed plan names them.
+            AvoidableLoss::Slots { .. } => None,
+        }));
         let mut stopped = Vec::from_iter(self.footprint.stops.iter().flatten());
         stopped.sort_by_key(|node| Some(*node) != self.source());
         for node in stopped {
@@ -101,13 +110,8 @@ impl Case<'_> {
             costs.extend(
                 (count > 0 && is_primary).then(|| Cost::MoreWork { node: node.clone(), count }),
             );
-            let Workload { sessions, unlogged, .. } = workload;
-            if is_primary {
-                costs.extend((unlogged.count > 0).then(|| Cost::Emptied(unlogged.clone())));
-                let problem = unlogged.problem.clone();
-                costs.extend(problem.map(|why| Cost::NotChecked { gap: Gap::Unlogged, why }));
-            } else if *sessions > 0 {
-                costs.push(Cost::Readers { node: node.clone(), sessions: *sessions });
+            if !is_primary && workload.sessions > 0 {
+                costs.push(Cost::Readers { node: node.clone(), sessions: workload.sessions });
             }
         }
         costs

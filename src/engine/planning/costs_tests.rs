@@ -6,7 +6,7 @@ use super::costs::Readings;
 use super::plans::PlanRequest;
 use crate::engine::tests::{CLUSTER, World, report, stepped_down};
 use crate::model::backup::{BackupReport, Repository};
-use crate::model::cost::{Cost, Gap, Unlogged, Work, WorkKind, Workload};
+use crate::model::cost::{Cost, Gap, Work, WorkKind, Workload};
 use crate::model::link::Divert;
 use crate::model::maintenance::{Maintenance, MaintenanceReport, Repair, Task};
 use crate::model::observation::NodeReport;
@@ -34,7 +34,7 @@ enum State {
     Defective,
     /// Both standbys are in a region that may get no new copy.
     Forbidden,
-    /// n1 builds an index and has an unlogged table, and n2 serves reads.
+    /// n1 builds an index, and n2 serves reads.
     Busy,
 }
 
@@ -171,8 +171,6 @@ impl Case {
                 age,
                 percent: Some(22),
             };
-            let largest = vec![("carts".into(), "d".into(), 2 << 20)];
-            workloads[0].unlogged = Unlogged { largest, count: 1, problem: None };
             (workloads[0].work, workloads[0].work_count) = (vec![work], 1);
             workloads[1].sessions = 4;
         }
@@ -202,7 +200,6 @@ impl Case {
             match cost {
                 Cost::Work { .. } => "work".into(),
                 Cost::Readers { .. } => "reads".into(),
-                Cost::Emptied(_) => "emptied".into(),
                 Cost::Defect(_) => "defect".into(),
                 Cost::Copies { only: Some(_) } => "one".into(),
                 Cost::CommitsWait { .. } => "wait".into(),
@@ -222,18 +219,15 @@ fn every_kind_of_plan_states_its_costs_or_is_refused() {
     use State::{Busy, Defective, Forbidden, Sound, StandbyDown, Witness};
     let states = [Sound, Witness, StandbyDown, Defective, Forbidden, Busy];
     let expected = [
-        (Kind::Switchover, ["", "wait", "wait", "defect", "refused", "work emptied"]),
-        (Kind::Failback, ["", "wait", "wait", "defect", "refused", "work emptied"]),
+        (Kind::Switchover, ["", "wait", "wait", "defect", "refused", "work"]),
+        (Kind::Failback, ["", "wait", "wait", "defect", "refused", "work"]),
         (Kind::Failover, ["", "one wait", "refused", "defect one", "refused", ""]),
         (Kind::Resume, ["", "", "", "", "", ""]),
         (Kind::Reload, ["", "", "", "", "", ""]),
-        (Kind::Restart, ["", "refused", "refused", "defect", "refused", "work emptied reads"]),
+        (Kind::Restart, ["", "refused", "refused", "defect", "refused", "work reads"]),
         (Kind::Rebuild, ["", "refused", "refused", "", "refused", "reads"]),
-        (Kind::Restore, ["one", "one", "refused", "one", "refused", "work emptied reads one"]),
-        (
-            Kind::Upgrade,
-            ["one", "one abort:wait", "refused", "one", "refused", "work emptied reads one"],
-        ),
+        (Kind::Restore, ["one", "one", "refused", "one", "refused", "work reads one"]),
+        (Kind::Upgrade, ["one", "one abort:wait", "refused", "one", "refused", "work reads one"]),
         (Kind::Diversion, ["", "", "", "defect", "", ""]),
     ];
     let found =
@@ -243,9 +237,9 @@ fn every_kind_of_plan_states_its_costs_or_is_refused() {
 }
 
 #[test]
-fn the_work_and_the_tables_stay_outside_the_digest() {
+fn the_open_work_stays_outside_the_digest() {
     let busy = Case::new(Kind::Switchover, State::Busy);
-    assert_eq!(busy.answers().len(), 2);
+    assert_eq!(busy.answers().len(), 1);
     assert_eq!(busy.plan("ann"), Case::new(Kind::Switchover, State::Sound).plan("ann"));
 }
 

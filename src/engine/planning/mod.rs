@@ -8,6 +8,7 @@
 //! rank the targets, and `loss` assesses the data loss. `stalemate` stops retries that cannot
 //! succeed.
 
+mod avoidable_loss;
 pub mod candidates;
 mod companion;
 pub(super) mod constraints;

@@ -3,6 +3,7 @@
 use crate::engine::decision::RuleId;
 use crate::engine::handlers::{Evidence, Limits, Planner, Ranking, Runner};
 use crate::engine::{procedure, rules};
+use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::{Candidate, Check, Plan, PlanKind, Proposal};
 use crate::model::topology::Strategy;
@@ -78,7 +79,13 @@ impl Planner<'_> {
             }));
         }
         let procedure = self.evidence().procedure_for(what);
-        let plan = procedure.draft(self, request)?;
+        let mut plan = procedure.draft(self, request)?;
+        let losses = self.ranking().unaccepted_losses(&plan, &what.accept_loss);
+        if !losses.is_empty() {
+            return Err(NoPlan::new(Refusal::WouldLose { losses }));
+        }
+        let accepted = self.ranking().unaccepted_losses(&plan, &[]);
+        plan.accepted_losses = accepted.iter().map(AvoidableLoss::kind).collect();
         if !self.plane.decides_as_0_15 {
             return Ok(plan);
         }
@@ -229,6 +236,7 @@ pub(crate) fn in_place(
         upgrade: None,
         maintenance: None,
         diversion: None,
+        accepted_losses: vec![],
         accept_estimated_loss: None,
     }
     .in_words()

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::engine::Run;
 use crate::engine::handlers::Ranking;
 use crate::model::NodeId;
-use crate::model::logical::SlotPolicy;
+use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::loss::LossAccount;
-use crate::model::plan::{self, Plan, PlanKind};
+use crate::model::plan::Plan;
 use crate::model::readiness::Slot;
 use crate::model::words::{Part, PartName, joined};
 
@@ -18,11 +18,6 @@ use crate::model::words::{Part, PartName, joined};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SlotsBefore(BTreeMap<String, bool>);
-
-/// PostgreSQL uses such a slot only during a subscription's first copy of a table.
-fn copies_table(slot: &Slot) -> bool {
-    slot.name.starts_with("pg_") && slot.name.contains("_sync_")
-}
 
 impl<'a> Ranking<'a> {
     /// Each replication slot of `from`, with the usable slot of the same name on `to`, if any.
@@ -74,44 +69,31 @@ impl<'a> Ranking<'a> {
 
     /// The logical slots of `from` without a usable copy on `to`, in a cluster that keeps them.
     pub(crate) fn uncopied(&self, from: &NodeId, to: &NodeId) -> Vec<&'a Slot> {
-        if self.cluster.slot_policy().is_none() || from == to || !self.nodes.contains_key(from) {
+        let are_known = [from, to].iter().all(|node| self.nodes.contains_key(*node));
+        if !self.cluster.keeps_slots() || from == to || !are_known {
             return vec![];
         }
         let bare =
             self.slots_at(from, to).filter(|(_, copy)| !copy.is_some_and(|copy| copy.carried));
-        bare.map(|(slot, _)| slot)
-            .filter(|slot| slot.logical && !slot.lost && !copies_table(slot))
-            .collect()
+        bare.map(|(slot, _)| slot).filter(|slot| slot.is_worth_copying()).collect()
     }
 
     /// Names those slots, with the reason.
-    pub(crate) fn missing_copies(&self, from: &NodeId, to: &NodeId) -> Option<String> {
+    pub(crate) fn missing_copies(&self, from: &NodeId, to: &NodeId) -> Option<AvoidableLoss> {
         let slots = self.uncopied(from, to);
         let report = self.evidence().report(to)?;
         let first = slots.first()?;
         let why = match report.logical.as_ref().and_then(|own| own.copy_problem.as_deref()) {
             Some(why) => why,
             None if report.resource.version.as_str() < "17" => "the copy is not ready yet",
-            None if first.failover == Some(false) => "it was created without the failover option",
+            None if first.failover == Some(false) => {
+                "it was created without the failover option (hint: turn that option on in its \
+                 consumer)"
+            }
             None => "PostgreSQL copies it once its consumer has advanced",
         };
-        let names = joined(slots.iter().map(|slot| &slot.name), ", ");
-        Some(format!("{to} has no copy of the logical slot {names}: {why}"))
-    }
-
-    /// Why `logical_slots: required` forbids the plan. An unhealthy primary is replaced in any case.
-    pub(crate) fn required_slots(
-        &self,
-        (kind, requester): (PlanKind, &str),
-        from: &NodeId,
-        to: &NodeId,
-    ) -> Option<String> {
-        let is_optional = kind == PlanKind::Failback
-            || kind == PlanKind::Switchover && !plan::is_policy(requester);
-        (is_optional
-            && self.cluster.slot_policy() == Some(SlotPolicy::Required)
-            && self.nodes.contains_key(to))
-        .then(|| self.missing_copies(from, to))?
+        let names = slots.iter().map(|slot| slot.name.clone()).collect();
+        Some(AvoidableLoss::Slots { node: to.clone(), names, why: why.into() })
     }
 
     pub(crate) fn slots_before(&self, plan: &Plan) -> Option<SlotsBefore> {
@@ -153,7 +135,7 @@ impl<'a> Ranking<'a> {
 mod tests {
     use super::*;
     use crate::engine::tests::{World, report};
-    use crate::model::plan::Proposal;
+    use crate::model::plan::{PlanKind, Proposal};
     use crate::model::topology::Strategy;
 
     fn give_slot(world: &mut World, node: &str, failover: bool) {
@@ -168,11 +150,11 @@ mod tests {
 
     #[test]
     fn a_standby_without_a_copy_is_named_ranked_last_and_refused() {
-        let mut world = World::with_keys("logical_slots: required");
+        let mut world = World::steady(Strategy::Manual);
         ["n1", "n3"].iter().for_each(|node| give_slot(&mut world, node, false));
         assert!(world.engine.view().why.contains("n2 has no copy of the logical slot feed"));
         let to_n2 = Proposal { to: Some("n2".into()), ..Proposal::default() };
-        assert!(world.engine.would_propose("ann", &to_n2).unwrap_err().why.contains("required"));
+        assert!(world.engine.would_propose("ann", &to_n2).unwrap_err().why.contains("slot feed"));
         world.begin_planned();
         assert_eq!(world.engine.snapshot().run.as_ref().unwrap().plan.to.node.as_str(), "n3");
     }
@@ -182,7 +164,8 @@ mod tests {
         let outcome = |kind, failover, (before, afterwards): (&str, &str)| {
             let mut world = World::steady(Strategy::Manual);
             ["n1", before].iter().for_each(|node| give_slot(&mut world, node, failover));
-            world.begin(Proposal { to: Some("n2".into()), ..Proposal::default() });
+            let accept_loss = vec![crate::model::avoidable_loss::LossKind::LogicalSlots];
+            world.begin(Proposal { to: Some("n2".into()), accept_loss, ..Proposal::default() });
             let mut run = world.engine.snapshot().run.clone().unwrap();
             run.slots = world.engine.ranking().slots_before(&Plan { kind, ..run.plan.clone() });
             give_slot(&mut world, afterwards, failover);

@@ -206,3 +206,9 @@ fn source_change(planner: &Planner<'_>, plan: &Plan, has_stepped_down: bool) -> 
         kind: plan.kind,
     })
 }
+
+/// The losses that have arisen since the plan was made.
+fn new_losses(planner: &Planner<'_>, plan: &Plan) -> impl Iterator<Item = Moved> + use<> {
+    let losses = planner.ranking().unaccepted_losses(plan, &plan.accepted_losses);
+    losses.into_iter().map(|loss| Moved::Loses { loss })
+}

@@ -393,6 +393,7 @@ impl Requests<'_> {
             }
             PersonOrder::Acknowledge { reason } => {
                 self.durable.acknowledged = self.wall;
+                self.durable.lost_slots.clear();
                 self.evidence().note(
                     decision,
                     rules::ACKNOWLEDGED,

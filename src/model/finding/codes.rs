@@ -297,6 +297,8 @@ codes! {
     SlotBlocksVacuum "slot_blocks_vacuum" Slots => warning("a slot on {} holds back VACUUM", "drop the slot on {}").engine(),
     SlotNotCopied "slot_not_copied" Slots =>
         warning("{} has no copy of a logical slot", "see the logical slots in the manual if this lasts").weakens().engine(),
+    SlotLeftBehind "slot_left_behind" Slots =>
+        warning("a role change lost a logical slot", "set its consumer up again, then run quorate reset-limits").engine(),
     LinkSlotAtRisk "link_slot_at_risk" Links =>
         warning("link {} is losing its slot", "start its subscription, or create the link again").alerts(LinkUnhealthy).after(5),
     LinkTooSlow "link_too_slow" Links =>

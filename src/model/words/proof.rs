@@ -20,6 +20,7 @@ names! {
         Redis = "redis",
         Route = "route",
         Slots = "slots",
+        Unlogged = "unlogged tables",
     }
 }
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{joined, score};
+use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::constraints::AutomationOff;
 use crate::model::loss::LossAccount;
 use crate::model::plan::{Candidate, Check, PlanKind};
@@ -34,8 +35,8 @@ worded! {
         Restore { why: String } => ("restore", why.clone()),
         Upgrade { why: String } => ("upgrade", why.clone()),
         Maintenance { why: String } => ("state", why.clone()),
-        SlotsRequired { why: String } =>
-            (PLAN, format!("{why}; logical_slots is required, so the switchover is refused")),
+        WouldLose { losses: Vec<AvoidableLoss> } =>
+            (PLAN, joined(losses.iter().map(AvoidableLoss::refusal), "; ")),
         Diversion { why: String } => ("link", why.clone()),
         Rollout { why: String } => ("rollout", why.clone()),
         HeldBack { check: Check } => (PLAN, check.to_string()),
@@ -200,6 +201,7 @@ sentences! {
         Supervisor { what: String } => what.clone(),
         Gone { node: NodeId } => format!("{node} is no longer a member of this cluster"),
         Logical { why: String } => why.clone(),
+        Loses { loss: AvoidableLoss } => loss.refusal(),
         Reinstalled { node: NodeId } => format!("{node} was reinstalled"),
     }
 }
@@ -215,6 +217,7 @@ sentences! {
         Claim { node: NodeId } => format!("{node} is requesting votes to become primary"),
         OutOfReach { node: NodeId } =>
             format!("{node} was told to become primary and cannot be reached to cancel that"),
+        Repair { node: NodeId } => format!("{node} was told to make the change"),
         Upgraded => "the voters have committed the upgrade".into(),
     }
 }

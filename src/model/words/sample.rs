@@ -105,3 +105,9 @@ samples! {
         looked: String::new(),
     },
 }
+
+impl Sample for crate::model::avoidable_loss::AvoidableLoss {
+    fn sample(choices: &mut Choices<'_>) -> Self {
+        Self::Keys { node: choices.next(), limit: 100 }
+    }
+}

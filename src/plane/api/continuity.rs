@@ -188,6 +188,10 @@ pub(super) struct PlanRequest {
     /// Does not wait for the new primary's cache to be warmed.
     #[serde(default)]
     skip_warming: bool,
+    /// Allows a switchover that loses these: `unlogged_tables`, `logical_slots` or `redis_keys`.
+    #[serde(default)]
+    #[schema(value_type = Vec<String>)]
+    accept_loss: Vec<crate::model::avoidable_loss::LossKind>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -220,6 +224,7 @@ pub(super) async fn plan(
         reason: request.trigger_reason.unwrap_or_else(|| "requested over HTTP".into()),
         accept_unknown_loss: request.accept_unknown_loss,
         skip_warming: request.skip_warming,
+        accept_loss: request.accept_loss,
         ..Proposal::default()
     };
     let began = Instant::now();

@@ -713,6 +713,7 @@ impl World {
             companion: None,
             no_offset: false,
             unfit: vec![],
+            evicts_above: None,
             replication_id: None,
             restarted: false,
             supervisor: String::new(),

@@ -344,20 +344,20 @@ fn no_request_puts_a_long_text_in_the_audit_log() {
 
 #[test]
 fn warnings_rest_on_fresh_readings_and_are_audited_as_they_were_at_the_execution() {
-    use crate::model::cost::{Unlogged, Workload};
+    use crate::model::cost::{Work, WorkKind, Workload};
     let mut site = Site::manual();
     let plan = site.propose("ann", switchover("node-2")).unwrap();
     site.approve("bob", &plan).unwrap();
     site.controller().show_facts(Default::default());
-    let read = |site: &mut Site, table: &str| {
+    let read = |site: &mut Site, user: &str| {
         let controller = site.controller();
         let now = controller.engine().snapshot().at;
         let request = controller.workload_request(now).unwrap();
         assert_eq!(controller.workload_request(now), None);
-        let largest = vec![(table.into(), "d".into(), 1)];
-        let unlogged = Unlogged { largest, count: 1, problem: None };
+        let (kind, age, database) = (WorkKind::Dump, Span::ZERO, "d".into());
+        let work = Work { kind, pid: 7, user: user.into(), database, age, percent: None };
         for node in ["node-1", "node-2", "node-3"] {
-            let workload = Workload { unlogged: unlogged.clone(), ..Workload::default() };
+            let workload = Workload { work: vec![work.clone()], ..Workload::default() };
             controller.show_workload(node.into(), now, (request.plan.clone(), Ok(workload)));
         }
     };
@@ -365,7 +365,7 @@ fn warnings_rest_on_fresh_readings_and_are_audited_as_they_were_at_the_execution
         |site: &Site| Vec::from_iter(site.view().warnings(&plan).iter().map(|it| it.topic.clone()));
     assert!(site.view().costs(&plan).unwrap().is_reading);
     read(&mut site, "earlier");
-    assert_eq!(topics(&site), ["emptied"]);
+    assert_eq!(topics(&site), ["work"]);
     site.pass(Span::secs(10));
     assert_eq!(topics(&site), ["not_checked"]);
     read(&mut site, "later");

@@ -101,7 +101,7 @@ impl Database for Postgres {
             default_sync: others.map(|n| n.node_id.clone()).collect(),
             synchronous_standbys: config.cluster.synchronous_standbys,
             region: config.node.region.clone(),
-            keeps_slots: config.cluster.slot_policy().is_some() && !config.node.non_voting,
+            keeps_slots: config.cluster.keeps_slots() && !config.node.non_voting,
             ours: server,
             write_checks: super::WriteChecks::for_lease(config.cluster.lease),
             me,

@@ -113,6 +113,7 @@ fn without_agent_options(line: &str) -> Option<String> {
         // Keep the location of the data directory.
         name != "data_directory"
             && settings::TABLE.iter().any(|s| s.kind == settings::Kind::Fixed && s.name == name)
+            || name == "recovery_end_command"
     };
     let mut plain = program.to_owned();
     while let Some(argument) = arguments.next() {
@@ -234,6 +235,8 @@ pub struct Control {
     pub awaits_backup_end: bool,
     /// The position that replay must reach for consistency; timeline 0 if none is recorded.
     pub consistent: Position,
+    /// Data pages have checksums.
+    pub has_checksums: bool,
 }
 
 /// Settings recorded in WAL that must be at least as high on a standby as on the primary.
@@ -269,6 +272,7 @@ impl Control {
                 "max_locks_per_xact setting",
             ]
             .map(|name| field(name).parse().unwrap_or(0)),
+            has_checksums: field("Data page checksum version") != "0",
             awaits_backup_end: field("Backup start location").parse().unwrap_or(Lsn(0)) > Lsn(0),
             consistent: Position {
                 timeline: field("Min recovery ending loc's timeline").parse().unwrap_or(0),

@@ -38,6 +38,7 @@ pub mod session;
 pub mod settings;
 pub mod sql;
 mod transactions;
+pub(crate) mod unlogged;
 pub(crate) mod upgrade;
 pub(in crate::agent) mod vitals;
 pub(crate) mod workload;
@@ -130,7 +131,7 @@ pub struct Setup {
     pub ours: ManagedServer,
     /// Time between two write-path checks.
     pub write_checks: WriteChecks,
-    /// Whether standbys hold copies of the logical slots.
+    /// Whether standbys hold copies of the logical slots, once there is one.
     pub keeps_slots: bool,
 }
 
@@ -334,12 +335,16 @@ impl Driver {
                             let config = self.setup.config.clone();
                             // Meanwhile, test whether this node could follow the next primary.
                             let tries = self.upstream.probes.clone().try_now();
+                            let surveyor = self.checks.unlogged.clone();
                             let write = async move {
                                 let write = async {
                                     let session = Session::connect(&config).await?;
                                     session.execute_unbounded("CHECKPOINT").await
                                 };
-                                tokio::join!(write, tries).0
+                                let written = tokio::join!(write, tries).0;
+                                // The plane checks the plan once more, with these tables and the slots.
+                                surveyor.survey(config, true).await;
+                                written
                             };
                             *checkpointing = Some(Checkpointing::begin(&mut self.report.facts, step, write));
                             self.tell().await;
@@ -348,6 +353,7 @@ impl Driver {
                     failure = Checkpointing::end(checkpointing) => {
                         if let Some(ended) = checkpointing.take() {
                             ended.note(&mut self.report.facts, failure);
+                            let _ = self.list_slots(true).await;
                             self.tell().await;
                         }
                     }

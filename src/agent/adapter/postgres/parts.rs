@@ -133,6 +133,7 @@ pub(crate) struct HealthChecks {
     pub(super) installed: watch::Receiver<String>,
     /// Libraries that functions need and this host lacks.
     pub(super) libraries: watch::Receiver<monitor::libraries::Libraries>,
+    pub(super) unlogged: super::unlogged::Surveyor,
 }
 
 impl Downstream {
@@ -164,6 +165,7 @@ impl HealthChecks {
             collations: (None, String::new()),
             certificates: vec![],
             lock_queue: Default::default(),
+            unlogged: Default::default(),
             server_watch: Default::default(),
             test_writer: Default::default(),
             writes: monitor::write_proof::Writes::default(),

@@ -1,14 +1,12 @@
-//! Reads what a stop of the server would cost: its running work and its unlogged tables.
-
-use std::time::Duration;
+//! Reads what a stop of the server would cost: its running work, and the size of a new copy.
 
 use super::session::{Row, Session};
 use super::sql::LookError;
 use crate::config::agent::PostgresConfig;
 use crate::model::Span;
-use crate::model::cost::{LONG_WORK, Unlogged, Work, WorkKind, Workload};
+use crate::model::cost::{LONG_WORK, Work, WorkKind, Workload};
 
-/// The most sessions or tables that are listed.
+/// The most sessions that are listed.
 const LISTED_MAX: usize = 3;
 
 const TOTALS: &str = "SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' \
@@ -42,14 +40,6 @@ const KINDS: [WorkKind; 6] = [
     WorkKind::Statement,
     WorkKind::Transaction,
 ];
-/// Of a table that is locked, only the first file can be measured.
-const UNLOGGED: &str = "WITH tables AS MATERIALIZED (SELECT oid, \
-        (pg_stat_file(pg_relation_filepath(oid), true)).size AS first_file \
-        FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r') \
-    SELECT oid::regclass::text AS name, CASE WHEN oid IN (SELECT relation FROM pg_locks \
-        WHERE mode = 'AccessExclusiveLock') THEN first_file ELSE pg_table_size(oid) END AS bytes, \
-        count(*) OVER () AS total FROM tables WHERE first_file > 0 ORDER BY 2 DESC, 1 LIMIT $1";
-const DATABASES: &str = "SELECT datname FROM pg_database WHERE datname <> 'template0' ORDER BY 1";
 const SIZE: &str =
     "SELECT pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global') AS bytes";
 /// Nothing here may queue behind a client's lock.
@@ -93,42 +83,4 @@ pub(in crate::agent) async fn size(config: &PostgresConfig) -> Option<u64> {
     let session = Session::connect(config).await.ok()?;
     session.execute(BOUNDED).await.ok()?;
     number(&session.query_one(SIZE, &[]).await.ok()?, "bytes")
-}
-
-/// The unlogged tables of as many databases as can be read within `limit`.
-pub(crate) async fn unlogged(config: &PostgresConfig, limit: Duration) -> Unlogged {
-    let mut found = Unlogged::default();
-    let read_all = async {
-        let databases = Session::connect(config).await?.values(DATABASES).await?;
-        for database in databases {
-            match unlogged_in(config, &database).await {
-                Ok(rows) => {
-                    found.count += rows.first().and_then(|row| number(row, "total")).unwrap_or(0);
-                    let table = |row: &Row| {
-                        (row.get("name"), database.clone(), number(row, "bytes").unwrap_or(0))
-                    };
-                    found.largest.extend(rows.iter().map(table));
-                }
-                Err(_) if let Some(first) = &mut found.problem => {
-                    *first = format!("{}, and others", first.trim_end_matches(", and others"));
-                }
-                Err(error) => found.problem = Some(format!("database {database}: {error}")),
-            }
-        }
-        Ok::<_, LookError>(())
-    };
-    match tokio::time::timeout(limit, read_all).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => found.problem = Some(error.to_string()),
-        Err(_) => found.problem = Some("not every database was read in time".into()),
-    }
-    found.largest.sort_by_key(|(.., bytes)| std::cmp::Reverse(*bytes));
-    found.largest.truncate(LISTED_MAX);
-    found
-}
-
-async fn unlogged_in(config: &PostgresConfig, database: &str) -> Result<Vec<Row>, LookError> {
-    let session = Session::connect_to(config, database).await?;
-    session.execute(BOUNDED).await?;
-    session.query(UNLOGGED, &[&(LISTED_MAX as i64)]).await
 }

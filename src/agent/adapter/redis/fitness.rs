@@ -3,10 +3,13 @@
 use super::Driver;
 use crate::model::Span;
 use crate::os;
-use crate::wire::redis::{Error, Info};
+use crate::wire::redis::{Connection, Error, Info};
 
 /// How often the commands and settings are checked. Each check counts in `INFO errorstats`.
 const INTERVAL: Span = Span::secs(30);
+/// How often a replica above its `maxmemory` asks for the primary's, and how long it waits.
+const PRIMARY_INTERVAL: Span = Span::secs(2);
+const PRIMARY_MAX: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The commands of a role change. The first word alone is a syntax error, and so changes nothing.
 const NEEDED: [&[&str]; 4] = [
@@ -41,6 +44,39 @@ fn problems_in(info: &Info, stops_on_failed_save: bool) -> Vec<String> {
     problems
 }
 
+/// A server's `maxmemory`, and whether it evicts keys there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct MemoryLimit {
+    /// `u64::MAX` without a limit.
+    bytes: u64,
+    evicts: bool,
+}
+
+impl MemoryLimit {
+    fn of(info: &Info) -> Self {
+        let bytes = info.number("maxmemory").filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+        Self { bytes, evicts: info.text("maxmemory_policy") != "noeviction" }
+    }
+}
+
+/// The limit of a replica that would evict keys as soon as it is promoted.
+fn exceeded_limit(info: &Info) -> Option<u64> {
+    let own = MemoryLimit::of(info);
+    let used =
+        info.number("used_memory")?.saturating_sub(info.number("mem_not_counted_for_evict")?);
+    (!info.is_primary() && own.evicts && used > own.bytes).then_some(own.bytes)
+}
+
+/// The same, unless the primary evicts at that limit too, as a full cache does.
+fn evicts_above(info: &Info, primary: Option<MemoryLimit>) -> Option<u64> {
+    let limit = exceeded_limit(info)?;
+    let is_tighter = match primary {
+        Some(primary) => primary.bytes > limit || !primary.evicts,
+        None => info.number("used_memory_dataset") > Some(limit),
+    };
+    is_tighter.then_some(limit)
+}
+
 /// The result of the last check of the commands and settings.
 #[derive(Default)]
 pub(super) struct Fitness {
@@ -48,10 +84,13 @@ pub(super) struct Fitness {
     checked: Option<(String, crate::model::Timestamp)>,
     problems: Vec<String>,
     stops_on_failed_save: bool,
+    /// The limit that the primary last had, and when it was last asked.
+    primary_limit: Option<MemoryLimit>,
+    primary_asked: crate::model::Timestamp,
 }
 
 impl Driver {
-    /// Updates `facts.unfit`.
+    /// Updates `facts.unfit` and `facts.evicts_above`.
     pub(super) async fn check_fitness(&mut self, info: &Info) {
         let is_current =
             |(run, at): &(String, _)| run == info.run_id() && os::now().since(*at) < INTERVAL;
@@ -62,10 +101,28 @@ impl Driver {
                 checked: Some((info.run_id().to_owned(), os::now())),
                 problems,
                 stops_on_failed_save: stops.as_deref() != Some("no"),
+                ..self.fitness
             };
         }
+        if exceeded_limit(info).is_some() && info.is_linked() {
+            self.read_primary_limit().await;
+        }
+        self.facts.evicts_above = evicts_above(info, self.fitness.primary_limit);
         self.facts.unfit.clone_from(&self.fitness.problems);
         self.facts.unfit.extend(problems_in(info, self.fitness.stops_on_failed_save));
+    }
+
+    async fn read_primary_limit(&mut self) {
+        let upstream = self.following.as_ref().and_then(|own| self.setup.peers.get(&own.node));
+        let is_due = os::now().since(self.fitness.primary_asked) >= PRIMARY_INTERVAL;
+        let Some(route) = upstream.filter(|_| is_due).map(|peer| peer.route.clone()) else {
+            return;
+        };
+        self.fitness.primary_asked = os::now();
+        let read = async { Connection::tcp(&route, &self.setup.login).await?.info().await };
+        if let Ok(Ok(info)) = tokio::time::timeout(PRIMARY_MAX, read).await {
+            self.fitness.primary_limit = Some(MemoryLimit::of(&info));
+        }
     }
 
     /// `None` if `CONFIG` is disabled.
@@ -111,6 +168,22 @@ impl Driver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replica_loses_keys_only_if_its_primary_keeps_more() {
+        let evicts = |used, dataset, primary: Option<(u64, bool)>| {
+            let info = Info::parse(&format!(
+                "maxmemory:100\nmaxmemory_policy:allkeys-lru\nused_memory:{used}\n\
+                 mem_not_counted_for_evict:10\nused_memory_dataset:{dataset}"
+            ));
+            evicts_above(&info, primary.map(|(bytes, evicts)| MemoryLimit { bytes, evicts }))
+        };
+        assert_eq!(evicts(150, 80, Some((300, true))), Some(100));
+        assert_eq!(evicts(111, 80, Some((100, false))), Some(100));
+        assert_eq!(evicts(111, 80, Some((100, true))), None, "a full cache");
+        assert_eq!(evicts(110, 80, Some((300, true))), None);
+        assert_eq!([80, 101].map(|dataset| evicts(150, dataset, None)), [None, Some(100)]);
+    }
 
     #[test]
     fn a_replica_that_would_refuse_writes_is_unfit() {

@@ -1,5 +1,5 @@
 //! The agent's part in logical replication. It has its own thread, and does nothing in a cluster that
-//! keeps no slots and has no links.
+//! has no logical slots and no links.
 
 mod diversion;
 mod links;

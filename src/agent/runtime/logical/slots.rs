@@ -4,12 +4,14 @@ use super::Context;
 use crate::agent::adapter::postgres::logical::copies::{self, Standby, Thresholds};
 use crate::agent::adapter::postgres::logical::{Result, configure, has_failover_slots};
 use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::settings::needed::HAS_SLOTS;
 use crate::agent::runtime::inputs::restart_standby;
 use crate::config::AgentConfig;
 use crate::model::backoff::{Attempts, Backoff};
 use crate::model::freshness;
 use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::{Span, Timestamp};
+use crate::model::readiness::Slot;
+use crate::model::{NodeId, Span, Timestamp};
 use crate::os;
 
 /// The least time between two restarts.
@@ -21,6 +23,8 @@ const TURN_MAX: Span = Span::secs(60);
 
 #[derive(Default)]
 struct Keeper {
+    /// What the file [`HAS_SLOTS`] says; `None` until it is written.
+    had_slots: Option<bool>,
     session: Option<Session>,
     thresholds: Thresholds,
     waits_since: Option<Timestamp>,
@@ -31,7 +35,7 @@ struct Keeper {
 
 pub(super) async fn run(mut context: Context) {
     let mut keeper = Keeper::default();
-    while let Some(config) = context.next(|config| config.cluster.slot_policy().is_some()).await {
+    while let Some(config) = context.next(|config| config.cluster.keeps_slots()).await {
         let problem = keeper.poll(&context, &config).await.err().map(|error| error.to_string());
         context.report.send_if_modified(|report| {
             std::mem::replace(&mut report.copy_problem, problem.clone()) != problem
@@ -48,8 +52,43 @@ fn peers(context: &Context, config: &AgentConfig) -> Vec<NodeReport> {
         .collect()
 }
 
+/// Whether this server or a primary has a logical slot.
+fn has_slots(context: &Context) -> bool {
+    let shown = context.shown.borrow();
+    let primaries =
+        shown.peers.values().map(|(peer, _)| peer).filter(|peer| peer.holding.is_some());
+    shown
+        .report
+        .iter()
+        .chain(primaries)
+        .flat_map(NodeReport::logical_slots)
+        .any(Slot::is_worth_copying)
+}
+
+/// Whether the primary's commits would wait while this standby restarts.
+fn is_needed(own: &NodeId, primary: &NodeReport, peers: &[NodeReport]) -> bool {
+    let Some(lease) = &primary.holding else { return true };
+    let streams = |node: &NodeId| {
+        primary.resource.standbys.iter().any(|standby| standby.node == *node && standby.streams())
+            && peers
+                .iter()
+                .any(|it| it.member.node == *node && it.resource.receiving_from.is_some())
+    };
+    let others = lease.sync.members.iter().filter(|it| it.node != *own && streams(&it.node));
+    others.count() < lease.sync.k
+}
+
 impl Keeper {
     async fn poll(&mut self, context: &Context, config: &AgentConfig) -> Result {
+        let has_slots = has_slots(context);
+        if self.had_slots != Some(has_slots) {
+            copies::mark(&config.state_dir, HAS_SLOTS, has_slots)?;
+            self.had_slots = Some(has_slots);
+        }
+        if !has_slots && !config.cluster.asks_for_slot_copies() {
+            self.session = None;
+            return Ok(());
+        }
         let Some((own, postgres)) = context.own().zip(config.postgres.as_ref()) else {
             return Ok(());
         };
@@ -95,14 +134,20 @@ impl Keeper {
             let Some(primary) = primary.filter(has_work) else { return Ok(()) };
             let standby =
                 Standby { config, postgres, session: &session, primary: &primary.member.node };
-            self.copy(context, &standby, &own).await
+            self.copy(context, &standby, &own, is_needed(&own.member.node, primary, &peers)).await
         }
         .await;
         self.session = Some(session);
         result
     }
 
-    async fn copy(&mut self, context: &Context, standby: &Standby<'_>, own: &NodeReport) -> Result {
+    async fn copy(
+        &mut self,
+        context: &Context,
+        standby: &Standby<'_>,
+        own: &NodeReport,
+        is_needed: bool,
+    ) -> Result {
         let missing = standby.advance(&mut self.thresholds).await?;
         let now = os::now();
         if missing.is_empty() {
@@ -111,6 +156,12 @@ impl Keeper {
                 self.restarts.reset();
             }
             return Ok(());
+        }
+        if is_needed && !standby.config.cluster.asks_for_slot_copies() {
+            self.waits_since = None;
+            return Err("a copy needs a restart, during which commits would wait (hint: \
+                        logical_slots: required allows that)"
+                .into());
         }
         // Standbys restart in the order of their names, so that one always acknowledges commits.
         let goes_first = |peer: &&NodeReport| {

@@ -135,7 +135,7 @@ pub(super) async fn validate(
     }
     let allowed = config.allowed_settings().map_err(|problem| problem.to_string())?;
     let stored = Saved::load(&config.state_dir).unwrap_or_default().committed.values;
-    let needed = needed::of(&config.cluster);
+    let needed = needed::of(config);
     cluster_wide::validate(postgres(config)?, changes, (&allowed, &needed), &stored).await
 }
 

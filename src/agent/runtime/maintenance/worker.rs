@@ -157,7 +157,7 @@ impl Worker {
 
     /// A value may have been set before the agent began to manage its setting, or on a later version.
     async fn applicable(&self, mut values: Changes) -> Changes {
-        for needed in needed::of(&self.config.cluster).iter().filter(|needed| needed.is_managed()) {
+        for needed in needed::of(&self.config).iter().filter(|needed| needed.is_managed()) {
             values.remove(needed.name);
         }
         match postgres(&self.config) {

@@ -5,7 +5,7 @@ use super::warming;
 use crate::engine::handlers::Planner;
 use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
 use crate::engine::planning::readiness;
-use crate::engine::procedure::{epoch_change, source_change};
+use crate::engine::procedure::{epoch_change, new_losses, source_change};
 use crate::model::loss::{FenceRung, LossAccount};
 use crate::model::plan::{Check, Plan, PlanKind};
 use crate::model::view::Verdict;
@@ -47,11 +47,6 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     let chosen = choose(&table, own.or(home.as_ref()).or(what.to.as_ref()))?;
     if kind == PlanKind::Failback {
         planner.ranking().failback_check(&chosen)?;
-    }
-    if let Some(why) =
-        planner.ranking().required_slots((kind, request.requested_by), &from.node, &chosen)
-    {
-        return Err(NoPlan::new(Refusal::SlotsRequired { why }));
     }
     let member = planner.nodes[&chosen].report.as_ref().map(|r| r.member.clone());
     let member = member.ok_or_else(|| NoPlan::new(Refusal::CandidateUnheard))?;
@@ -151,6 +146,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         rollout: None,
         supervised: None,
         diversion: None,
+        accepted_losses: vec![],
     }
     .in_words())
 }
@@ -317,10 +313,7 @@ pub(super) fn changes(planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
         });
     }
     moved.extend(loss_change(planner, plan));
-    let slots = plan.demoted().and_then(|from| {
-        planner.ranking().required_slots((plan.kind, &plan.requested_by), from, &plan.to.node)
-    });
-    moved.extend(slots.map(|why| Moved::Logical { why }));
+    moved.extend(new_losses(planner, plan));
     if let Some(from) = plan.from.as_ref().filter(|_| plan.kind == PlanKind::Resume) {
         let failing = planner.ranking().resume_checks(from).into_iter().filter(|c| !c.passed);
         moved.extend(failing.map(|c| plan.moved(&from.node, &c)));

@@ -27,6 +27,7 @@ pub(super) fn recheck_plan(planner: &Planner<'_>, run: &mut Run, done: StepStatu
     if against.is_empty() {
         run.doubted = None;
         run.slots = planner.ranking().slots_before(&run.plan);
+        run.avoidable = planner.ranking().avoidable_losses(&run.plan);
         return done;
     }
     if planner.now.since(*run.doubted.get_or_insert(planner.now))

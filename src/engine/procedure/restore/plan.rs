@@ -111,6 +111,7 @@ pub(super) fn draft_restore(
         number: planner.durable.plans + 1,
         cluster: planner.cluster.cluster_id.clone(),
         kind: PlanKind::Restore,
+        accepted_losses: vec![],
         epoch: planner.durable.epoch,
         from: planner.durable.holder.clone().or_else(|| Some(to.clone())),
         to,

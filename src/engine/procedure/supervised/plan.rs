@@ -93,6 +93,7 @@ pub(super) fn draft_supervised(
         upgrade: None,
         rollout: None,
         diversion: None,
+        accepted_losses: vec![],
         accept_estimated_loss: None,
     }
     .in_words())

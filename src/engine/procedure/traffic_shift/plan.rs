@@ -158,6 +158,7 @@ pub(super) fn draft_shares(
         shares,
         shed: distribution.shed,
         diversion: None,
+        accepted_losses: vec![],
         accept_estimated_loss: None,
     };
     if planner.evidence().is_service() {

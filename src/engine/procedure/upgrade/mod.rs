@@ -68,6 +68,7 @@ impl Procedure for MajorUpgrade {
         let members = plan.upgrade.as_ref().map_or(&[][..], |terms| &terms.members);
         let mut changes = reinstalled(planner, members);
         changes.extend(epoch_change(planner, plan));
+        changes.extend(super::new_losses(planner, plan));
         changes.extend(super::source_change(planner, plan, planner.evidence().is_released()));
         changes
     }

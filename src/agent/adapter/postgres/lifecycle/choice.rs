@@ -187,6 +187,7 @@ mod tests {
             system: String::new(),
             demands: [0; 5],
             awaits_backup_end: false,
+            has_checksums: false,
             consistent: Position { timeline: 0, lsn: Lsn(0) },
         }
     }

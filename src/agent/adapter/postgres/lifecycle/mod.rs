@@ -21,3 +21,4 @@ pub(super) mod resetwal;
 pub(super) mod standby;
 pub(in crate::agent) mod start;
 pub(super) mod stop;
+mod unlogged;

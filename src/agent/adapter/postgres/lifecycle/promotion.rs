@@ -8,6 +8,7 @@ use super::lowering;
 use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::monitor::replay_block;
 use crate::agent::adapter::postgres::sql::Look;
+use crate::agent::adapter::postgres::unlogged::keep;
 use crate::agent::adapter::postgres::{
     Done, Driver, Failed, POLL_INTERVAL, PROMOTE_MAX, failed, files, settings, sql,
 };
@@ -51,6 +52,7 @@ impl Driver {
         self.server.promoting = recovery;
         if recovery {
             self.stop_if_data_replaced().await?;
+            self.arm_unlogged().await?;
             self.downstream.slots.hold_consumers(&self.setup, &self.downstream.sync);
             let current = files::newest_timeline(&data_dir).unwrap_or(0);
             files::place_timelines(&data_dir, current, epoch.0)?;
@@ -208,6 +210,11 @@ impl Driver {
             return failed(why);
         }
         self.note_primary(&poll);
+        if (recovery || keep::exists(&data_dir))
+            && let Err(Failed(why)) = self.discard_unlogged().await
+        {
+            tracing::warn!("cannot remove the saved files of unlogged tables: {why}");
+        }
         if recovery {
             self.settings.monitor.check_after_promotion(
                 &self.setup,
@@ -285,9 +292,11 @@ async fn sync_in_force(connection: &mut Connection) -> Result<String, Failed> {
 /// The message for a promotion timeout. It mentions `recovery_end_command` if that is set,
 /// because a promotion waits for it.
 async fn why_not_promoted(connection: &mut Connection) -> String {
-    let sql = "SELECT current_setting('recovery_end_command') <> ''";
+    let is_owners = |found: String| !found.is_empty() && found != keep::recovery_end_command("");
     let command = match connection.session().await {
-        Ok(client) => client.query_one(sql, &[]).await.is_ok_and(|row| row.get(0)),
+        Ok(client) => {
+            client.values("SHOW recovery_end_command").await.is_ok_and(|it| is_owners(it.concat()))
+        }
         Err(_) => false,
     };
     let waits = if command {

@@ -13,6 +13,7 @@ use crate::agent::adapter::postgres::monitor::readiness::PeerProbes;
 use crate::agent::adapter::postgres::monitor::server_log::LogEnds;
 use crate::agent::adapter::postgres::monitor::{readiness, server_log};
 use crate::agent::adapter::postgres::rebuild::unfinished;
+use crate::agent::adapter::postgres::unlogged::keep;
 use crate::agent::adapter::postgres::upgrade::debian;
 use crate::agent::adapter::postgres::{
     Done, Driver, Failed, POLL_INTERVAL, Setup, archive, failed, files, settings,
@@ -153,6 +154,9 @@ impl Driver {
         // The WAL comparison applied to the previous server. A fresh copy needs none.
         self.upstream.following = self.rebuilds.source.take().filter(|of| upstream == Some(of));
         let mut arguments = self.arguments(upstream).await?;
+        if matches!(queries, Queries::AsStandby) {
+            keep::disarm(data_dir)?;
+        }
         if let Queries::AfterPromotion { lowered } = queries {
             // The last value on the command line counts.
             arguments.extend(["-c".into(), "hot_standby=off".into()]);
@@ -282,7 +286,8 @@ impl Driver {
         files::uncover_user_values(&config.data_dir)?;
         let control = Control::read(&self.setup.programs, &config.data_dir).await?;
         self.server.starting.segment_bytes = control.segment_bytes;
-        let arguments = self.setup.server_arguments(&control).await?;
+        let mut arguments = self.setup.server_arguments(&control).await?;
+        arguments.extend(self.save_unlogged(upstream, &control).await?);
         let restore_command = self.setup.users_value("restore_command").await?;
         self.archiving.archive.record_at_start(
             &self.setup,

@@ -4,8 +4,8 @@
 //! the copy is advanced to what the consumer has confirmed, and never further. It is usable once it has
 //! reached a position that the original had while the primary already kept catalog rows for this standby.
 //!
-//! Two empty files in a slot's directory say that it is a copy, and that it is usable. PostgreSQL removes
-//! them with the slot. Slot names need no quoting.
+//! Empty files in a slot's directory say that it is a copy, that it is usable, and that it was a primary's.
+//! PostgreSQL removes them with the slot. Slot names need no quoting.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,7 @@ use crate::os;
 
 const COPY: &str = "quorate_copy";
 const USABLE: &str = "quorate_usable";
+const ORIGINAL: &str = "quorate_original";
 const REPLAY_WAIT: Span = Span::secs(5);
 
 const SLOTS: &str = "SELECT slot_name AS name, database, active, \
@@ -54,8 +55,9 @@ pub(in crate::agent) fn is_usable(data_dir: &Path, name: &str) -> bool {
     directory(data_dir, name).join(USABLE).exists()
 }
 
-fn mark(slot: &Path, marker: &str, is_set: bool) -> std::io::Result<()> {
-    match (slot.join(marker), is_set) {
+/// Creates or removes an empty file.
+pub(in crate::agent) fn mark(directory: &Path, marker: &str, is_set: bool) -> std::io::Result<()> {
+    match (directory.join(marker), is_set) {
         (file, true) if !file.exists() => std::fs::write(file, ""),
         (file, false) if file.exists() => std::fs::remove_file(file),
         _ => Ok(()),
@@ -73,6 +75,11 @@ pub(in crate::agent) async fn tidy(session: &Session, data_dir: &Path) -> Result
         } else if !is_standby {
             [USABLE, COPY].iter().try_for_each(|marker| mark(&slot, marker, false))?;
         }
+    }
+    let originals = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' \
+                     AND NOT temporary AND confirmed_flush_lsn IS NOT NULL AND NOT pg_is_in_recovery()";
+    for name in session.values(originals).await? {
+        mark(&directory(data_dir, &name), ORIGINAL, true)?;
     }
     Ok(())
 }
@@ -123,6 +130,15 @@ impl Standby<'_> {
             let original = originals
                 .iter()
                 .find(|slot| slot.name == copy.name && slot.options == copy.options);
+            let is_owners = [COPY, ORIGINAL].iter().all(|marker| !files.join(marker).exists());
+            if original.is_some() && is_owners && !self.config.cluster.asks_for_slot_copies() {
+                let why = format!(
+                    "it has a slot {} that quorate did not create (hint: drop it there)",
+                    copy.name
+                );
+                failure = failure.or(Some(why.into()));
+                continue;
+            }
             mark(&files, COPY, original.is_some() || files.join(COPY).exists())?;
             match original.filter(|_| !copy.lost).and_then(|slot| slot.confirmed) {
                 Some(confirmed) => {

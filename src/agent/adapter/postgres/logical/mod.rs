@@ -55,7 +55,7 @@ pub(in crate::agent) async fn configure(
             "wal_level is not logical (hint: quorate settings set wal_level=logical)".into()
         );
     }
-    let wanted = needed::of(&config.cluster)
+    let wanted = needed::of(config)
         .into_iter()
         .filter_map(|own| Some((own.name, own.managed_value(!config.node.non_voting)?)));
     let mut changed = vec![];

@@ -251,6 +251,7 @@ impl Driver {
             owed: self.archiving.backlog.owed.clone(),
             forks: self.data.diverged_bytes,
             senders: self.downstream.senders.clone(),
+            unlogged: self.checks.unlogged.tables(),
             archive: self
                 .archiving
                 .failure
@@ -273,6 +274,7 @@ impl Driver {
         let now = os::now();
         // Also check often while writes are disabled, so that re-enabling them shows up promptly.
         let soon = self.downstream.slots.misses_a_receiver(&self.setup, &self.report)
+            || self.has_new_logical_slot()
             || !self.settings.monitor.read_only.is_empty();
         let rests = self.downstream.slots.checked.is_some_and(|at| self.rest.is_on_since(at));
         let usual = if rests { SLOTS_IDLE_INTERVAL } else { SLOTS_INTERVAL };

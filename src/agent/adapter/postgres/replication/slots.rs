@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::logical::copies;
-use crate::agent::adapter::postgres::parts::PeerReports;
+use crate::agent::adapter::postgres::parts::{Downstream, PeerReports};
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::sql::Kept;
 use crate::agent::adapter::postgres::{Done, Driver, Failed, Setup, sql};
@@ -73,6 +73,20 @@ impl Slots {
         self.waited_for.iter_mut().for_each(String::clear);
     }
 
+    /// Whether this server or its upstream has a logical slot to keep.
+    fn should_carry(
+        &self,
+        setup: &Setup,
+        peers: &PeerReports,
+        upstream: Option<&Upstream>,
+    ) -> bool {
+        let has_one = |upstream: &Upstream| {
+            peers.borrow().get(&upstream.node).is_some_and(|word| !word.logical.is_empty())
+        };
+        setup.keeps_slots
+            && (self.all.iter().any(Slot::is_worth_copying) || upstream.is_some_and(has_one))
+    }
+
     /// Whether slot synchronization is on, which needs a database connection to the upstream.
     pub(crate) fn is_synchronised(&self, setup: &Setup) -> bool {
         self.carries && setup.programs.major >= 17
@@ -120,11 +134,8 @@ impl Slots {
         let active: Vec<&str> = active.map(|s| s.name.as_str()).collect();
         self.receiving = active.len();
         self.waited_for = is_managed.then(|| active.join(","));
-        // A link can be added without a restart.
-        let has_link = self.all.iter().any(|slot| are_ours(&slot.name));
-        if active.is_empty()
-            && (setup.keeps_slots || has_link || peers_streaming(setup, report) == 0)
-        {
+        let has_slot = setup.keeps_slots && self.all.iter().any(|slot| slot.logical);
+        if active.is_empty() && (has_slot || peers_streaming(setup, report) == 0) {
             self.hold_consumers(setup, sync);
         }
     }
@@ -212,8 +223,8 @@ impl Slots {
         }
         self.kept = kept;
         if setup.programs.major < 17 {
-            self.carries = setup.keeps_slots;
-            return Ok(setup.keeps_slots);
+            let carries = self.should_carry(setup, peers, upstream);
+            return Ok(std::mem::replace(&mut self.carries, carries) || carries);
         }
         let client = connection.session().await?;
         let (carries, waited_for) =
@@ -297,6 +308,13 @@ pub fn are_ours(names: &str) -> bool {
 }
 
 impl Driver {
+    /// Whether the cluster has a logical slot for which this server is not set up yet.
+    pub(crate) fn has_new_logical_slot(&self) -> bool {
+        let Downstream { slots, peer_receivers, .. } = &self.downstream;
+        !slots.carries
+            && slots.should_carry(&self.setup, peer_receivers, self.upstream.following.as_ref())
+    }
+
     pub(crate) async fn keep_slots(&mut self) -> Done {
         let upstream = self.upstream.following.clone();
         let needs_settings = self

@@ -1,6 +1,7 @@
 //! The settings that a cluster's features depend on. `quorate settings` refuses other values, and the
 //! agent sets the managed ones.
 
+use crate::config::AgentConfig;
 use crate::model::topology::Cluster;
 
 /// What a feature needs of one setting.
@@ -17,8 +18,15 @@ enum Rule {
     Not(&'static [&'static str]),
 }
 
-/// What this cluster needs, beyond the settings that every cluster does.
-pub(in crate::agent) fn of(cluster: &Cluster) -> Vec<Needed> {
+/// A file in the state directory that exists while the cluster has a logical slot to keep.
+pub(in crate::agent) const HAS_SLOTS: &str = "has-logical-slots";
+
+/// What this node's cluster needs, beyond the settings that every cluster does.
+pub(in crate::agent) fn of(config: &AgentConfig) -> Vec<Needed> {
+    of_cluster(&config.cluster, config.state_dir.join(HAS_SLOTS).exists())
+}
+
+fn of_cluster(cluster: &Cluster, has_slots: bool) -> Vec<Needed> {
     use Rule::{Managed, Not};
     let mut all = vec![];
     let mut add = |applies: bool, why, rules: Vec<(&'static str, Rule)>| {
@@ -29,7 +37,7 @@ pub(in crate::agent) fn of(cluster: &Cluster) -> Vec<Needed> {
         }))
     };
     add(
-        cluster.slot_policy().is_some(),
+        cluster.asks_for_slot_copies() || cluster.keeps_slots() && has_slots,
         "the cluster keeps its logical slots",
         vec![
             ("hot_standby_feedback", Managed("on", None)),
@@ -106,7 +114,10 @@ mod tests {
 - {{node_id: n1, hostname: h1, role: primary, region: r}}
 - {{node_id: n2, hostname: h2, role: secondary, region: r}}"
             );
-            let all = super::of(&crate::config::cluster::parse("f".as_ref(), &text).unwrap());
+            let all = super::of_cluster(
+                &crate::config::cluster::parse("f".as_ref(), &text).unwrap(),
+                false,
+            );
             let (name, value) = change.split_once('=').unwrap();
             let refuses =
                 |own: &super::Needed| own.name == name && own.check(value, is_reset).is_err();

@@ -100,6 +100,7 @@ impl Driver {
                 self.downstream.slots.checked,
             )
             .await;
+        self.checks.unlogged.start_if_due(&self.setup.config);
         self.run_periodic_checks().await;
         self.report.forget_note();
     }

@@ -1,0 +1,212 @@
+//! Keeps unlogged relations through a clean stop and start of the same node.
+//!
+//! The agent starts every server as a standby, which empties them. So before such a start, `save` links
+//! their files into a subdirectory. Before a promotion, `arm` checks that no WAL follows the shutdown
+//! checkpoint. `recovery_end_command` then moves the files back, before any session can read them.
+//!
+//! They are all whole or all empty after a crash. Until that command has succeeded, the control file says
+//! that the server is in recovery, so its next start empties them. Once a promotion has written its first
+//! record, the saved files no longer pass the check.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use super::pages::{self, Method};
+use super::{database_directories, names_in, relations};
+use crate::agent::adapter::postgres::files::{self, Control};
+use crate::agent::adapter::postgres::monitor::wal_records;
+use crate::agent::adapter::postgres::rebuild::clone::remove;
+use crate::model::Position;
+use crate::os;
+
+/// The subdirectory, in the data directory and in each database's. PostgreSQL, its tools and pgBackRest
+/// skip names with this prefix.
+const SAVED: &str = "pgsql_tmp.quorate";
+/// Written last, so it stands for a complete set of files.
+const MANIFEST: &str = "pgsql_tmp.quorate/manifest.json";
+/// Lists the databases' directories, while the next promotion is to restore their files.
+const ARMED: &str = "pgsql_tmp.quorate/armed";
+/// Runs in the data directory. PostgreSQL only warns of a status below 126, and would open with a table
+/// that lacks its index.
+const RESTORE: &str = "if [ -e pgsql_tmp.quorate/armed ]; then while read -r d; do \
+    (cd \"$d/pgsql_tmp.quorate\" && mv -f -- * .. && sync ..) || exit 127; \
+    done <pgsql_tmp.quorate/armed; fi";
+
+/// The work of a cancelled step goes on in its thread, and must end before the next step's begins.
+static WORKING: Mutex<()> = Mutex::new(());
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Manifest {
+    system: String,
+    /// The start of the shutdown checkpoint's record.
+    checkpoint: Position,
+    has_checksums: bool,
+    /// The directories with saved files, and how many each has.
+    databases: Vec<(PathBuf, usize)>,
+    /// The first segment of each GiST index.
+    gist: Vec<PathBuf>,
+}
+
+/// The result of [`save`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Saved {
+    Nothing,
+    Files,
+    /// The relation with this init fork has an access method that is not built in.
+    Unsupported(PathBuf),
+}
+
+/// The value of `recovery_end_command` that restores the files, and then runs the owner's command.
+pub(crate) fn recovery_end_command(owners: &str) -> String {
+    if owners.is_empty() { RESTORE.into() } else { format!("{RESTORE}; {owners}") }
+}
+
+/// Whether a `recovery_end_command` is one of those.
+pub(crate) fn is_restore_command(command: &str) -> bool {
+    command.starts_with(RESTORE)
+}
+
+fn manifest(data_dir: &Path) -> Option<Manifest> {
+    crate::config::read_state(&data_dir.join(MANIFEST)).ok().flatten()
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+/// Whether there are saved files, or leftovers of them.
+pub(crate) fn exists(data_dir: &Path) -> bool {
+    data_dir.join(SAVED).exists()
+}
+
+/// Makes the next promotion leave the saved files where they are.
+pub(crate) fn disarm(data_dir: &Path) -> io::Result<()> {
+    remove(&data_dir.join(ARMED))
+}
+
+/// Removes the saved files.
+pub(crate) fn discard(data_dir: &Path) -> io::Result<()> {
+    let _working = WORKING.lock().unwrap_or_else(PoisonError::into_inner);
+    remove_all(data_dir)
+}
+
+fn remove_all(data_dir: &Path) -> io::Result<()> {
+    if !exists(data_dir) {
+        return Ok(());
+    }
+    disarm(data_dir)?;
+    remove(&data_dir.join(MANIFEST))?;
+    sync(&data_dir.join(SAVED))?;
+    for database in database_directories(data_dir)? {
+        remove(&data_dir.join(database).join(SAVED))?;
+    }
+    remove(&data_dir.join(SAVED))
+}
+
+/// Saves the unlogged relations of a stopped server that was shut down cleanly as primary. Files that were
+/// saved for the same checkpoint stay, if the server has only been a standby since.
+pub(crate) fn save(data_dir: &Path, control: &Control) -> io::Result<Saved> {
+    let _working = WORKING.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_current = |saved: Manifest| {
+        (&saved.system, saved.checkpoint) == (&control.system, control.checkpoint)
+            && (control.was_standby() || control.is_clean_primary())
+    };
+    if manifest(data_dir).is_some_and(is_current) {
+        return Ok(Saved::Files);
+    }
+    remove_all(data_dir)?;
+    if !control.is_clean_primary() {
+        return Ok(Saved::Nothing);
+    }
+    let (mut forks, mut gist, mut has_data) = (vec![], vec![], false);
+    let mut unsupported = None;
+    for database in database_directories(data_dir)? {
+        let directory = data_dir.join(&database);
+        let mut names = names_in(&directory)?;
+        let numbers = BTreeSet::from_iter(relations(&names).map(str::to_owned));
+        for number in &numbers {
+            let init_fork = database.join(format!("{number}_init"));
+            let is_filled = directory.join(number).metadata().is_ok_and(|main| main.len() > 0);
+            match pages::method(&std::fs::read(data_dir.join(&init_fork))?) {
+                Some(Method::Heap | Method::Sequence) => has_data |= is_filled,
+                Some(Method::Gist) if is_filled => gist.push(database.join(SAVED).join(number)),
+                Some(_) => {}
+                None => unsupported = Some(init_fork),
+            }
+        }
+        let number_of = |name: &str| name.split(['_', '.']).next().unwrap_or_default().to_owned();
+        names.retain(|name| !name.contains("_init") && numbers.contains(&number_of(name)));
+        forks.extend((!names.is_empty()).then_some((database, names)));
+    }
+    match unsupported {
+        _ if !has_data => return Ok(Saved::Nothing),
+        Some(init_fork) => return Ok(Saved::Unsupported(init_fork)),
+        None => {}
+    }
+    std::fs::create_dir(data_dir.join(SAVED))?;
+    sync(data_dir)?;
+    for (database, names) in &forks {
+        let directory = data_dir.join(database);
+        let saved = directory.join(SAVED);
+        remove(&saved)?;
+        std::fs::create_dir(&saved)?;
+        for name in names {
+            std::fs::hard_link(directory.join(name), saved.join(name))?;
+        }
+        sync(&saved)?;
+        sync(&directory)?;
+    }
+    let manifest = Manifest {
+        system: control.system.clone(),
+        checkpoint: control.checkpoint,
+        has_checksums: control.has_checksums,
+        databases: forks.into_iter().map(|(database, names)| (database, names.len())).collect(),
+        gist,
+    };
+    os::write_durably(&data_dir.join(MANIFEST), serde_json::to_string(&manifest)?)?;
+    Ok(Saved::Files)
+}
+
+/// Makes the next promotion of the running standby restore the saved files. `end` is the end of its WAL.
+///
+/// # Errors
+/// Why the files must not be restored. The tables are then empty after the promotion.
+pub(crate) fn arm(data_dir: &Path, end: Option<Position>) -> io::Result<()> {
+    let _working = WORKING.lock().unwrap_or_else(PoisonError::into_inner);
+    disarm(data_dir)?;
+    let saved =
+        manifest(data_dir).ok_or(io::Error::other("their files were not saved completely"))?;
+    let is_last_record = end.is_some_and(|end| {
+        files::newest_timeline(data_dir) == Some(saved.checkpoint.timeline)
+            && wal_records::is_one_record(data_dir, saved.checkpoint, end)
+    });
+    if !is_last_record {
+        return Err(io::Error::other(
+            "the server has written or received WAL since they were saved",
+        ));
+    }
+    let mut list = String::new();
+    for (database, count) in &saved.databases {
+        let directory = data_dir.join(database).join(SAVED);
+        if names_in(&directory)?.len() != *count {
+            return Err(io::Error::other(format!(
+                "files are missing from {}",
+                directory.display()
+            )));
+        }
+        list += &format!("{}\n", database.display());
+    }
+    for first in saved.gist.iter().map(|first| data_dir.join(first)) {
+        let later = (1..).map(|number| first.with_extension(number.to_string()));
+        let mut block = 0;
+        for segment in std::iter::once(first.clone()).chain(later.take_while(|it| it.exists())) {
+            block += pages::reset_gist(&segment, block, saved.has_checksums)?;
+        }
+    }
+    os::write_durably(&data_dir.join(ARMED), list)
+}

@@ -110,9 +110,9 @@ impl Column for Vec<String> {
     }
 }
 
-/// An encoding without a decoder is read as UTF-8.
-fn decode(bytes: &[u8], encoding: &str) -> String {
-    let label = match encoding {
+/// The encoding with this name in PostgreSQL, if there is a codec for it.
+pub(super) fn encoding(name: &str) -> Option<&'static encoding_rs::Encoding> {
+    let label = match name {
         "WIN866" => "ibm866",
         "KOI8R" => "koi8-r",
         "KOI8U" => "koi8-u",
@@ -124,7 +124,12 @@ fn decode(bytes: &[u8], encoding: &str) -> String {
         "LATIN10" => "iso-8859-16",
         other => &other.replace("WIN", "windows-").replace('_', "-"),
     };
-    let found = encoding_rs::Encoding::for_label(label.as_bytes()).unwrap_or(encoding_rs::UTF_8);
+    encoding_rs::Encoding::for_label(label.as_bytes())
+}
+
+/// An encoding without a decoder is read as UTF-8.
+fn decode(bytes: &[u8], name: &str) -> String {
+    let found = encoding(name).unwrap_or(encoding_rs::UTF_8);
     found.decode_without_bom_handling(bytes).0.into_owned()
 }
 

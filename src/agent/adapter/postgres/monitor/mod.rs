@@ -7,7 +7,7 @@
 //!
 //! `WalFingerprints` and `wal_records` read `pg_wal` to verify that it is this node's WAL and to
 //! find where it ends. `test_write` measures whether clients can commit, `write_proof` verifies a plan,
-//! and `commit_waits` follows clients' commits. `server_log` and `cancelled_waits` only supply information for operators.
+//! and `commit_waits` and `cancelled_waits` follow clients' commits. `server_log` only supplies information for operators.
 //!
 //! The slower checks have their own intervals. A replication connection to each peer is tried every
 //! minute, and the ordinary connection that a rewind needs every 5 minutes. Both are also tried
@@ -19,6 +19,7 @@
 //! after 0.1 s. On a quiet server it runs after 0.5 s, and on an idle one 0.1 s after the first
 //! write.
 
+pub(super) mod cancel_messages;
 pub(super) mod cancelled_waits;
 pub(super) mod commit_waits;
 pub(super) mod intervals;

@@ -93,7 +93,7 @@ impl Driver {
             .monitor
             .count_cancelled(
                 &self.setup,
-                &mut self.connection,
+                (&mut self.connection, &mut self.report),
                 &self.downstream.sync,
                 &self.rest,
                 poll,

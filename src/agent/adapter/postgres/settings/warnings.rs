@@ -14,7 +14,10 @@ use super::{overrides, sync_setting};
 use crate::agent::adapter::Rest;
 use crate::agent::adapter::catch_up::{CatchUp, followers, nth};
 use crate::agent::adapter::postgres::connection::Connection;
-use crate::agent::adapter::postgres::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog};
+use crate::agent::adapter::postgres::monitor::cancel_messages::CancelMessages;
+use crate::agent::adapter::postgres::monitor::cancelled_waits::{
+    Confirmed, Sampled, ServerLog, Unconfirmed, WaitSample,
+};
 use crate::agent::adapter::postgres::monitor::commit_waits::CommitWaits;
 use crate::agent::adapter::postgres::monitor::liveness::LivenessMonitor;
 use crate::agent::adapter::postgres::monitor::server_log;
@@ -36,6 +39,8 @@ const STANDING: &str = "standing.json";
 const OPEN: &str = "open.json";
 /// State file: the commits that are, or recently were, excluded by the policy.
 const OUTSIDE: &str = "outside.json";
+/// State file: cancelled commits that too few standbys have.
+const CANCELLED: &str = "cancelled.json";
 /// The durability warning while synchronous replication might not be active.
 const SYNC_INACTIVE_WARNING: &str = "synchronous_standby_names is set, but commits might not wait for a \
                             standby until a checkpoint completes";
@@ -68,8 +73,12 @@ pub(crate) struct SettingsMonitor {
     log: ServerLog,
     logging_at: Timestamp,
     counted: u32,
-    /// The server has been monitored since its promotion, so `counted` is complete.
-    whole: bool,
+    /// Some sessions do not log their cancelled waits, so `counted` may be too low.
+    hides_warnings: bool,
+    messages: CancelMessages,
+    /// The directory and the encodings that `messages` were read for.
+    languages: (String, Vec<String>),
+    unconfirmed: Unconfirmed,
     /// Cancelled synchronous-replication waits since the promotion; `None` if unknown.
     pub(crate) cancelled: Option<u32>,
 }
@@ -81,6 +90,7 @@ impl SettingsMonitor {
         self.doubt = load(setup, WARNING_FILE, &mut lost);
         self.standing = load(setup, STANDING, &mut lost);
         self.outside = load(setup, OUTSIDE, &mut lost);
+        self.unconfirmed = load(setup, CANCELLED, &mut lost);
         let open = load(setup, OPEN, &mut lost);
         self.taken_up = SyncActivation::recalled(open || !lost.is_empty());
         if !lost.is_empty() {
@@ -92,6 +102,7 @@ impl SettingsMonitor {
             save(setup, WARNING_FILE, &self.doubt);
             save(setup, STANDING, &self.standing);
             save(setup, OUTSIDE, &self.outside);
+            save(setup, CANCELLED, &self.unconfirmed);
             save(setup, OPEN, &true);
         }
     }
@@ -154,7 +165,12 @@ impl SettingsMonitor {
         report: &mut Report,
         excluded: Vec<String>,
     ) {
-        let found = self.doubt.suspicion();
+        let found = match (self.doubt.suspicion(), self.unconfirmed.warning()) {
+            (Some(one), Some(other)) => {
+                Some(Suspicion { why: format!("{}; {}", other.why, one.why), ..one })
+            }
+            (one, other) => one.or(other),
+        };
         if found != report.resource.doubt {
             match found.as_ref().map(|f| &f.why) {
                 Some(why) => tracing::warn!("durability warning: {why}"),
@@ -163,19 +179,21 @@ impl SettingsMonitor {
         }
         // Without a warning the file is the same in every epoch, so a promotion needs no disk
         // write.
-        let kept = if found.is_some() { self.doubt.clone() } else { Doubt::default() };
+        let is_warning = self.doubt.why().is_some();
+        let kept = if is_warning { self.doubt.clone() } else { Doubt::default() };
         let text = serde_json::to_string(&kept).unwrap_or_default();
         let path = setup.state_dir.join(WARNING_FILE);
         let before = std::fs::read_to_string(&path).unwrap_or_default();
         if before != text
-            && (found.is_some() || !before.is_empty())
+            && (is_warning || !before.is_empty())
             && let Err(error) = os::write_durably(&path, &text)
         {
             // Not fatal: the voters also persist the warning.
             tracing::error!("{}: {error}", path.display());
         }
         report.resource.doubt = found;
-        report.facts.strain.late_poll = self.doubt.is_late_poll();
+        report.facts.strain.late_poll =
+            self.doubt.is_late_poll() && self.unconfirmed.warning().is_none();
         report.resource.excluded = excluded;
     }
 
@@ -202,14 +220,37 @@ impl SettingsMonitor {
         }
     }
 
-    async fn locate_server_log(&mut self, setup: &Setup, connection: &mut Connection) {
-        let Ok(client) = connection.session().await else { return };
-        let Ok(logging) = sql::logging(client).await else { return };
+    /// Returns the number of cancelled waits in the rest of the previous log file.
+    async fn locate_server_log(&mut self, setup: &Setup, connection: &mut Connection) -> u32 {
+        let Ok(client) = connection.session().await else { return 0 };
+        let Ok(logging) = sql::logging(client).await else { return 0 };
         self.logging_at = os::now();
         let file = logging
             .readable(&setup.config.data_dir, server_log::path(&setup.config, &setup.state_dir));
-        let rest = self.log.point_at(file);
-        self.counted += u32::try_from(rest).unwrap_or(u32::MAX);
+        self.hides_warnings |= logging.hides_warnings;
+        u32::try_from(self.log.point_at(file, &self.messages)).unwrap_or(u32::MAX)
+    }
+
+    async fn read_messages(&mut self, setup: &Setup, connection: &mut Connection) {
+        if let Ok(client) = connection.session().await
+            && let Ok(languages) = sql::languages(client).await
+            && languages != self.languages
+        {
+            let (locale_dir, encodings) = &languages;
+            self.messages =
+                CancelMessages::read(locale_dir.as_ref(), setup.programs.major, encodings);
+            self.languages = languages;
+        }
+    }
+
+    /// Replaces the record of cancelled commits. A warning is saved before it is published.
+    fn note_unconfirmed(&mut self, setup: &Setup, report: &mut Report, new: Unconfirmed) {
+        let is_changed = new.warning() != self.unconfirmed.warning();
+        self.unconfirmed = new;
+        if is_changed {
+            save(setup, CANCELLED, &self.unconfirmed.open_ended());
+            self.publish_durability_warning(setup, report, report.resource.excluded.clone());
+        }
     }
 
     /// Resets the monitor for a promotion in `epoch`. An existing durability warning remains until
@@ -228,8 +269,8 @@ impl SettingsMonitor {
         self.stalls = Stalls::default();
         self.waits = CommitWaits::default();
         report.resource.backed = false;
-        self.log = ServerLog::default();
-        (self.counted, self.whole) = (0, true);
+        self.log = ServerLog::from_promotion();
+        (self.counted, self.hides_warnings) = (0, false);
         self.locate_server_log(setup, connection).await;
         self.doubt.go_on(epoch);
         self.warn_if_sync_inactive(sync);
@@ -312,6 +353,7 @@ impl SettingsMonitor {
     /// Clears the warning of a standby that streams from a promoted primary. WAL that only this node had
     /// is then either on that primary or discarded.
     pub(crate) fn note_streaming(&mut self, setup: &Setup, report: &mut Report) {
+        self.note_unconfirmed(setup, report, Unconfirmed::default());
         if self.doubt.why().is_some() {
             self.doubt = Doubt::default();
             self.publish_durability_warning(setup, report, vec![]);
@@ -385,11 +427,12 @@ impl SettingsMonitor {
         self.blocked = self.waits.blocked_writes(os::now(), poll, &self.read_only);
     }
 
-    /// Counts the cancelled waits for a standby. `surveyed` is when the periodic checks last ran.
+    /// Counts the cancelled waits for a standby, and warns while too few standbys have their commits.
+    /// `surveyed` is when the periodic checks last ran.
     pub(crate) async fn count_cancelled(
         &mut self,
         setup: &Setup,
-        connection: &mut Connection,
+        (connection, report): (&mut Connection, &mut Report),
         sync: &SyncSet,
         rest: &Rest,
         poll: &PrimaryLook,
@@ -397,20 +440,29 @@ impl SettingsMonitor {
     ) {
         // While idle this can be skipped: a reload or a log rotation ends the idle state.
         let asked = self.logging_at;
+        let mut logged = 0;
         if os::now().since(asked) >= LOGGING_INTERVAL && !rest.is_on() || surveyed > Some(asked) {
-            self.locate_server_log(setup, connection).await;
+            self.read_messages(setup, connection).await;
+            logged = self.locate_server_log(setup, connection).await;
         }
-        let logged = u32::try_from(self.log.count()).unwrap_or(u32::MAX);
+        logged =
+            logged.saturating_add(self.log.count(&self.messages).try_into().unwrap_or(u32::MAX));
         let reached = |of: fn(&StandbyFacts) -> Lsn| nth(sync, &poll.standbys, sync.k, of);
-        let confirmed = Confirmed {
-            setting: poll.moving.sync.clone(),
-            reached: (reached(|s| s.flushed), reached(|s| s.replayed)),
-        };
-        let sampled = self.sampled.see(confirmed, poll.waiters.clone());
+        let sampled = self.sampled.see(WaitSample {
+            confirmed: Confirmed {
+                setting: poll.moving.sync.clone(),
+                reached: (reached(|s| s.flushed), reached(|s| s.replayed)),
+            },
+            flushed: poll.flushed,
+            waiters: poll.waiters.iter().copied().zip(poll.waiting_transactions.clone()).collect(),
+        });
         // The log and the sampling may both see the same wait, possibly in different polls.
-        self.counted = self.counted.saturating_add(logged.max(sampled));
-        let known = self.whole && self.log.is_known();
-        self.cancelled = known.then_some(self.counted);
+        let found = logged.max(sampled);
+        self.counted = self.counted.saturating_add(found);
+        self.cancelled = (!self.hides_warnings && self.log.is_known()).then_some(self.counted);
+        let mut unconfirmed = self.unconfirmed.clone();
+        unconfirmed.see(poll.flushed, confirmed(sync, &poll.standbys, poll.flushed), found > 0);
+        self.note_unconfirmed(setup, report, unconfirmed);
     }
 
     /// Updates `read_only`, if that is due.
@@ -429,7 +481,7 @@ impl SettingsMonitor {
         let held_up =
             matches!(self.blocked, Some(Blocked::ReadOnly { .. } | Blocked::Waiting { .. }));
         let waits = self.waits.longest(os::now()).is_some();
-        !waits && !held_up
+        !waits && !held_up && !self.unconfirmed.is_any()
     }
 }
 
@@ -502,8 +554,22 @@ mod tests {
     }
 
     #[test]
+    fn a_cancelled_commit_is_a_warning_across_restarts_until_the_node_streams() {
+        let root = tempfile::tempdir().unwrap();
+        let setup = Setup::sample(root.path(), 15);
+        let (mut monitor, mut report) = restart(&setup, "new");
+        let mut stalled = Unconfirmed::default();
+        [false, true].into_iter().for_each(|has_new| stalled.see(Lsn(5), Lsn(2), has_new));
+        monitor.note_unconfirmed(&setup, &mut report, stalled);
+        let (mut monitor, mut report) = restart(&setup, "new");
+        assert_eq!(report.resource.doubt.as_ref().map(|warning| warning.own_log), Some(false));
+        monitor.note_streaming(&setup, &mut report);
+        assert!(restart(&setup, "new").1.resource.doubt.is_none());
+    }
+
+    #[test]
     fn a_damaged_state_file_counts_as_a_warning() {
-        for name in [WARNING_FILE, STANDING, OPEN, OUTSIDE] {
+        for name in [WARNING_FILE, STANDING, OPEN, OUTSIDE, CANCELLED] {
             let root = tempfile::tempdir().unwrap();
             let setup = Setup::sample(root.path(), 15);
             std::fs::write(setup.state_dir.join(name), "{").unwrap();

@@ -146,23 +146,32 @@ pub async fn logging(client: &Session) -> Result<Logging, LookError> {
         .query_one(
             "SELECT current_setting('log_destination') AS destination, \
          current_setting('logging_collector') AS collector, \
-         current_setting('lc_messages') AS messages, current_setting('log_min_messages') AS least, \
          pg_current_logfile('stderr') AS stderr, pg_current_logfile('csvlog') AS csv, \
          CASE WHEN current_setting('server_version_num')::int >= 150000 \
          THEN pg_current_logfile('jsonlog') END AS json, \
-         EXISTS (SELECT FROM pg_db_role_setting s, unnest(s.setconfig) c \
-         WHERE lower(split_part(c, '=', 1)) IN ('lc_messages', 'log_min_messages')) AS own",
+         current_setting('log_min_messages') IN ('error', 'log', 'fatal', 'panic') \
+         OR EXISTS (SELECT FROM pg_db_role_setting s, unnest(s.setconfig) c \
+         WHERE lower(split_part(c, '=', 1)) = 'log_min_messages') AS hides",
             &[],
         )
         .await?;
     Ok(Logging {
         destination: row.get("destination"),
         collector: row.get::<_, String>("collector") == "on",
-        messages: row.get("messages"),
-        least: row.get("least"),
-        own: row.get("own"),
+        hides_warnings: row.get("hides"),
         files: ["stderr", "csv", "json"].map(|column| row.get(column)),
     })
+}
+
+/// The directory of the server's message catalogs, and the encodings of its databases.
+///
+/// # Errors
+/// [`LookError`].
+pub async fn languages(client: &Session) -> Result<(String, Vec<String>), LookError> {
+    let sql = "SELECT setting, ARRAY(SELECT DISTINCT pg_encoding_to_char(encoding)::text FROM pg_database \
+        ORDER BY 1) FROM pg_config WHERE name = 'LOCALEDIR'";
+    let row = client.query_one(sql, &[]).await?;
+    Ok((row.get(0), row.get(1)))
 }
 
 /// Those of `names` that are set on the command line, as (name, value in effect, value from the

@@ -127,7 +127,10 @@ impl Driver {
         let local = Comparison { is_own_wal, ..self.data.compared_with(&self.report, history) };
         let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir);
         if local.rejoin(control, has_own_files) == Rejoin::Replace {
-            diverged_wal::save_rogue(&self.setup, &mut self.report, control)?;
+            // Otherwise the cluster has that timeline up to the switch point, and the rest is saved.
+            if !local.is_related() {
+                diverged_wal::save_rogue(&self.setup, &mut self.report, control)?;
+            }
             return self.replace_data(upstream).await;
         }
         // pg_rewind needs a consistent state, so a crashed server must complete crash recovery

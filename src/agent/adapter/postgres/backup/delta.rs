@@ -14,6 +14,7 @@ use crate::agent::adapter::postgres::lifecycle::choice::{self, NewData};
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::control_file;
 use crate::agent::adapter::postgres::rebuild::clone::{NEXT, OLD, SHOWN_EVERY};
 use crate::agent::adapter::postgres::rebuild::destinations::{self, Destinations, Space};
+use crate::agent::adapter::postgres::rebuild::owners_files::{self, Rebuild};
 use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, without_secrets};
 use crate::agent::machine::Upstream;
 use crate::model::Span;
@@ -93,6 +94,7 @@ impl Driver {
             return failed("the local data was replaced meanwhile");
         }
 
+        owners_files::save(&setup, Rebuild::Clone).await?;
         // The primary and the repository both have everything, so the old data may go.
         (self.report.resource.stopped, self.report.resource.position) = (None, None);
         self.tell().await;

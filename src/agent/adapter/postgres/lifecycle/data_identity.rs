@@ -10,6 +10,7 @@ use super::stop::STARTED_BY_OTHERS;
 use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::EXCHANGED;
 use crate::agent::adapter::postgres::parts::DataState;
+use crate::agent::adapter::postgres::rebuild::owners_files;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, Setup, failed, files};
@@ -183,6 +184,9 @@ impl Driver {
         let mark = rogue_marker_path(&self.setup.config.data_dir);
         if mark.exists() {
             std::fs::remove_file(mark)?;
+        }
+        if let Err(error) = owners_files::record(&self.setup, &mut self.report) {
+            tracing::warn!("cannot list the files that were saved before the rebuild: {error}");
         }
         self.report.resource.data.rebuilt += 1;
         self.downstream.slots.report_lost(&mut self.report);

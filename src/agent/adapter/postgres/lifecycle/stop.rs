@@ -11,6 +11,7 @@ use super::data_identity::{ended_cleanly, is_shut_down};
 use super::programs::Programs;
 use crate::agent::adapter::postgres::monitor::replay_block::ReplayBlock;
 use crate::agent::adapter::postgres::parts::ServerProcess;
+use crate::agent::adapter::postgres::rebuild::volumes::Volumes;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{
     Done, Driver, FAST_STOP_MAX, Failed, IMMEDIATE_STOP_MAX, Setup, exited, files, sql,
@@ -99,6 +100,9 @@ impl Driver {
         self.server.exit = os::watch_exit(pid).map(|gone| (pid, gone));
         self.report.resource.ended = false;
         self.checks.watch_files(&self.setup);
+        if let Err(error) = Volumes::remember(&self.setup) {
+            tracing::error!("cannot record where the WAL and the tablespaces are: {error}");
+        }
         self.checks.liveness.start(
             pid,
             &self.setup.config,

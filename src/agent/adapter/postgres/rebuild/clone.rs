@@ -11,7 +11,9 @@ use tokio::process::Command;
 use tokio::sync::watch;
 
 use super::destinations::{Destinations, INSIDE, SPACES, has_space, spaces};
+use super::owners_files::{self, Rebuild};
 use super::unfinished::{self, Exchange, Unfinished};
+use super::volumes::Volumes;
 use super::{configuration, destinations};
 use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::control_file;
@@ -148,7 +150,10 @@ impl Driver {
             .and_then(|(major, rest)| major.parse().ok().zip(spaces(rest)))
             .ok_or_else(|| Failed(format!("{} answered {message:?}", upstream.node)))?;
         self.use_version(major)?;
-        let mut places = destinations::places(&data_dir, &theirs)?;
+        let volumes = Volumes::load(&self.setup)?;
+        volumes.check_mounts(&self.setup)?;
+        volumes.restore_wal_link(&self.setup).await?;
+        let mut places = destinations::places(&data_dir, &theirs, &volumes)?;
         let directories = places.directories(&data_dir);
         nothing_mounted(&directories)?;
         sweep(&directories)?;
@@ -178,6 +183,7 @@ impl Driver {
                 data_dir.display()
             ));
         }
+        owners_files::save(&self.setup, Rebuild::Clone).await?;
         let stays = places.wal.iter().map(|_| "pg_wal".to_owned()).collect();
         let copy = control_file(&data_dir.join(NEXT));
         let directories = places.directories(&data_dir);

@@ -6,6 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::clone::{NEXT, is_mount_point};
+use super::owners_files::is_known_on_a_volume;
+use super::volumes::Volumes;
 use crate::agent::adapter::postgres::backup::marker::ASIDE;
 use crate::agent::adapter::postgres::{Done, Failed, failed};
 use crate::config::real;
@@ -98,11 +100,15 @@ impl Destinations {
 }
 
 /// Chooses and creates the local directories for a clone with the tablespaces `theirs`.
-pub(crate) fn places(data_dir: &Path, theirs: &[Space]) -> Result<Destinations, Failed> {
+pub(crate) fn places(
+    data_dir: &Path,
+    theirs: &[Space],
+    volumes: &Volumes,
+) -> Result<Destinations, Failed> {
     let mut places = Destinations { wal: wal_elsewhere(data_dir)?, ..Destinations::default() };
     for space in theirs {
         let Some(there) = &space.theirs else { continue };
-        let home = home(data_dir, &space.oid, there)?;
+        let home = home(data_dir, &space.oid, there, volumes)?;
         if home.inside.is_none() {
             std::fs::create_dir_all(&home.own).map_err(|e| {
                 Failed(format!("could not create tablespace directory {}: {e}", home.own.display()))
@@ -129,10 +135,10 @@ fn wal_elsewhere(data_dir: &Path) -> Result<Option<PathBuf>, Failed> {
 /// Chooses a tablespace's location. An existing one stays where it is, and a new one uses the
 /// upstream's path. If another server on this host uses that path, it goes next to the data
 /// directory.
-fn home(data_dir: &Path, oid: &str, there: &Path) -> Result<Home, Failed> {
+fn home(data_dir: &Path, oid: &str, there: &Path, volumes: &Volumes) -> Result<Home, Failed> {
     let at = |own| Home { theirs: there.to_owned(), own, inside: None };
     let here = std::fs::read_link(data_dir.join("pg_tblspc").join(oid)).ok();
-    let place = here.clone().unwrap_or_else(|| there.to_owned());
+    let place = here.as_deref().or(volumes.tablespace(oid)).unwrap_or(there).to_owned();
     if of_another_server(data_dir, &place) {
         return Ok(at(data_dir.with_added_extension("tablespaces").join(oid)));
     }
@@ -175,8 +181,8 @@ const NOT_REWOUND: [&str; 8] = [
     "pg_subtrans",
 ];
 
-/// Whether the data directory contains a tablespace, a user's volume or data that was set aside, which
-/// `pg_rewind` would empty because the source does not have it.
+/// Whether the data directory contains a tablespace, a user's volume or data that was set aside, or a
+/// volume of the database has other files. `pg_rewind` would delete those, because the source lacks them.
 pub(crate) fn would_lose_by_a_rewind(data_dir: &Path) -> bool {
     let links = std::fs::read_dir(data_dir.join("pg_tblspc")).into_iter().flatten().flatten();
     let mut places = links.filter_map(|link| std::fs::read_link(link.path()).ok());
@@ -189,7 +195,16 @@ pub(crate) fn would_lose_by_a_rewind(data_dir: &Path) -> bool {
         let all = directory.read_dir().into_iter().flatten().flatten();
         all.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix)).count()
     };
-    places.any(|place| real(&place).starts_with(real(data_dir)) || count(&place, "PG_") > 1)
+    let has_other_files = |volume: &Path| {
+        let mut all = volume.read_dir().into_iter().flatten().flatten();
+        all.any(|entry| !is_known_on_a_volume(&entry.file_name().to_string_lossy()))
+    };
+    let wal = data_dir.join("pg_wal");
+    places.any(|place| {
+        real(&place).starts_with(real(data_dir))
+            || count(&place, "PG_") > 1
+            || has_other_files(&place)
+    }) || (wal.is_symlink() || is_mount_point(&wal)) && has_other_files(&wal)
         || mounts.any(of_owner)
         || ["", "pg_wal"].iter().any(|own| count(&data_dir.join(own).join(ASIDE), "") > 0)
 }
@@ -268,7 +283,7 @@ pub(crate) mod tests {
     }
 
     fn own_place(data: &Path, oid: &str, there: &Path) -> Result<PathBuf, Failed> {
-        home(data, oid, there).map(|home| home.own)
+        home(data, oid, there, &Volumes::default()).map(|home| home.own)
     }
 
     /// A tablespace inside the data directory must not be moved out with the old data, which would
@@ -283,7 +298,7 @@ pub(crate) mod tests {
                 symlink(&there, data.join("pg_tblspc/1")).unwrap();
             }
             assert_eq!(would_lose_by_a_rewind(&data), made);
-            let home = home(&data, "1", &there).unwrap();
+            let home = home(&data, "1", &there, &Volumes::default()).unwrap();
             assert_eq!(home.own, there);
             std::fs::create_dir_all(home.copy(&data, "1").join("PG_15")).unwrap();
             std::fs::create_dir_all(data.join(NEXT).join("fast/space")).unwrap();
@@ -308,6 +323,19 @@ pub(crate) mod tests {
         assert_eq!(own_place(&data, "1", &there).unwrap(), there);
         std::fs::create_dir(there.join("PG_15")).unwrap();
         assert!(own_place(&data, "1", &there).unwrap_err().0.contains("is not empty"));
+    }
+
+    #[test]
+    fn a_rewind_would_lose_other_files_on_the_volumes() {
+        for (link, own) in [("pg_wal", "00000002.history"), ("pg_tblspc/1", "PG_15_1")] {
+            let (top, data) = top();
+            let volume = top.path().join("volume");
+            std::fs::create_dir_all(volume.join(own)).unwrap();
+            symlink(&volume, data.join(link)).unwrap();
+            assert!(!would_lose_by_a_rewind(&data));
+            std::fs::write(volume.join("2019.sql"), "").unwrap();
+            assert!(would_lose_by_a_rewind(&data), "{link}");
+        }
     }
 
     #[test]

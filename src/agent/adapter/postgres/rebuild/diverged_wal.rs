@@ -312,7 +312,7 @@ fn keep(
 }
 
 /// Whether two files have the same contents. False if `b` does not exist.
-fn are_alike(a: &Path, b: &Path) -> std::io::Result<bool> {
+pub(super) fn are_alike(a: &Path, b: &Path) -> std::io::Result<bool> {
     use std::io::Read as _;
     let Ok(copy) = std::fs::File::open(b) else { return Ok(false) };
     let own = std::fs::File::open(a)?;

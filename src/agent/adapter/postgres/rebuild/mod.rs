@@ -1,7 +1,7 @@
 //! Creates, rewinds and clones the local PostgreSQL instance.
 //!
-//! Before a node with diverged WAL follows a new upstream, `Driver` saves that WAL (`diverged_wal`)
-//! and the node's configuration (`configuration`). It then runs `pg_rewind` (`rewind`), and falls
+//! Before a node with diverged WAL follows a new upstream, `Driver` saves that WAL (`diverged_wal`),
+//! the node's configuration (`configuration`) and other files (`owners_files`). It then runs `pg_rewind` (`rewind`), and falls
 //! back to `pg_basebackup` (`clone`, `destinations`) if a rewind fails or is unsafe. The
 //! pauses between attempts grow until the node streams.
 //!
@@ -12,11 +12,13 @@ pub(super) mod clone;
 pub(super) mod configuration;
 pub(super) mod destinations;
 pub mod diverged_wal;
+pub(super) mod owners_files;
 pub(in crate::agent) mod request;
 pub(super) mod rewind;
 pub(super) mod state;
 pub(super) mod unfinished;
 pub mod unreadable_files;
+pub(super) mod volumes;
 
 use super::files::{self, Control};
 use super::lifecycle::choice::{Comparison, Rejoin, Stopped};

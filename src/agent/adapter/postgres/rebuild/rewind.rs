@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::clone::{self, SHOWN_EVERY};
+use super::owners_files::{self, Rebuild};
 use super::state::Rebuilds;
 use super::unfinished::{self, Unfinished};
 use super::{configuration, unreadable_files};
@@ -53,6 +54,7 @@ impl Driver {
         let main = config.current_config_file();
         let main = main.as_deref();
         configuration::keep(&config.data_dir, main, state_dir, cut_short)?;
+        owners_files::save(&self.setup, Rebuild::Rewind).await?;
         unfinished::write(&self.setup, &Unfinished::Rewind)?;
         unreadable_files::make_writable(&self.setup.config.data_dir);
         let (told, lines) = watch::channel(String::new());

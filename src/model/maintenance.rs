@@ -279,6 +279,18 @@ pub struct MaintenanceReport {
     /// Its stored settings cannot be read, so `version` says nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unreadable: bool,
+    /// The plan is a repair, and the agent is certain that it has changed nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unrepaired: bool,
+}
+
+/// Why an agent cannot confirm a repair.
+#[derive(Debug)]
+pub(crate) enum RepairError {
+    /// Nothing was changed.
+    NotDone(String),
+    /// The server has the command, and may have carried it out.
+    Unknown(String),
 }
 
 /// An agent's answer about its server's settings.

@@ -3,11 +3,11 @@
 
 use super::maintenance::{RollingChange, STEP_MAX};
 use super::{Ending, Procedure, StepStatus, Verification};
-use crate::engine::Run;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};
 use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
+use crate::engine::{Run, rules};
 use crate::model::maintenance::{Maintenance, Repair, Task};
 use crate::model::observation::ResourceState;
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
@@ -174,8 +174,17 @@ impl Procedure for NodeRepair {
     fn superseded(&self, planner: &Planner<'_>, run: &Run) -> Option<Ending> {
         let repair = run.plan.repair().filter(|_| run.due() == Some(StepKind::Check));
         match repair.and_then(|repair| admit(planner, repair).err()) {
-            Some(why) => Some(Ending::new(crate::engine::rules::OVERTAKEN, Outcome::Aborted, why)),
-            None => RollingChange.superseded(planner, run),
+            Some(why) => Some(Ending::new(rules::OVERTAKEN, Outcome::Aborted, why)),
+            None => {
+                let why = RollingChange.superseded(planner, run)?.why;
+                let outcome = self.outcome_of_failure(planner, run, run.due()?);
+                let rule = match outcome {
+                    Outcome::Aborted => rules::OVERTAKEN,
+                    Outcome::Unproved => rules::UNPROVED,
+                    _ => rules::STEP_LATE,
+                };
+                Some(Ending::new(rule, outcome, why))
+            }
         }
     }
 
@@ -197,20 +206,30 @@ impl Procedure for NodeRepair {
         RollingChange.send_commands(runner, decision, run, kind);
     }
 
+    /// A repair cannot be undone, so once its agent may have the command, only that agent can call it aborted.
     fn outcome_of_failure(&self, planner: &Planner<'_>, run: &Run, kind: StepKind) -> Outcome {
-        RollingChange.outcome_of_failure(planner, run, kind)
+        let report = run.plan.repair().and_then(|repair| planner.evidence().report(&repair.node));
+        let is_unrepaired = report.and_then(|own| own.maintenance.as_ref()).is_some_and(|own| {
+            own.is_unrepaired && own.plan.as_ref().is_some_and(|(plan, _)| *plan == run.digest)
+        });
+        if is_unrepaired { Outcome::Aborted } else { self.outcome_of_timeout(kind) }
     }
 
     fn outcome_of_timeout(&self, kind: StepKind) -> Outcome {
-        RollingChange.outcome_of_timeout(kind)
+        match kind {
+            StepKind::Check => Outcome::Aborted,
+            StepKind::Configure => Outcome::Unknown,
+            _ => Outcome::Unproved,
+        }
     }
 
-    fn aborts_on_refusal(&self, planner: &Planner<'_>, run: &Run) -> bool {
-        RollingChange.aborts_on_refusal(planner, run)
+    fn aborts_on_refusal(&self, _: &Planner<'_>, run: &Run) -> bool {
+        run.due() == Some(StepKind::Check)
     }
 
-    fn irreversible_action(&self, planner: &Planner<'_>, run: &Run) -> Option<Begun> {
-        RollingChange.irreversible_action(planner, run)
+    fn irreversible_action(&self, _: &Planner<'_>, run: &Run) -> Option<Begun> {
+        let node = run.plan.repair()?.node.clone();
+        (run.due() != Some(StepKind::Check)).then_some(Begun::Repair { node })
     }
 
     fn has_interrupted(&self, _: &Planner<'_>, _: &Run) -> bool {
@@ -277,6 +296,40 @@ mod tests {
         let sent = Repair { node: "n1".into(), task }.maintenance();
         assert!(sent.repair.is_none() && sent.repair().is_some());
         assert_eq!(sent.to_string(), r"commit of prepared transaction a\nb");
+    }
+
+    #[test]
+    fn a_repair_that_its_agent_may_have_made_is_not_called_aborted() {
+        use crate::model::maintenance::{Finish, MaintenanceReport, Stage};
+        let outcome = |last: Stage, is_unrepaired: bool| {
+            let mut world = World::steady(Strategy::Manual);
+            let n1 = |maintenance| {
+                let mut report = NodeReport { maintenance, ..report("n1") };
+                report.resource.serving.get_or_insert_default();
+                report
+            };
+            world.receive(n1(Some(MaintenanceReport::default())));
+            let task = Task::Finish(Finish { gid: "a".into(), xid: 7, commits: true });
+            let maintenance = Some(Box::new(Repair { node: "n1".into(), task }.maintenance()));
+            world.begin(crate::model::plan::Proposal { maintenance, ..Default::default() });
+            let digest = world.engine.snapshot().run.as_ref().unwrap().digest.clone();
+            for stage in [Stage::Checked].into_iter().chain([last; 400]) {
+                let plan = Some((digest.clone(), stage));
+                let is_unrepaired = is_unrepaired && stage == Stage::Undone;
+                world.receive(n1(Some(MaintenanceReport {
+                    plan,
+                    is_unrepaired,
+                    ..Default::default()
+                })));
+                ["n2", "n3"].into_iter().for_each(|node| world.receive(report(node)));
+                world.pass(100);
+            }
+            world.engine.view().run.as_ref().unwrap().outcome.unwrap()
+        };
+        assert_eq!(outcome(Stage::Undone, true), Outcome::Aborted);
+        assert_eq!(outcome(Stage::Undone, false), Outcome::Unknown);
+        assert_eq!(outcome(Stage::Checked, false), Outcome::Unknown, "no answer in time");
+        assert_eq!(outcome(Stage::Written, false), Outcome::Unproved);
     }
 
     #[test]

@@ -6,7 +6,10 @@ use super::sql::LookError;
 use crate::config::agent::PostgresConfig;
 use crate::model::inspection::Prepared;
 use crate::model::link::sql::literal;
-use crate::model::maintenance::Finish;
+use crate::model::maintenance::{Finish, RepairError};
+
+/// How long a finished transaction may wait for a standby. The step of the plan has a little longer.
+const FINISH_MAX: std::time::Duration = std::time::Duration::from_secs(25);
 
 /// A prepared transaction's locks have no pid. They share their virtual id with the lock on its own xid.
 /// `pg_locks` is read only if there is such a transaction.
@@ -48,12 +51,23 @@ pub(in crate::agent) async fn find(
 pub(in crate::agent) async fn finish(
     config: &PostgresConfig,
     wanted: &Finish,
-) -> Result<(), String> {
-    let database = find(config, wanted).await?;
-    let session = Session::connect_on_request(config, Some(&database)).await.map_err(failure)?;
+) -> Result<(), RepairError> {
+    let connect = async {
+        let database = find(config, wanted).await?;
+        let session =
+            Session::connect_on_request(config, Some(&database)).await.map_err(failure)?;
+        // The owner's default for this database must not make it return before a standby has it.
+        let setup = "SET default_transaction_read_only = off; SET synchronous_commit = on";
+        session.execute(setup).await.map_err(failure).map(|()| session)
+    };
+    let session = connect.await.map_err(RepairError::NotDone)?;
     let verb = if wanted.commits { "COMMIT" } else { "ROLLBACK" };
-    // The owner's default for this database must not make it return before a standby has it.
-    let setup = "SET default_transaction_read_only = off; SET synchronous_commit = on";
-    session.execute(setup).await.map_err(failure)?;
-    session.execute(&format!("{verb} PREPARED {}", literal(&wanted.gid))).await.map_err(failure)
+    let command = format!("{verb} PREPARED {}", literal(&wanted.gid));
+    match tokio::time::timeout(FINISH_MAX, session.execute_unbounded(&command)).await {
+        Ok(answer) => answer.map_err(super::remedies::repair_error),
+        Err(_) => Err(RepairError::Unknown(format!(
+            "{verb} PREPARED has not returned after {} s; it completes once a standby confirms it",
+            FINISH_MAX.as_secs()
+        ))),
+    }
 }

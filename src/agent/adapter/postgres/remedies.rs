@@ -10,6 +10,7 @@ use super::sql::{self, LookError};
 use crate::config::agent::PostgresConfig;
 use crate::model::inspection::Intervened;
 use crate::model::link::sql::identifier;
+use crate::model::maintenance::RepairError;
 
 const SETTING: &str = "default_transaction_read_only";
 /// A reload takes effect asynchronously.
@@ -87,13 +88,23 @@ pub(super) fn clear_corruption(state_dir: &Path) -> Intervened {
 }
 
 /// PostgreSQL itself refuses a slot that is in use.
-pub(in crate::agent) async fn drop_slot(config: &PostgresConfig, name: &str) -> Result<(), String> {
+pub(in crate::agent) async fn drop_slot(
+    config: &PostgresConfig,
+    name: &str,
+) -> Result<(), RepairError> {
     const DROP: &str = "SELECT pg_drop_replication_slot(slot_name)::text FROM pg_replication_slots \
         WHERE slot_name = $1::text::name AND NOT starts_with(slot_name, 'quorate_')";
-    let dropped =
-        async { Session::connect_on_request(config, None).await?.query(DROP, &[&name]).await };
-    match dropped.await.map_err(|error| error.to_string())?.is_empty() {
-        true => Err(format!("there is no slot {name} that may be dropped")),
+    let session = Session::connect_on_request(config, None).await;
+    let session = session.map_err(|error| RepairError::NotDone(error.to_string()))?;
+    match session.query(DROP, &[&name]).await.map_err(repair_error)?.is_empty() {
+        true => Err(RepairError::NotDone(format!("there is no slot {name} that may be dropped"))),
         false => Ok(()),
     }
+}
+
+/// Only an error from the server shows that a command had no effect. Class 57 is a cancel or a shutdown.
+pub(super) fn repair_error(error: LookError) -> RepairError {
+    let is_refused = matches!(&error, LookError::Answered { code, .. } if !code.starts_with("57"));
+    let why = super::activity::failure(error);
+    if is_refused { RepairError::NotDone(why) } else { RepairError::Unknown(why) }
 }

@@ -15,7 +15,7 @@ use crate::agent::runtime::reload::Reloader;
 use crate::agent::runtime::{Request, Shown, revisions};
 use crate::config::AgentConfig;
 use crate::model::maintenance::{
-    Changes, ClusterSettings, MaintenanceReport, Repair, STANDBY_LIMITS, Stage, Task,
+    Changes, ClusterSettings, MaintenanceReport, Repair, RepairError, STANDBY_LIMITS, Stage, Task,
 };
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::Plan;
@@ -48,6 +48,8 @@ struct Worker {
     catch_up_at: Timestamp,
     /// The repair of the last plan that was checked. It is not stored, so a restarted agent never repeats it.
     repair: Option<(Digest, Task)>,
+    /// The repair has failed, and changed nothing.
+    is_unrepaired: bool,
     /// The server that was last told to restart with lower limits.
     restarting: Option<u32>,
 }
@@ -69,6 +71,7 @@ pub(super) async fn run(agent: AgentHandles, mut jobs: mpsc::Receiver<Job>) {
         problem: None,
         catch_up_at: Timestamp(0),
         repair: None,
+        is_unrepaired: false,
         restarting: None,
     };
     loop {
@@ -106,6 +109,7 @@ impl Worker {
             plan,
             problem: self.problem.clone().or(self.unreadable.clone()),
             is_unreadable: self.unreadable.is_some(),
+            is_unrepaired: self.is_unrepaired,
         });
         self.agent
             .reported
@@ -200,7 +204,7 @@ impl Worker {
                 .as_ref()
                 .is_some_and(|(digest, _)| Some(digest) == plan.as_ref()),
         };
-        (self.problem, self.saved.trial) = (None, Some(trial.clone()));
+        (self.problem, self.is_unrepaired, self.saved.trial) = (None, false, Some(trial.clone()));
         self.save(trial)
     }
 
@@ -268,16 +272,20 @@ impl Worker {
         match (trial.stage, stage) {
             (_, Stage::Undone) => self.undo(),
             (Stage::Checked, Stage::Written) if trial.is_repair => {
-                match self.repair.take().filter(|(digest, _)| Some(digest) == plan) {
+                let repaired = match self.repair.take().filter(|(digest, _)| Some(digest) == plan) {
                     Some((_, Task::DropSlot(name))) => {
-                        remedies::drop_slot(postgres(&config)?, &name).await?
+                        remedies::drop_slot(postgres(&config)?, &name).await
                     }
-                    Some((_, Task::Rebuild)) => rebuild::request::make(&config.state_dir).await?,
+                    Some((_, Task::Rebuild)) => rebuild::request::make(&config.state_dir)
+                        .await
+                        .map_err(RepairError::NotDone),
                     Some((_, Task::Finish(finish))) => {
-                        prepared::finish(postgres(&config)?, &finish).await?
+                        prepared::finish(postgres(&config)?, &finish).await
                     }
                     None => return Err("its agent has restarted during the plan".into()),
-                }
+                };
+                self.is_unrepaired = matches!(repaired, Err(RepairError::NotDone(_)));
+                repaired.map_err(|(RepairError::NotDone(why) | RepairError::Unknown(why))| why)?;
                 self.save(Trial { stage, written: os::wall(), ..trial })
             }
             (Stage::Checked, Stage::Written) if server.is_some() => {

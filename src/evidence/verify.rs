@@ -21,6 +21,7 @@ use crate::wire::Client;
 use crate::wire::message::{CallReply, CallRequest};
 use crate::wire::signing::Authorities;
 
+/// Without `ca`, only the hash chain is checked.
 pub(crate) fn file(path: &Path, ca: Option<&Path>, lines: &mut Vec<String>) -> Result<bool> {
     let authorities = ca.map(Authorities::read).transpose()?;
     let (opened, path): (Box<dyn std::io::Read>, _) = match super::is_stream(path) {
@@ -66,7 +67,7 @@ pub(crate) fn file(path: &Path, ca: Option<&Path>, lines: &mut Vec<String>) -> R
     }
     if authorities.is_none() {
         lines.push(
-            "the seal's signature was NOT checked; pass --ca with the cluster's ca.pem".into(),
+            "the seal's signature was NOT checked, so an edited file would not be detected".into(),
         );
         return Ok(true);
     }
@@ -87,7 +88,7 @@ fn unsealed(
     if seal_required {
         return Ok(failed(
             lines,
-            "the file has no seal; `quorate audit export` writes one that has",
+            "the file has no seal; `quorate audit export` writes one that has, and --chain-only checks one without",
         ));
     }
     if checked.first > 1 {

@@ -52,9 +52,12 @@ enum Command {
         /// Verify this export, or standard input for `-`; needs no control plane.
         #[arg(long)]
         file: Option<PathBuf>,
-        /// Require a seal by a control plane that this certificate authority certified.
+        /// The certificate authority of the control plane that sealed the export; default: your identity's.
         #[arg(long, value_name = "FILE", requires = "file")]
         ca: Option<PathBuf>,
+        /// Check only the hash chain, as for a file without a seal. This finds damage, but no forgery.
+        #[arg(long, requires = "file", conflicts_with = "ca")]
+        chain_only: bool,
     },
     /// Write one archive with a period's evidence, mapped to common controls.
     ///
@@ -82,7 +85,15 @@ fn verified(passed: Result<bool>, lines: &[String]) -> Result<Outcome> {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let mut lines = vec![];
-    if let Some(Command::Verify { file: Some(file), ca }) = &arguments.command {
+    if let Some(Command::Verify { file: Some(file), ca, chain_only }) = &arguments.command {
+        let own = || arguments.person.identity().map(|identity| identity.tls.ca);
+        let ca = match (!chain_only).then(|| ca.clone().map_or_else(own, Ok)).transpose() {
+            Ok(ca) => ca,
+            Err(why) => {
+                say!("not verified: pass --ca with the cluster's ca.pem ({why})");
+                return Ok(Outcome::NotDone);
+            }
+        };
         return verified(verify::file(file, ca.as_deref(), &mut lines), &lines);
     }
     let identity = arguments.person.identity()?;

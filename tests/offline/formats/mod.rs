@@ -151,7 +151,8 @@ fn a_version_1_agent_store_keeps_its_vote() {
 fn version_1_exports_and_plans_keep_their_hashes() {
     let files = version_1();
     let read = |name| std::fs::read_to_string(files.path().join(name)).unwrap();
-    let verified = quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
+    let verified =
+        quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl", "--chain-only"]);
     let records = read("audit.jsonl").lines().count();
     assert!(verified.contains(&format!("record {records},")), "{verified}");
     for name in ["plan.json", "plan-live.json"] {

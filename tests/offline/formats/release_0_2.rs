@@ -54,7 +54,7 @@ fn exports_keep_their_seals_and_plans_their_digests() {
             quorate(files.path(), &["audit", "verify", "--file", export, "--ca", "ca.pem"]);
         assert!(verified.contains("sealed by the control plane of lab"), "{verified}");
     }
-    quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
+    quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl", "--chain-only"]);
     for name in ["plan.json", "plan-live.json"] {
         let file: Value = serde_json::from_str(&read(&files, name)).unwrap();
         let plan: Plan = assert_round_trip(&file["plan"].to_string());

@@ -56,7 +56,7 @@ fn exports_keep_their_seals_and_the_status_its_keys() {
         let verified =
             quorate(files.path(), &["audit", "verify", "--file", "sealed.jsonl", "--ca", "ca.pem"]);
         assert!(verified.contains("sealed by the control plane of lab"), "{verified}");
-        quorate(files.path(), &["audit", "verify", "--file", "audit.jsonl"]);
+        quorate(files.path(), &["audit", "verify", "--chain-only", "--file", "audit.jsonl"]);
         let mut status: Value = serde_json::from_str(&read(&files, "json/status.json")).unwrap();
         // The command line adds these keys to the view.
         status.as_object_mut().unwrap().remove("writes").unwrap();
@@ -114,7 +114,7 @@ fn every_metric_is_still_documented() {
 #[test]
 fn a_message_is_text_in_a_pipe_unless_json_is_requested() {
     let files = samples().into_iter().next().unwrap();
-    let line = ["audit", "verify", "--file", "audit.jsonl", "--output", "json"];
+    let line = ["audit", "verify", "--chain-only", "--file", "audit.jsonl", "--output", "json"];
     let json: Value = serde_json::from_str(&quorate(files.path(), &line)).unwrap();
     assert_eq!(json["message"], quorate(files.path(), &line[..4]).trim_end());
 }

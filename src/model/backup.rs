@@ -140,7 +140,7 @@ pub struct TaskReport {
 pub struct BackupReport {
     /// The repository as last read; `None` before that, and on a witness.
     pub repository: Option<Result<Repository, String>>,
-    /// When that was, by the agent's clock; `None` from an older agent.
+    /// When that began, by the agent's clock; `None` from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_at: Option<WallTime>,
     /// On a standby: why it could not write to the repository when it last tried.
@@ -193,6 +193,18 @@ impl Repository {
                 newest.ended.seconds()
             ));
         }
+        let is_stale = |repo: &&RepoReport| {
+            repo.last_backup.is_none_or(|ended| ended.until(now) > settings.max_age)
+        };
+        if let Some(RepoReport { number, .. }) =
+            self.repos.iter().filter(|_| self.repos.len() > 1).find(is_stale)
+        {
+            let is_skipped = !settings.regions.is_empty()
+                && settings.regions.iter().all(|(declared, _)| declared != number);
+            let hint =
+                if is_skipped { "add it to backup.repositories" } else { "quorate backup run" };
+            return Some(format!("repo{number} has no backup from the last {most}. Hint: {hint}"));
+        }
         (self.has_wal_time && until.until(now) > settings.max_wal_age).then(|| {
             format!("the archived WAL ends at {}, more than {most_wal} ago. Hint: check archive_command, and set archive_timeout", until.seconds())
         })
@@ -238,7 +250,8 @@ mod tests {
             rebuilds_standbys: false,
             regions: vec![],
         };
-        let problem = |wal_s: i64, now_s: i64| {
+        let with_repos = |wal_s: i64, now_s: i64, second: Option<WallTime>| {
+            let repo = |number, last_backup| RepoReport { number, cipher: None, last_backup };
             let newest = Some(Backup {
                 label: "l".into(),
                 kind: "full".into(),
@@ -251,11 +264,16 @@ mod tests {
                 newest,
                 recoverable,
                 has_wal_time: true,
+                repos: vec![repo(1, Some(WallTime(0))), repo(2, second)],
                 ..Repository::default()
             }
             .problem(&settings, WallTime(now_s * 1_000))
         };
+        let problem = |wal_s, now_s| with_repos(wal_s, now_s, Some(WallTime(0)));
         assert_eq!(problem(90, 100), None);
+        for second in [None, Some(WallTime(-1))] {
+            assert!(with_repos(90, 100, second).unwrap().starts_with("repo2 has no backup"));
+        }
         assert!(problem(89, 100).unwrap().contains("more than 10s ago"));
         assert!(problem(101, 101).unwrap().contains("older than 1m 40s"));
         assert!(

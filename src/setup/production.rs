@@ -72,6 +72,20 @@ impl Production {
             ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast()
         };
         let has_postgres = deployment.nodes.iter().any(|node| node.server.is_some());
+        let lines = self.backups.iter().flat_map(|backups| backups.config.lines());
+        let is_directory = self
+            .backups
+            .iter()
+            .all(|it| !it.config.contains("repo1-type") && !it.config.contains("repo1-host"));
+        let repository =
+            lines.filter(|_| is_directory).find_map(|line| line.strip_prefix("repo1-path="));
+        let is_misplaced = |repository: &&str| {
+            let repository = crate::config::real(repository.as_ref());
+            let mut servers = deployment.nodes.iter().filter_map(|node| node.server.as_ref());
+            repository.parent().is_none()
+                || servers
+                    .any(|server| repository.starts_with(crate::config::real(&server.data_dir)))
+        };
         if !self.packages().is_empty() && (deployment.is_local() || !has_postgres) {
             Err("PgBouncer, a virtual IP and backups need PostgreSQL on separate hosts".into())
         } else if let Some(name) = self.pooled.iter().find(|name| !is_plain(name)) {
@@ -81,6 +95,10 @@ impl Production {
             Err(format!("--virtual-ip needs a free address in the nodes' network, not {address}"))
         } else if let Some(node) = holder {
             Err(format!("--virtual-ip is the address of {}; choose a free one", node.name))
+        } else if let Some(repository) = repository.filter(is_misplaced) {
+            Err(format!(
+                "the backup repository needs a directory of its own outside the data directory, not {repository}"
+            ))
         } else {
             Ok(())
         }

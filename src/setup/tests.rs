@@ -513,6 +513,19 @@ fn in_production() -> Deployment {
 }
 
 #[test]
+fn the_backup_repository_is_neither_the_root_nor_in_the_data() {
+    let is_refused = |repository: &str| {
+        let mut deployment = in_production();
+        let backups = deployment.layout.production.backups.as_mut().unwrap();
+        backups.config = super::production::Backups::config_for(repository, 7);
+        deployment.layout.production.check(&deployment).is_err()
+    };
+    let places =
+        ["/", "/var/lib/postgresql/15/main/backups", "/var/lib/postgresql/15/main-backups"];
+    assert_eq!(places.map(is_refused), [true, true, false]);
+}
+
+#[test]
 fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() {
     let out = written(&in_production());
     let path = |name: &str| out.path().join(name);

@@ -23,8 +23,10 @@ pub(super) fn check_repository(node: &Node, backup: &BackupSettings, plan: &mut 
     let Some(directory) = value("repo1-path=").filter(|_| !is_remote) else { return };
     let user = &node.user.name;
     let real = crate::config::real(directory.as_ref());
-    let is_mounted =
-        |path: &Path| path.parent().is_some() && crate::os::sys::is_mount_root(path) != Some(false);
+    let volume = crate::os::mounts::of(&real);
+    let data_volume =
+        node.config.postgres.as_ref().and_then(|own| crate::os::mounts::of(&own.data_dir));
+    let is_local = volume.as_deref() == Some(Path::new("/")) || volume == data_volume;
     // With the owner's own configuration, the retention is the owner's too.
     let days = value("repo1-retention-full=").and_then(|days| days.parse().ok());
     let days = days.filter(|days| text == Backups::config_for(directory, *days));
@@ -41,10 +43,11 @@ pub(super) fn check_repository(node: &Node, backup: &BackupSettings, plan: &mut 
              Hint: run `quorate init` again with another directory, or with your own --backup-config",
             backup.stanza
         ));
-    } else if !real.ancestors().any(is_mounted) {
-        plan.announced.push(format!(
-            "WARNING: back up to {directory}, which is on this host's root file system; the other \
-             hosts have to mount it from here"
+    } else if is_local && node.declared.nodes.len() > 1 {
+        plan.obstacles.push(format!(
+            "the backup repository {directory} is on this host's own file system, so the backups would be \
+             lost with the host. Hint: mount a file system there that all data nodes share; on a host that \
+             exports it, use a bind mount"
         ));
     }
 }

@@ -11,11 +11,16 @@ use serde_json::json;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{BackupTasks, Backups};
 use crate::engine::{Engine, rules};
-use crate::model::backup::{BackupReport, BackupStatus, BackupTask};
+use crate::model::backup::{BackupReport, BackupStatus, BackupTask, RepoReport, Repository};
 use crate::model::command::{Command, Order};
 use crate::model::event::EventFacts;
 use crate::model::freshness;
-use crate::model::{NodeId, NotDone, WallTime};
+use crate::model::{NodeId, NotDone, Span, WallTime};
+
+/// How long after its end a backup is in the repository's list. pgBackRest first waits for its WAL.
+const BACKUP_LISTED_WITHIN: Span = Span::secs(600);
+/// How long after a backup's end the repository has at least some WAL.
+const WAL_LISTED_WITHIN: Span = Span::secs(5);
 
 /// The last backup and the last verification that an operator requested, if they failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -77,7 +82,9 @@ impl<'a> Backups<'a> {
             return Some(BackupStatus { failures, ..BackupStatus::default() });
         };
         let problem = match repository {
-            Ok(repository) => repository.problem(settings, self.wall),
+            Ok(repository) => {
+                self.unshared(node, repository).or(repository.problem(settings, self.wall))
+            }
             Err(why) => Some(format!("{node} cannot read the backup repository: {why}")),
         };
         let last_backup =
@@ -88,6 +95,38 @@ impl<'a> Backups<'a> {
             problem,
             failures: self.durable.backup_failures.current(last_backup),
         })
+    }
+
+    /// How long ago something happened on `node`, whose clock may differ from the others.
+    fn age_on(&self, node: &NodeId, time: WallTime) -> Option<Span> {
+        let since_sent = self.nodes.get(node)?.age(self.now)?;
+        Some(time.until(self.evidence().report(node)?.sent) + since_sent)
+    }
+
+    /// Names a node whose repository lacks a backup that `reader` has found, and is therefore another one.
+    fn unshared(&self, reader: &NodeId, repository: &Repository) -> Option<String> {
+        let lacks = |node: &NodeId, repo: &RepoReport| {
+            let report = self.backup_report(node)?;
+            let own =
+                report.repository.as_ref()?.as_ref().ok().filter(|own| own.fault.is_none())?;
+            let same = own.repos.iter().find(|same| same.number == repo.number);
+            let ended =
+                repo.last_backup.filter(|at| same.and_then(|it| it.last_backup) < Some(*at))?;
+            let margin =
+                if own.timeline.is_none() { WAL_LISTED_WITHIN } else { BACKUP_LISTED_WITHIN };
+            let is_later =
+                self.age_on(node, report.read_at?)? + margin < self.age_on(reader, ended)?;
+            is_later.then(|| {
+                format!(
+                    "{node} does not find the last backup that {reader} has in repo{}, so they do not share \
+                     that repository. Hint: mount one file system there on every data node",
+                    repo.number
+                )
+            })
+        };
+        self.nodes
+            .keys()
+            .find_map(|node| repository.repos.iter().find_map(|repo| lacks(node, repo)))
     }
 
     pub(crate) fn backup_node(

@@ -3,7 +3,7 @@
 use crate::engine::tests::{World, report};
 use crate::engine::{Input, PersonOrder};
 use crate::model::WallTime;
-use crate::model::backup::{Backup, BackupReport, BackupTask, Repository, TaskReport};
+use crate::model::backup::{Backup, BackupReport, BackupTask, RepoReport, Repository, TaskReport};
 use crate::model::observation::NodeReport;
 use crate::model::outlook::Next;
 use crate::model::plan::Proposal;
@@ -196,4 +196,37 @@ fn the_example_classes_forbid_other_countries_and_two_of_them_refuse_a_backup_th
         // A restore test makes a copy on a node, and none of them is at home.
         assert_eq!(engine.backup_node(BackupTask::Verify, None).is_err(), refuses, "{class}");
     }
+}
+
+#[test]
+fn a_standby_that_does_not_find_the_last_backup_has_another_repository() {
+    let problem = |timeline: Option<u32>, read_after_s: i64| {
+        let mut world = with_backups();
+        // The clock of n2 is an hour ahead.
+        for (node, now) in [("n1", 1_000_000), ("n2", 4_600_000)] {
+            let ended = WallTime(now - 900_000);
+            let last_backup = (node == "n1").then_some(ended);
+            let repos = vec![RepoReport { number: 1, cipher: None, last_backup }];
+            let backup = BackupReport {
+                repository: Some(Ok(Repository { repos, timeline, ..Repository::default() })),
+                read_at: Some(WallTime(ended.0 + read_after_s * 1_000)),
+                ..BackupReport::default()
+            };
+            world.receive(NodeReport {
+                backup: Some(Box::new(backup)),
+                sent: WallTime(now),
+                ..report(node)
+            });
+        }
+        world
+            .engine
+            .backups()
+            .backup_status()
+            .unwrap()
+            .problem
+            .unwrap()
+            .contains("n2 does not find")
+    };
+    assert_eq!([problem(None, -30), problem(None, 2), problem(None, 10)], [false, false, true]);
+    assert_eq!([problem(Some(1), 60), problem(Some(1), 700)], [false, true]);
 }

@@ -144,6 +144,10 @@ impl Stanza {
         self.backup.is_empty() || self.repo.iter().any(|repo| repo.status.code == 1)
     }
 
+    pub(super) fn repositories(&self) -> Vec<u32> {
+        self.repo.iter().map(|repo| repo.key).collect()
+    }
+
     /// Joins the descriptions of single repositories.
     ///
     /// # Errors

@@ -171,10 +171,10 @@ impl Backups {
 }
 
 async fn read_repository(config: &AgentConfig, state: &watch::Sender<State>) {
+    let began = crate::os::wall();
     let repository = async { PgBackRest::of(config)?.repository().await }.await;
     state.send_modify(|state| {
-        (state.report.repository, state.report.read_at) =
-            (Some(repository), Some(crate::os::wall()))
+        (state.report.repository, state.report.read_at) = (Some(repository), Some(began))
     });
 }
 

@@ -142,7 +142,8 @@ impl<'a> PgBackRest<'a> {
         result.map(|text| format!("{name}{text}")).map_err(|why| format!("{name}{why}"))
     }
 
-    /// Works on one repository at a time, in the order in which they answer. A failure also names the successes.
+    /// Works on one repository at a time, in the order in which they answer: on the declared ones, or else on all
+    /// that pgBackRest has. A failure also names the successes.
     pub(super) async fn in_turn(
         &self,
         work: impl AsyncFn(&Self, Stanza) -> Result<String, String>,
@@ -158,7 +159,17 @@ impl<'a> PgBackRest<'a> {
                 .await,
             )
         };
-        let mut results = join_all(self.each_repository().into_iter().map(one)).await;
+        let mut tools = self.each_repository();
+        if self.settings.regions.is_empty() {
+            let numbers = self.info().await?.repositories();
+            if numbers.len() > 1 {
+                tools = numbers
+                    .into_iter()
+                    .map(|repo| Self { repo: Some(repo), ..self.clone() })
+                    .collect();
+            }
+        }
+        let mut results = join_all(tools.into_iter().map(one)).await;
         results.sort_by_key(Result::is_ok);
         let text =
             crate::model::words::joined(results.iter().map(|(Ok(text) | Err(text))| text), "; ");

@@ -115,7 +115,7 @@ pub(super) async fn restore(
     tool.run("restore", &[&places[..], &resets(), &target].concat()).await.map(drop)
 }
 
-/// Verifies each declared repository on its own, because each must work without the others. Also returns
+/// Verifies each repository on its own, because each must work without the others. Also returns
 /// the longest recovery, and the most that one lacked.
 pub(super) async fn verify_all(config: &AgentConfig) -> Result<(String, (Span, Span)), String> {
     let worst = std::cell::Cell::new((Span::ZERO, Span::ZERO));

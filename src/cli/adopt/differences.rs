@@ -126,17 +126,27 @@ fn lacking(had: &[String], given: &[String]) -> Vec<String> {
     names
 }
 
-/// What the adoption of a primary would lose without anyone having accepted it, each with its fix.
+/// What the adoption of a primary would lose without anyone having accepted it, each with its fix. Adds to
+/// `beware` what only a later role change would lose.
 pub(in crate::cli) async fn losses(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     accepted: &[LossKind],
+    beware: &mut Vec<String>,
 ) -> Vec<String> {
     let mut found = vec![];
     let is_disposable = config.policy.unlogged_tables == UnloggedPolicy::Disposable;
     if !is_disposable && !accepted.contains(&LossKind::UnloggedTables) {
         match Survey::default().run(postgres, true).await {
-            Ok(tables) => found.extend(AvoidableLoss::at_restart(&tables).map(|it| it.refusal())),
+            Ok(tables) => match AvoidableLoss::at_restart(&tables) {
+                Some(loss) => found.push(loss.refusal()),
+                None if tables.count > 0 => beware.push(format!(
+                    "the adoption keeps these unlogged tables, but a failover empties them, and a switchover \
+                     needs {}: {tables}",
+                    LossKind::UnloggedTables.option()
+                )),
+                None => {}
+            },
             Err(error) => found.push(format!("cannot look for unlogged tables: {error}")),
         }
     }

@@ -71,7 +71,7 @@ pub(super) async fn inspect(
                 |error| vec![format!("cannot check the server's command-line settings: {error}")],
             ));
             if server == "primary" {
-                missing.extend(differences::losses(config, postgres, accepted).await);
+                missing.extend(differences::losses(config, postgres, accepted, beware).await);
             }
             streams
         }

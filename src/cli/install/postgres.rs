@@ -275,9 +275,15 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
         Ok(Some(_)) => {
             plan.announced
                 .push("restart PostgreSQL once, as the primary; that ends all sessions".into());
-            let losses =
-                async || differences::losses(&node.config, &postgres, &node.accepted).await;
-            plan.obstacles.extend(node.act(losses)?);
+            let (losses, later) = node.act(async || {
+                let mut later = vec![];
+                (
+                    differences::losses(&node.config, &postgres, &node.accepted, &mut later).await,
+                    later,
+                )
+            })?;
+            plan.obstacles.extend(losses);
+            plan.remaining.extend(later);
         }
     }
     Ok(())

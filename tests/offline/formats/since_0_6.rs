@@ -1,4 +1,4 @@
-//! What 0.6.0, 0.12.0 and 0.13.0 stored and printed, after a revision, a change of settings, a job and a switchover.
+//! What 0.6.0, 0.12.0, 0.13.0 and 0.16.2 stored and printed, after a revision, a change of settings, a job and a switchover.
 
 use quorate::control::Saved;
 use quorate::model::revision::Revision;
@@ -7,8 +7,9 @@ use quorate::model::seal::Seal;
 
 use super::*;
 
-fn samples() -> [tempfile::TempDir; 3] {
-    ["tests/formats/e70c99ba", "tests/formats/ded384fd", "tests/formats/2f1a715b"].map(unpacked)
+fn samples() -> [tempfile::TempDir; 4] {
+    ["e70c99ba", "ded384fd", "2f1a715b", "b702ae28"]
+        .map(|commit| unpacked(&format!("tests/formats/{commit}")))
 }
 
 #[test]
@@ -67,9 +68,23 @@ fn exports_keep_their_seals_and_the_status_its_keys() {
 }
 
 #[test]
+fn an_export_is_verified_only_against_an_authority() {
+    let files = unpacked("tests/formats/b702ae28");
+    let verify = |more: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["audit", "verify", "--file"]).args(more).current_dir(files.path());
+        command.env_clear().env("HOME", files.path()).output().unwrap().status.code().unwrap()
+    };
+    assert_eq!(verify(&["sealed.jsonl", "--ca", "ca.pem"]), 0);
+    assert_eq!(verify(&["sealed.jsonl"]), 5);
+    assert_eq!(verify(&["audit.jsonl", "--ca", "ca.pem"]), 5, "it has no seal");
+}
+
+#[test]
 fn an_incidents_recording_replays() {
-    let files = unpacked("tests/formats/2f1a715b");
-    quorate(files.path(), &["replay", "plane/state/incidents/inc-1.journal"]);
+    for files in ["tests/formats/2f1a715b", "tests/formats/b702ae28"].map(unpacked) {
+        quorate(files.path(), &["replay", "plane/state/incidents/inc-1.journal"]);
+    }
 }
 
 /// A flag that has become a hidden alias is no longer in the help, so it is tried.
@@ -116,5 +131,5 @@ fn a_message_is_text_in_a_pipe_unless_json_is_requested() {
     let files = samples().into_iter().next().unwrap();
     let line = ["audit", "verify", "--chain-only", "--file", "audit.jsonl", "--output", "json"];
     let json: Value = serde_json::from_str(&quorate(files.path(), &line)).unwrap();
-    assert_eq!(json["message"], quorate(files.path(), &line[..4]).trim_end());
+    assert_eq!(json["message"], quorate(files.path(), &line[..5]).trim_end());
 }

@@ -338,6 +338,30 @@ fn a_clean_step_down_triggers_an_immediate_automatic_failover() {
     assert!((3..=5).contains(&world.orders().len()), "{:?}", world.orders());
 }
 
+#[test]
+fn a_proof_outlasts_a_late_step_and_a_restart_of_the_winners_agent() {
+    let mut world = World::steady(Strategy::Automatic);
+    fail(&mut world);
+    let proof = crate::model::loss::LossAccount::None {
+        proof: "the grants".into(),
+        by: vec![],
+        excluded: vec![],
+    };
+    let mut winner = stepped_down("n2");
+    winner.vote.epoch = Epoch(3);
+    winner.holding = report("n1").holding.map(|lease| HoldingFacts { epoch: Epoch(3), ..lease });
+    let mut first = armed(winner.clone(), &world, ArmedStage::Done);
+    let facts = first.armed.as_mut().unwrap();
+    (facts.epoch, facts.loss) = (Some(Epoch(3)), Some(proof.clone()));
+    world.receive(first);
+    while world.engine.snapshot().run.is_some() {
+        world.receive(winner.clone());
+        world.pass(500);
+    }
+    let run = world.engine.view().run.clone().unwrap();
+    assert_eq!((run.outcome == Some(Outcome::Verified), run.rpo), (false, Some(proof)));
+}
+
 /// A plan must not keep showing "none (proved)" with one voter of three left, and an unreachable
 /// node must not keep its last lag.
 #[test]

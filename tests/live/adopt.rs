@@ -150,8 +150,8 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     comes_true("node-1 has all rows", 30, || cluster.count("node-1", "mine") == 600);
 }
 
-/// The preflight check reports what a restart by the agent would lose: command-line settings,
-/// environment variables and the rows of unlogged tables.
+/// The preflight check reports what a restart by the agent would lose: command-line settings and
+/// environment variables. It also names the unlogged tables.
 #[test]
 fn preflight_reports_what_a_restart_by_the_agent_would_lose() {
     let mut cluster = plain();
@@ -189,7 +189,28 @@ fn preflight_reports_what_a_restart_by_the_agent_would_lose() {
     let lines = output.lines().filter(|line| line.contains("on the server's command line, but"));
     let named: Vec<&str> = lines.filter_map(|line| line.split(' ').nth(1)).collect();
     assert_eq!(named, ["archive_mode", "hba_file", "wal_level"], "{output}");
-    assert!(output.contains("every role change: public.cache in postgres (8"), "{output}");
+    assert!(output.contains("public.cache"), "{output}");
+}
+
+#[test]
+fn an_adoption_that_would_lose_something_is_refused_until_that_is_accepted() {
+    let mut cluster = plain();
+    let bloom = "CREATE EXTENSION bloom; CREATE UNLOGGED TABLE cache AS SELECT 1 AS n; \
+        CREATE INDEX ON cache USING bloom (n)";
+    cluster.ok("node-1", bloom);
+    cluster.ok("node-1", "ALTER SYSTEM SET synchronous_standby_names = 'ANY 2 (*)'");
+    cluster.ok("node-1", "SELECT pg_reload_conf()");
+    NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
+    let both = ["--begin", "node-1", "--accept-loss", "unlogged-tables,synchronous-standbys"];
+    comes_true("nothing else is missing", 30, || cluster.adopt("node-1", &both[2..]).1 == Some(0));
+    let (output, code) = cluster.adopt("node-1", &both[..2]);
+    assert_eq!(code, Some(3), "{output}");
+    for kind in both[3].split(',') {
+        assert!(output.contains(&format!("--accept-loss {kind}")), "{output}");
+    }
+    assert_eq!(cluster.adopt("node-1", &both).1, Some(0));
+    cluster.steady();
+    assert_eq!(cluster.count("node-1", "cache"), 0);
 }
 
 /// With `--at-next-stop`, the command stops nothing; the operator chooses when to stop the server.
@@ -245,6 +266,7 @@ fn a_single_server_is_adopted_and_cloned() {
         cluster.postgres("pg_ctl", &["-D", &data.display().to_string(), "-m", "fast", "stop"]);
         std::fs::remove_dir_all(data).unwrap();
     }
+    let unlogged = cluster.fill_unlogged("node-1", "pg_default");
     for node in NODES {
         cluster.lab().start_agent(node).unwrap();
     }
@@ -252,6 +274,7 @@ fn a_single_server_is_adopted_and_cloned() {
     let (output, code) = cluster.adopt("node-1", &["--begin", "node-1"]);
     assert_eq!(code, Some(0), "{output}");
     assert_eq!(cluster.steady().primary.unwrap().as_str(), "node-1");
+    assert_eq!(cluster.check_unlogged("node-1"), unlogged);
     for node in NODES {
         assert_eq!(cluster.count(node, "mine"), 500, "{node}");
     }

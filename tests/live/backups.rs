@@ -265,3 +265,18 @@ fn a_restore_that_stops_at_a_damaged_segment_replaces_nothing() {
     assert!(code == 5 && printed.contains("damaged or could not be read"), "{printed}");
     cluster.until_sql(&primary, "SELECT count(*) FROM orders", "4");
 }
+
+#[test]
+fn each_repository_of_the_configuration_gets_the_backup() {
+    let cluster = with_backups();
+    let second = cluster.directory.path().join("lab/archive/second");
+    cluster.edit_file(
+        "pgbackrest.conf",
+        "start-fast",
+        &format!("repo2-path={}\nstart-fast", second.display()),
+    );
+    comes_true("a backup", 90, || cluster.quorate(&["backup", "run", "--type", "full"]).0 == 0);
+    for repository in [second.with_file_name("repo"), second] {
+        assert!(repository.join("backup/lab/latest").exists(), "{}", repository.display());
+    }
+}

@@ -1,4 +1,4 @@
-//! `pg_recvlogical` across role changes, in a cluster that keeps its logical slots.
+//! `pg_recvlogical` across role changes, with the default configuration.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
@@ -6,15 +6,12 @@ use std::process::{Command, Stdio};
 use quorate::lab::{Options, What};
 use quorate::model::words::{PartName, joined};
 
-use crate::harness::{Cluster, Killed, NODES, comes_true, quick};
+use crate::harness::{Cluster, Killed, comes_true, quick};
 use crate::slots::programs_that_carry;
 
 /// A cluster with the slot `feed`, and its consumer, which reconnects to whichever node is primary.
 fn start(options: Options) -> (Cluster, Killed) {
-    let mut cluster = Cluster::start(Options { agents: false, plane: false, ..options });
-    cluster.edit_file("cluster.yaml", "lease_ms", "logical_slots: required\nlease_ms");
-    cluster.lab().start_plane().unwrap();
-    NODES.iter().for_each(|node| cluster.lab().start_agent(node).unwrap());
+    let mut cluster = Cluster::start(options);
     // The later clone may not have joined the synchronous set yet.
     comes_true("the restart is accepted", 90, || {
         let (code, output, error) = cluster.quorate(&[
@@ -121,4 +118,31 @@ fn a_failover_slot_survives_a_failover_and_another_is_named() {
     assert_eq!(cluster.slots_after(&first), "lost: plain, kept: feed");
     crate::harness::nothing_lost(&load.end(&cluster));
     cluster.consumer_has_every_row();
+
+    let has_finding = || cluster.runs(&["status"]).contains("slot_left_behind");
+    assert!(has_finding());
+    cluster.runs(&["reset-limits", "--reason", "its consumer has started over"]);
+    comes_true("the finding ends", 30, || !has_finding());
+}
+
+#[test]
+fn the_only_standby_is_not_restarted_for_a_copy_and_the_switchover_is_refused() {
+    let options = Options { layout: Some("1+1+w".parse().unwrap()), ..quick() };
+    let mut cluster = Cluster::start(options);
+    let (primary, standby) = ("node-1", "node-2");
+    for node in [primary, standby] {
+        cluster.append(node, "data/postgresql.conf", "wal_level = logical");
+        cluster.lab().kill(node, What::Host).unwrap();
+    }
+    [primary, standby].iter().for_each(|node| cluster.lab().heal(node).unwrap());
+    cluster.until_sql(primary, "SHOW wal_level", "logical");
+    cluster.steady_at(primary);
+    let server = cluster.server(standby);
+    cluster.ok(primary, "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')::text");
+    cluster.until("the finding", 60, |view| view.why.contains("commits would wait"));
+    let (code, _, error) = cluster.quorate(&["switchover", "--confirm", primary]);
+    assert!(code == 3 && error.contains("--accept-loss logical-slots"), "{error}");
+    assert_eq!(cluster.server(standby), server);
+    cluster.runs(&["switchover", "--confirm", primary, "--accept-loss", "logical-slots"]);
+    assert_eq!(cluster.slots_after(primary), "lost: feed");
 }

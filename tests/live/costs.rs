@@ -4,13 +4,15 @@ use std::process::{Command, Stdio};
 
 use crate::harness::{Cluster, quick};
 
+const ACCEPT: &str = "--accept-loss=unlogged-tables";
+
 #[test]
 fn a_plan_names_an_index_build_and_unlogged_rows_and_the_audit_log_has_no_query() {
     let mut cluster = Cluster::start(quick());
     cluster.steady_at("node-1");
     let warnings = |cluster: &Cluster| {
         let plan: serde_json::Value =
-            serde_json::from_str(&cluster.runs(&["plan", "--to=node-2"])).unwrap();
+            serde_json::from_str(&cluster.runs(&["plan", "--to=node-2", ACCEPT])).unwrap();
         plan["warnings"].to_string()
     };
     cluster.ok("node-1", "CREATE UNLOGGED TABLE empty (n int)");
@@ -29,6 +31,12 @@ fn a_plan_names_an_index_build_and_unlogged_rows_and_the_audit_log_has_no_query(
     let mut build =
         psql.args(["-c", "CREATE INDEX CONCURRENTLY ON orders (secret(n))"]).spawn().unwrap();
     cluster.until_sql("node-1", "SELECT count(*) FROM pg_stat_progress_create_index", "1");
+    // Rows that are newer than the last report abort the plan before it stops the primary.
+    for codes in [&[3, 5][..], &[3]] {
+        let (code, output, error) = cluster.quorate(&["switchover", "--confirm=node-1"]);
+        let text = output + &error;
+        assert!(codes.contains(&code) && text.contains("--accept-loss unlogged-tables"), "{text}");
+    }
     let named = warnings(&cluster);
     assert!(
         named.contains("node-1 cancels an index build") && named.contains("app in postgres"),
@@ -36,7 +44,7 @@ fn a_plan_names_an_index_build_and_unlogged_rows_and_the_audit_log_has_no_query(
     );
     assert!(named.contains("carts in postgres (1.") && !named.contains("public.empty"), "{named}");
 
-    cluster.switch_over(&["--to=node-2"]);
+    cluster.switch_over(&["--to=node-2", ACCEPT]);
     assert!(!build.wait().unwrap().success());
     let lost =
         "SELECT count(*) || ' ' || (SELECT count(*) FROM carts) FROM pg_index WHERE NOT indisvalid";

@@ -59,6 +59,7 @@ fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
         assert!(cluster.runs(&["audit", "verify"]).contains("restored from a backup"));
         let file = format!("{file}-later");
         cluster.runs(&["audit", "export", "--file", &file, "--kind", "drill"]);
-        assert!(cluster.runs(&["audit", "verify", "--file", &file]).contains("INCOMPLETE"));
+        let verified = cluster.runs(&["audit", "verify", "--file", &file]);
+        assert!(verified.contains("INCOMPLETE") && verified.contains("sealed by"), "{verified}");
     }
 }

@@ -104,6 +104,7 @@ fn a_mounted_data_directory_with_separate_wal_is_rebuilt_in_place() {
     // A deeper mount point would be emptied when its parent directory is removed.
     let attic = data.join("attic/nightly");
     run_as_user("mkdir", &["-p", attic.join("backup").to_str().unwrap()]);
+    run_as_user("touch", &[data.join("attic/2019.dump").to_str().unwrap()]);
     let nightly = Mounted::at(&attic);
     let place = data.parent().unwrap();
     run("chown", &["root", place.to_str().unwrap()]);
@@ -129,6 +130,7 @@ fn a_mounted_data_directory_with_separate_wal_is_rebuilt_in_place() {
     for leftover in ["quorate.cloning", "quorate.old"] {
         assert!(!data.join(leftover).exists() && !wal.join(leftover).exists(), "{leftover}");
     }
+    assert!(cluster.runs(&["audit"]).contains("would have deleted attic/2019.dump"));
     nothing_lost(&cluster.once(quorate::lab::measure::Event::Kill));
     cluster.steady();
 }

@@ -94,6 +94,7 @@ fn upgrades_alone(from: u32, to: u32) {
     let fill = ["pgbench", "-U", "app", "-iq", "-s", &scale, "--tablespace=fast", "postgres"];
     cluster.client_program(from, "node-1", &fill);
     cluster.ok("node-1", "ALTER SYSTEM SET work_mem = '9MB'");
+    let unlogged = cluster.fill_unlogged("node-1", "fast");
     cluster.steady_at("node-1");
 
     let load = cluster.load();
@@ -107,12 +108,13 @@ fn upgrades_alone(from: u32, to: u32) {
     let kept = "SELECT concat_ws(' ', h -> 'a', current_setting('work_mem'), current_setting('data_checksums'), \
         (SELECT count(*) FROM pg_stats WHERE tablename IN ('pgbench_accounts', 'Parts'))) FROM tags";
     assert_eq!(cluster.sql_as("node-1", "app", &[kept]).unwrap(), "1 9MB on 5");
+    assert_eq!(cluster.check_unlogged("node-1"), unlogged);
     assert_eq!(NODES.map(|node| cluster.old_data(node).is_some()), [false, true, true]);
     assert!(cluster.upgrade_on_host("node-2", "finish").contains(&format!("/PG_{from}_")));
     assert_eq!(cluster.old_data("node-2"), None);
     let check = ["pg_amcheck", "--install-missing", "--heapallindexed", "postgres"];
     cluster.client_program(to, "node-1", &check);
-    let primary = cluster.switch_over(&[]).primary.unwrap();
+    let primary = cluster.switch_over(&["--accept-loss=unlogged-tables"]).primary.unwrap();
     assert_ne!(primary.as_str(), "node-1");
     cluster.client_program(to, primary.as_str(), &check);
 }

@@ -221,3 +221,27 @@ fn a_copy_that_never_becomes_consistent_is_cloned() {
     });
     cluster.steady();
 }
+
+#[test]
+fn a_primary_that_crashed_before_its_first_checkpoint_misses_only_what_diverged() {
+    let mut cluster = Cluster::start(quick());
+    let first = cluster.primary();
+    // The checkpoint after a promotion writes these pages slowly.
+    cluster.ok(
+        &first,
+        "CREATE TABLE t (n int); CREATE TABLE dirt AS SELECT generate_series(1, 500000)",
+    );
+    let second = cluster.switch_over(&[]).primary.unwrap().to_string();
+    cluster.runs(&["reset-limits", "--reason", "test"]);
+    cluster.sql(&second, &["INSERT INTO t VALUES (1)"; 200]).unwrap();
+    let timelines = "SELECT timeline_id < ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int \
+        FROM pg_control_checkpoint()";
+    assert_eq!(cluster.ok(&second, timelines), ["t"], "it has a checkpoint already");
+    cluster.lab().kill(&second, What::Postgres).unwrap();
+    let view = cluster.until("the rejoin", 120, |view| {
+        quorate::lab::measure::is_calm(view) && view.primary != Some(second.as_str().into())
+    });
+    let found = view.nodes.iter().flat_map(|node| &node.report).flat_map(|own| &own.resource.found);
+    let missing: u64 = found.filter_map(|found| Some(found.diverged.as_ref()?.commits)).sum();
+    assert!(missing < 20, "{missing} commits are called missing");
+}

@@ -13,6 +13,7 @@ fn a_cluster_is_given_back_and_its_servers_go_on() {
     let mut cluster = Cluster::start(quick());
     let primary = cluster.primary();
     cluster.ok(&primary, "create table mine as select generate_series(1, 100) i");
+    let unlogged = cluster.fill_unlogged(&primary, "pg_default");
     let mut standbys: Vec<String> = ["node-1", "node-2", "node-3"]
         .map(String::from)
         .into_iter()
@@ -73,4 +74,5 @@ fn a_cluster_is_given_back_and_its_servers_go_on() {
     for node in [&first, &last] {
         cluster.client_sees("replication", 20, || cluster.count(node, "mine") == rows + 1);
     }
+    assert_eq!(cluster.check_unlogged(&primary), unlogged);
 }

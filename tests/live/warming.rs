@@ -49,6 +49,8 @@ fn a_successor_has_the_primarys_hot_data_after_a_switchover_and_before_a_failove
     let create = ["SET allow_in_place_tablespaces = on", "CREATE TABLESPACE fast LOCATION ''"];
     cluster.sql("node-1", &create).unwrap();
     cluster.ok("node-1", SCHEMA);
+    cluster.edit_file("policy.yaml", "strategy:", "unlogged_tables: disposable\nstrategy:");
+    cluster.runs(&["reload", "--reason", "the carts may be emptied"]);
     let load = cluster.load();
 
     let file = cool(&mut cluster, "node-1", "node-2");

@@ -59,3 +59,31 @@ fn translation<'a>(catalog: &'a [u8], message: &str) -> Option<&'a str> {
     let index = originals.position(|original| original == message.as_bytes())?;
     str::from_utf8(text(translations, index)?).ok().filter(|text| !text.is_empty())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_found_in_each_language_and_encoding() {
+        let (original, russian) =
+            (ENGLISH[0], "отмена ожидания синхронной репликации по запросу пользователя");
+        // The header, one entry in each table, and the two texts.
+        let numbers =
+            [0x9504_12de, 0, 1, 20, 28, original.len(), 36, russian.len(), 36 + original.len()];
+        let mut catalog = Vec::from_iter(
+            numbers.into_iter().flat_map(|n| u32::try_from(n).unwrap().to_ne_bytes()),
+        );
+        catalog.extend([original, russian].concat().bytes());
+        let locales = tempfile::tempdir().unwrap();
+        for (language, catalog) in [("ru", &catalog[..]), ("damaged", &catalog[..30])] {
+            let directory = locales.path().join(language).join("LC_MESSAGES");
+            std::fs::create_dir_all(&directory).unwrap();
+            std::fs::write(directory.join("postgres-15.mo"), catalog).unwrap();
+        }
+        let messages = CancelMessages::read(locales.path(), 15, &["UTF8".into(), "WIN1251".into()]);
+        let recoded = encoding_rs::WINDOWS_1251.encode(russian).0;
+        let logs = [original.as_bytes(), russian.as_bytes(), &recoded, b"WARNING:  another one"];
+        assert_eq!(logs.map(|log| messages.count(log)), [1, 1, 1, 0]);
+    }
+}

@@ -209,8 +209,7 @@ impl Import {
                         |(slot, _)| {
                             format!(
                                 "the permanent slot {slot} follows a role change only if it is \
-                                 logical and you set logical_slots: keep in cluster.yaml; \
-                                 otherwise drop its copies on the standbys"
+                                 logical; otherwise drop its copies on the standbys"
                             )
                         },
                     ));

@@ -9,9 +9,9 @@ steps:
   - id: impact
     title: Read what will break
     task: >-
-      Unlogged tables are emptied. patronictl, callbacks and tools that read Patroni's leader key
-      (vip-manager, confd) stop working. Run `quorate adopt` on every host: it
-      names those tables. Fix all that it lists as missing, except that Patroni is running.
+      patronictl, callbacks and tools that read Patroni's leader key
+      (vip-manager, confd) stop working. Run `quorate adopt` on every host,
+      and fix all that it lists as missing, except that Patroni is running.
   - id: agents
     title: Check that every agent has found its server
     check:

@@ -111,7 +111,8 @@ fn find(data_dir: &Path, config_file: Option<&Path>, rebuild: Rebuild) -> Vec<Pa
         .flat_map(|link| entries(&real(&link)))
         .filter_map(|(name, path)| is_known_on_a_volume(&name).then_some(path))
         .collect();
-    skipped.extend(log);
+    let logs = log.iter().filter(|log| *log != data_dir).flat_map(|log| entries(log));
+    skipped.extend(logs.map(|(_, path)| path).filter(|path| path.is_file()));
     let found = walk(roots.map(|(_, path)| path).collect(), &skipped);
     let relative = found.iter().filter_map(|path| path.strip_prefix(data_dir).ok());
     relative.filter(|path| !own.contains(*path)).map(Path::to_owned).collect()

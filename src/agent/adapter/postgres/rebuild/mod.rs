@@ -127,7 +127,8 @@ impl Driver {
         diverged_wal::save(&self.setup, &mut self.report, history, control)?;
         let is_own_wal = !self.data.fingerprints.unknown && self.data.is_known_wal(&self.setup);
         let local = Comparison { is_own_wal, ..self.data.compared_with(&self.report, history) };
-        let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir);
+        let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir)
+            || !owners_files::allow_a_rewind(&self.setup).await?;
         if local.rejoin(control, has_own_files) == Rejoin::Replace {
             // Otherwise the cluster has that timeline up to the switch point, and the rest is saved.
             if !local.is_related() {

@@ -1,5 +1,6 @@
 //! Moves the owner's files out of the data directory before a rewind or a clone deletes them. They go beside
-//! the diverged WAL, and are never removed from there.
+//! the diverged WAL, and are never removed from there. If they cannot be copied there, they stay on their volume, in
+//! a hidden directory that only a clone leaves alone.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
@@ -7,41 +8,47 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
-use super::clone::{SERVERS, is_mount_point};
+use super::clone::{NEXT, OLD, SERVERS, is_mount_point};
 use super::{configuration, diverged_wal};
+use crate::agent::adapter::postgres::backup::marker::{ASIDE, inside};
 use crate::agent::adapter::postgres::monitor::server_log;
 use crate::agent::adapter::postgres::report::Report;
-use crate::agent::adapter::postgres::{Done, Failed, Setup, files};
+use crate::agent::adapter::postgres::{Done, Failed, Setup, failed, files};
 use crate::config::real;
 use crate::model::text::visible;
 use crate::model::words::joined;
 use crate::os;
 use crate::os::mounts::is_left_alone;
 
-/// The other names that PostgreSQL and its programs use in the data directory.
-const NAMES: [&str; 9] = [
+/// The other names that PostgreSQL, its programs and the agent use in the data directory.
+const NAMES: [&str; 24] = [
     "PG_VERSION",
-    "pg_wal",
-    "pg_stat_tmp",
-    "current_logfiles",
-    "backup_manifest",
-    "standby.signal",
-    "recovery.signal",
-    "promote",
-    "logrotate",
-];
-/// How their other names begin, and those of the agent.
-const PREFIXES: [&str; 9] = [
-    "postmaster.",
+    "autoprewarm.blocks",
+    "autoprewarm.blocks.tmp",
     "backup_label",
+    "backup_label.old",
+    "backup_manifest",
+    "current_logfiles",
+    "logrotate",
+    "pg_stat_tmp",
+    "pg_wal",
+    "postmaster.opts",
+    "postmaster.pid",
+    "promote",
+    "recovery.signal",
+    "standby.signal",
     "tablespace_map",
-    "autoprewarm.",
-    "pgsql_tmp",
-    ".s.PGSQL.",
-    "quorate.",
-    "quorate-",
-    ".quorate",
+    "tablespace_map.old",
+    "quorate.conf",
+    "quorate.next",
+    "quorate.stray",
+    "quorate-recovery.conf",
+    "quorate-recovery.hba",
+    "RECOVERYHISTORY",
+    "RECOVERYXLOG",
 ];
+/// The endings, other than numbers, of the files below PostgreSQL's own directories.
+const EXTENSIONS: [&str; 6] = ["init", "map", "snap", "spill", "stat", "tmp"];
 /// The name of a directory begins with this until the rebuild has ended.
 const PENDING: &str = "pending-";
 /// How many files a record names.
@@ -57,11 +64,40 @@ pub(crate) enum Rebuild {
     Clone,
 }
 
+/// Whether the name is no owner's, in the data directory or on another volume.
+fn is_reserved(name: &str) -> bool {
+    NAMES.iter().chain(&[NEXT, OLD, ASIDE, "lost+found"]).any(|known| name == *known)
+        || ["pgsql_tmp", ".s.PGSQL."].iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// Whether PostgreSQL or the agent has this name for an entry of a WAL directory or a tablespace's.
 pub(super) fn is_known_on_a_volume(name: &str) -> bool {
+    let is_version = |rest: &str| rest.bytes().all(|byte| byte.is_ascii_digit() || byte == b'_');
     files::is_of_the_log(name)
-        || name == "lost+found"
-        || ["PG_", "RECOVERY"].iter().chain(&PREFIXES).any(|prefix| name.starts_with(prefix))
+        || is_reserved(name)
+        || name.strip_prefix("PG_").is_some_and(is_version)
+}
+
+/// The files below one of PostgreSQL's directories whose ending shows that they are not the server's.
+fn strays(directory: &Path) -> Vec<PathBuf> {
+    let is_foreign = |end: &str| end.contains(char::is_alphabetic) && !EXTENSIONS.contains(&end);
+    let mut found = vec![];
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        if is_reserved(&name) {
+            continue;
+        } else if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            found.extend(strays(&entry.path()));
+        } else if name.rsplit_once('.').is_some_and(|(_, end)| is_foreign(end)) {
+            found.push(entry.path());
+        }
+    }
+    found
+}
+
+fn is_readable(path: &Path) -> bool {
+    rustix::fs::access(path, rustix::fs::Access::READ_OK) != Err(rustix::io::Errno::ACCESS)
 }
 
 fn entries(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
@@ -93,9 +129,8 @@ fn find(data_dir: &Path, config_file: Option<&Path>, rebuild: Rebuild) -> Vec<Pa
     let log = server_log::collected(data_dir).and_then(|file| Some(real(file.parent()?)));
     let data_dir = &real(data_dir);
     let is_known = |name: &str| {
-        SERVERS.iter().chain(&NAMES).any(|known| name == *known)
-            || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-            || name == "lost+found"
+        SERVERS.contains(&name)
+            || is_reserved(name)
             || rebuild == Rebuild::Clone && is_left_alone(name)
     };
     let is_database = |name: &str| name.parse::<u32>().is_ok() || name.starts_with("pgsql_tmp");
@@ -113,9 +148,27 @@ fn find(data_dir: &Path, config_file: Option<&Path>, rebuild: Rebuild) -> Vec<Pa
         .collect();
     let logs = log.iter().filter(|log| *log != data_dir).flat_map(|log| entries(log));
     skipped.extend(logs.map(|(_, path)| path).filter(|path| path.is_file()));
-    let found = walk(roots.map(|(_, path)| path).collect(), &skipped);
+    let spaces = entries(&data_dir.join("pg_tblspc")).flat_map(|(_, link)| entries(&link));
+    let spaces = spaces.filter(|(name, _)| is_known_on_a_volume(name) && !is_reserved(name));
+    let servers =
+        SERVERS.iter().map(|name| data_dir.join(name)).chain(spaces.map(|(_, path)| path));
+    let roots = roots.map(|(_, path)| path).chain(servers.flat_map(|directory| strays(&directory)));
+    let mut found = walk(roots.collect(), &skipped);
+    found.dedup();
     let relative = found.iter().filter_map(|path| path.strip_prefix(data_dir).ok());
-    relative.filter(|path| !own.contains(*path)).map(Path::to_owned).collect()
+    let is_kept = |path: &Path| own.contains(path) && is_readable(&data_dir.join(path));
+    relative.filter(|path| !is_kept(path)).map(Path::to_owned).collect()
+}
+
+/// Whether a rewind could save the owner's files outside the data directory.
+pub(super) async fn allow_a_rewind(setup: &Setup) -> Result<bool, Failed> {
+    let setup = setup.clone();
+    let check = move || {
+        let (data_dir, main) = (&setup.config.data_dir, setup.config.current_config_file());
+        let paths = find(data_dir, main.as_deref(), Rebuild::Rewind);
+        paths.is_empty() || directory_for(&setup, data_dir, &paths).is_some()
+    };
+    Ok(tokio::task::spawn_blocking(check).await?)
 }
 
 /// Moves the owner's files out of the stopped server's data directory.
@@ -124,7 +177,7 @@ fn find(data_dir: &Path, config_file: Option<&Path>, rebuild: Rebuild) -> Vec<Pa
 /// If one cannot be saved. The caller must then not delete anything.
 pub(crate) async fn save(setup: &Setup, rebuild: Rebuild) -> Done {
     let data_dir = &setup.config.data_dir;
-    move_aside(setup, data_dir, {
+    move_aside(setup, data_dir, rebuild, {
         let (data_dir, main) = (data_dir.clone(), setup.config.current_config_file());
         move || find(&data_dir, main.as_deref(), rebuild)
     })
@@ -136,12 +189,13 @@ pub(super) async fn save_wal(setup: &Setup, directory: &Path) -> Done {
     let names =
         entries(directory).filter(|(name, path)| files::is_of_the_log(name) && path.is_file());
     let names = Vec::from_iter(names.map(|(name, _)| name.into()));
-    move_aside(setup, directory, || names).await
+    move_aside(setup, directory, Rebuild::Clone, || names).await
 }
 
 async fn move_aside(
     setup: &Setup,
     from: &Path,
+    rebuild: Rebuild,
     paths: impl FnOnce() -> Vec<PathBuf> + Send + 'static,
 ) -> Done {
     let (setup, from) = (setup.clone(), from.to_owned());
@@ -151,9 +205,12 @@ async fn move_aside(
         if paths.is_empty() {
             return Ok(());
         }
-        let bytes = paths.iter().filter_map(|path| from.join(path).symlink_metadata().ok());
-        let into = directory_for(&setup, &from, bytes.map(|found| found.len()).sum())?;
-        let into = into.join(format!("{PENDING}{}", os::wall().rfc3339().replace(':', "")));
+        let name = format!("{PENDING}{}", os::wall().rfc3339().replace(':', ""));
+        let into = match directory_for(&setup, &from, &paths) {
+            Some(directory) => directory.join(name),
+            None if rebuild == Rebuild::Clone => inside(&from, &name),
+            None => return failed("the owner's files cannot leave the data directory"),
+        };
         tracing::warn!(
             "moving {} files from {} to {}",
             paths.len(),
@@ -171,27 +228,22 @@ async fn move_aside(
         }
         Ok(os::sys::sync_file_system(&fs::File::open(into)?)?)
     };
-    tokio::task::spawn_blocking(work).await.map_err(|error| Failed(error.to_string()))?
+    tokio::task::spawn_blocking(work).await?
 }
 
-/// Prefers a directory on the same volume, where a file of any size needs no space.
-fn directory_for(setup: &Setup, from: &Path, bytes: u64) -> Result<PathBuf, Failed> {
+/// Where the files can go outside `from`. Prefers the same volume, where they need no space and no permission.
+fn directory_for(setup: &Setup, from: &Path, paths: &[PathBuf]) -> Option<PathBuf> {
     let is_usable = |directory: &PathBuf| {
         os::mounts::of(directory) == os::mounts::of(from) && fs::create_dir_all(directory).is_ok()
     };
     let places = diverged_wal::directories(&setup.state_dir, &setup.config.data_dir);
-    match places.into_iter().find(is_usable) {
-        Some(directory) => Ok(directory),
-        None => diverged_wal::directory_for(setup, bytes).map_err(|_| {
-            Failed(format!(
-                "{} has {} MiB of files that a rebuild would delete, and {} has no space for them. Move \
-                 them elsewhere, or free disk space",
-                from.display(),
-                bytes >> 20,
-                setup.state_dir.display()
-            ))
-        }),
-    }
+    places.into_iter().find(is_usable).or_else(|| {
+        let size = |path: PathBuf| {
+            Some(path.symlink_metadata().ok().filter(|_| is_readable(&path))?.len())
+        };
+        let bytes = paths.iter().map(|path| size(from.join(path))).sum::<Option<u64>>()?;
+        diverged_wal::directory_for(setup, bytes).ok()
+    })
 }
 
 fn move_file(from: &Path, to: &Path) -> io::Result<()> {
@@ -219,8 +271,9 @@ fn move_file(from: &Path, to: &Path) -> io::Result<()> {
 pub(crate) fn record(setup: &Setup, report: &mut Report) -> io::Result<()> {
     let data_dir = &setup.config.data_dir;
     let places = diverged_wal::directories(&setup.state_dir, data_dir);
-    for (name, pending) in places.iter().flat_map(|place| entries(place)) {
-        let Some(time) = name.strip_prefix(PENDING) else { continue };
+    let hidden = ["", "pg_wal"].map(|volume| data_dir.join(volume).join(ASIDE));
+    for (name, pending) in places.iter().chain(&hidden).flat_map(|place| entries(place)) {
+        let Some((prefix, time)) = name.split_once(PENDING) else { continue };
         let mut kept = vec![];
         for saved in walk(vec![pending.clone()], &BTreeSet::new()) {
             let path = saved.strip_prefix(&pending).unwrap_or(&saved);
@@ -236,7 +289,7 @@ pub(crate) fn record(setup: &Setup, report: &mut Report) -> io::Result<()> {
             fs::remove_dir_all(&pending)?;
             continue;
         }
-        let directory = pending.with_file_name(format!("files-{time}"));
+        let directory = pending.with_file_name(format!("{prefix}files-{time}"));
         fs::rename(&pending, &directory)?;
         let more = kept.len().saturating_sub(NAMED_MAX);
         kept.truncate(NAMED_MAX);
@@ -272,12 +325,27 @@ mod tests {
     fn only_files_of_the_owner_are_moved() {
         let root = tempfile::tempdir().unwrap();
         let data_dir = root.path();
-        let owners =
-            ["backups/2019.sql", "base/old.tar", "fast/dump", "pg_dump.out", "pg_wal/notes.txt"];
+        let owners = [
+            "backups/2019.sql",
+            "base/5/dump.sql",
+            "base/old.tar",
+            "fast/dump",
+            "global/roles.sql",
+            "log/archive/2019.gz",
+            "pg_dump.out",
+            "pg_tblspc/1/PG_15_1/5/x.csv",
+            "pg_wal/PG_dump.sql",
+            "postmaster.log",
+            "quorate-before-upgrade.dump",
+        ];
+        fs::create_dir_all(data_dir.join("pg_tblspc")).unwrap();
+        fs::create_dir(data_dir.join("fast")).unwrap();
+        symlink(data_dir.join("fast"), data_dir.join("pg_tblspc/1")).unwrap();
         write(data_dir, &owners, "");
         let others = [
             "PG_VERSION",
-            "base/5/1259",
+            "base/5/1259.1",
+            "base/5/pg_filenode.map",
             "fast/PG_15_1/5/16384",
             "log/a.log",
             "pg_hba.conf",
@@ -289,8 +357,6 @@ mod tests {
         ];
         write(data_dir, &others, "");
         write(data_dir, &["current_logfiles"], "stderr log/a.log\n");
-        fs::create_dir(data_dir.join("pg_tblspc")).unwrap();
-        symlink(data_dir.join("fast"), data_dir.join("pg_tblspc/1")).unwrap();
         assert_eq!(find(data_dir, None, Rebuild::Clone), owners.map(PathBuf::from));
         assert_eq!(find(data_dir, None, Rebuild::Rewind)[0], Path::new(".pgpass"));
     }

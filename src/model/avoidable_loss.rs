@@ -113,14 +113,14 @@ impl AvoidableLoss {
     pub(crate) fn refusal(&self) -> String {
         const DISPOSABLE: &str = "set unlogged_tables: disposable in policy.yaml";
         let fix = match self {
-            Self::Unlogged(_) => format!("run ALTER TABLE ... SET LOGGED, {DISPOSABLE}"),
+            Self::Unlogged(_) => format!("make them logged, truncate them, {DISPOSABLE}"),
             Self::UnloggedAtRestart(_) => {
-                format!("drop that relation or make it logged, {DISPOSABLE}")
+                format!("drop that relation, make it logged, {DISPOSABLE}")
             }
             Self::Slots { .. } => "try again once it has a copy, drop the slot".into(),
             Self::Keys { node, .. } => format!("raise maxmemory on {node}"),
         };
-        format!("{self}. Hint: {fix}, or accept the loss once with {}", self.kind().option())
+        format!("{self}. Hint: either {fix}, or accept the loss once with {}", self.kind().option())
     }
 }
 

@@ -116,6 +116,28 @@ fn relations_of_several_segments_are_whole_after_a_clean_restart() {
     cluster.postgres("pg_checksums", &["--check", cluster.file(NODE, "data").to_str().unwrap()]);
 }
 
+#[test]
+fn a_used_sequence_refuses_a_switchover_and_is_named_after_a_failover_that_a_new_plane_makes() {
+    let mut cluster = Cluster::start(Options { postgres: None, ..quick() });
+    cluster.steady_at(NODE);
+    let schema = "CREATE UNLOGGED SEQUENCE unused; CREATE UNLOGGED SEQUENCE tickets; SELECT nextval('tickets'); \
+        CREATE UNLOGGED TABLE empty (id serial); INSERT INTO empty DEFAULT VALUES; TRUNCATE empty";
+    cluster.ok(NODE, schema);
+    comes_true("the refusal", 30, || {
+        cluster.quorate(&["plan", "--to=node-2"]).2.contains(": public.tickets in postgres.")
+    });
+    cluster.lab().kill_plane().unwrap();
+    cluster.shut_down();
+    cluster.lab().start_plane().unwrap();
+    cluster.until("a failover", 60, |view| {
+        view.primary.as_ref().is_some_and(|it| it.as_str() != NODE)
+    });
+    cluster.lab().heal(NODE).unwrap();
+    comes_true("the record", 60, || {
+        cluster.runs(&["audit"]).contains("are emptied: public.tickets")
+    });
+}
+
 /// Creates a program that waits if `hold` names its step, and otherwise runs `otherwise`.
 fn hook(cluster: &Cluster, step: &str, otherwise: &str) -> PathBuf {
     let directory = cluster.dir(NODE);

@@ -213,6 +213,7 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
     driver.archiving.archive = archive::Archive::recall(&driver.setup, &mut driver.report);
     driver.settings.monitor.reloaded = Some(port.unsynchronised);
     driver.settings.monitor.recall(&driver.setup);
+    driver.checks.unlogged = unlogged::Surveyor::recall(&driver.setup.state_dir);
     // If the server is already running, ignore what its logs contain so far.
     driver.server.starting.log = server_log::ends(&driver.setup);
     driver.upstream.probes = PeerProbes::start(&driver.setup);

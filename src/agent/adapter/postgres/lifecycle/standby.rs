@@ -405,7 +405,7 @@ impl Driver {
     async fn follow(&mut self, upstream: &Upstream) -> Result<Reached, Failed> {
         crate::agent::adapter::postgres::unlogged::keep::disarm(&self.setup.config.data_dir)?;
         if let Some(history) = &upstream.history {
-            self.discard_unlogged().await?;
+            self.give_up_unlogged().await?;
             if self.archiving.archive.close(&self.setup)? {
                 self.apply_settings(None)?;
             }

@@ -18,7 +18,7 @@ impl Driver {
     ) -> Result<Vec<String>, Failed> {
         let data_dir = self.setup.config.data_dir.clone();
         if upstream.is_some_and(|upstream| upstream.history.is_some()) {
-            self.discard_unlogged().await?;
+            self.give_up_unlogged().await?;
             return Ok(vec![]);
         }
         let control = control.clone();
@@ -36,6 +36,17 @@ impl Driver {
             }
         }
         Ok(vec![])
+    }
+
+    /// Records the tables that this node had as primary. The plane may not have known of them.
+    pub(super) async fn give_up_unlogged(&mut self) -> Done {
+        if let Some(names) = self.checks.unlogged.tables() {
+            self.report.note_found(
+                "another node has become primary".into(),
+                format!("{EMPTIED}: {names}"),
+            );
+        }
+        self.discard_unlogged().await
     }
 
     /// Removes the saved files, because they are back in place or another primary has served.

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::{Mutex, watch};
 
+use super::pages::{self, Method};
 use super::{database_directories, names_in, relations};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
@@ -28,6 +29,13 @@ const NAMES_INTERVAL: Span = Span::secs(30);
 const SETTLED: Duration = Duration::from_secs(1);
 
 const DATABASES: &str = "SELECT oid::text, datname::text FROM pg_database";
+/// The sequences that were used, except those of unlogged tables, which start over together with their table.
+const SEQUENCES: &str = "SELECT s.oid::regclass::text FROM pg_class s WHERE CASE \
+    WHEN relkind = 'S' AND relpersistence = 'u' THEN pg_sequence_last_value(s.oid) IS NOT NULL END \
+    AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_class t ON t.oid = refobjid \
+    WHERE classid = 'pg_class'::regclass AND refclassid = classid AND objid = s.oid AND t.relpersistence = 'u')";
+/// State file: the tables that had data at the last survey. They are not known while the server is down.
+const FILE: &str = "unlogged.json";
 /// It locks no relation.
 const RELATIONS: &str = "SELECT c.oid::regclass::text, c.relkind = 'r', c.relfilenode::text, \
     coalesce(t.relfilenode, 0)::text, CASE WHEN amhandler::text NOT IN ('heap_tableam_handler', \
@@ -56,7 +64,7 @@ fn bytes_of(first: &Path) -> u64 {
 }
 
 impl Survey {
-    /// The sizes, and the files of tables that have data.
+    /// The sizes, and the files of sequences and of tables that have data.
     fn read_files(&mut self, data_dir: &Path) -> io::Result<(Sizes, BTreeSet<PathBuf>)> {
         let mut before = std::mem::take(&mut self.listed);
         let (mut sizes, mut filled) = (Sizes::new(), BTreeSet::new());
@@ -71,8 +79,10 @@ impl Survey {
             let oid = database.file_name().unwrap_or_default().to_string_lossy().into_owned();
             for number in &numbers {
                 let bytes = bytes_of(&directory.join(number));
-                // Only a table's init fork is empty.
-                if bytes > 0 && bytes_of(&directory.join(format!("{number}_init"))) == 0 {
+                let method = || {
+                    pages::method(&std::fs::read(directory.join(format!("{number}_init"))).ok()?)
+                };
+                if bytes > 0 && matches!(method(), Some(Method::Heap | Method::Sequence)) {
                     filled.insert(database.join(number));
                 }
                 sizes.entry(oid.clone()).or_default().insert(number.clone(), bytes);
@@ -132,7 +142,11 @@ async fn add_named(
     sizes: &BTreeMap<String, u64>,
     tables: &mut Unlogged,
 ) -> Result<(), LookError> {
-    for row in Session::connect_to(config, database).await?.query(RELATIONS, &[]).await? {
+    let session = Session::connect_to(config, database).await?;
+    for row in session.query(SEQUENCES, &[]).await? {
+        tables.largest.push((row.get(0), database.into(), 0));
+    }
+    for row in session.query(RELATIONS, &[]).await? {
         let (name, is_table): (String, bool) = (row.get(0), row.get(1));
         let [main, toast] = [2, 3].map(|at| sizes.get(&row.get::<_, String>(at)).map_or(0, |n| *n));
         if let Some(method) = row.get::<_, Option<String>>(4) {
@@ -151,9 +165,32 @@ pub(crate) struct Surveyor {
     /// With the time at which the next survey is due.
     survey: Arc<Mutex<(Survey, Timestamp)>>,
     found: watch::Sender<Option<Unlogged>>,
+    file: PathBuf,
 }
 
 impl Surveyor {
+    /// Starts with what an earlier agent process has found.
+    pub(crate) fn recall(state_dir: &Path) -> Self {
+        let file = state_dir.join(FILE);
+        // It only supplies names for a record.
+        let found = crate::config::read_state(&file).ok().flatten();
+        Self { found: watch::Sender::new(found), file, ..Self::default() }
+    }
+
+    fn replace(&self, tables: Option<Unlogged>) -> Option<Unlogged> {
+        let before = self.found.send_replace(tables.clone());
+        if before.as_ref().map(Unlogged::to_string) != tables.as_ref().map(Unlogged::to_string) {
+            let saved = match tables {
+                Some(tables) => std::fs::write(&self.file, serde_json::json!(tables).to_string()),
+                None => std::fs::remove_file(&self.file),
+            };
+            if let Err(error) = saved {
+                tracing::debug!("{}: {error}", self.file.display());
+            }
+        }
+        before
+    }
+
     /// The tables that had data at the last survey; `None` if there were none.
     pub(crate) fn tables(&self) -> Option<Unlogged> {
         self.found.borrow().clone()
@@ -161,7 +198,7 @@ impl Surveyor {
 
     /// Returns the tables, and forgets them because they are now empty or will be surveyed again.
     pub(crate) fn take(&self) -> Option<Unlogged> {
-        self.found.send_replace(None)
+        self.replace(None)
     }
 
     pub(crate) fn start_if_due(&self, config: &PostgresConfig) {
@@ -174,7 +211,7 @@ impl Surveyor {
         let (survey, due) = &mut *self.survey.lock().await;
         let (began, named) = (os::now(), survey.named.as_ref().map(|(.., at)| *at));
         match survey.run(&config, is_exact).await {
-            Ok(tables) => _ = self.found.send_replace((tables.count > 0).then_some(tables)),
+            Ok(tables) => _ = self.replace((tables.count > 0).then_some(tables)),
             Err(error) => tracing::debug!("cannot look for unlogged tables: {error}"),
         }
         // Reading the names is rare, and must not delay the next look at the files.

@@ -226,7 +226,7 @@ codes! {
     ProtectionReduced "protection_reduced" Replication =>
         warning("commits on {} have less protection than configured", "bring the standbys back").data(AtRisk).engine(),
     DurabilityWarning "durability_warning" Replication =>
-        warning("{} may acknowledge commits that no standby has", "undo the setting that the warning names").data(AtRisk).engine(),
+        warning("{} may acknowledge commits that no standby has", "undo any setting that the warning names, and get the standbys streaming").data(AtRisk).engine(),
     SharesWrong "shares_wrong" Primary => warning("the traffic shares are not as configured", "see quorate why").engine(),
     NoSuccessor "no_successor" Successors => warning("no standby could take over from {}", "see quorate why").blocks().engine(),
     OtherManager "other_manager" Successors =>

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::harness::{Cluster, quick};
+use crate::harness::{Cluster, comes_true, quick};
 
 const ACCEPT: &str = "--accept-loss=unlogged-tables";
 
@@ -11,8 +11,13 @@ fn a_plan_names_an_index_build_and_unlogged_rows_and_the_audit_log_has_no_query(
     let mut cluster = Cluster::start(quick());
     cluster.steady_at("node-1");
     let warnings = |cluster: &Cluster| {
-        let plan: serde_json::Value =
-            serde_json::from_str(&cluster.runs(&["plan", "--to=node-2", ACCEPT])).unwrap();
+        // The end of the other standby's clone skips a WAL segment, which counts as lag for a moment.
+        let mut plan = serde_json::Value::Null;
+        comes_true("a plan", 30, || {
+            let (code, output, _) = cluster.quorate(&["plan", "--to=node-2", ACCEPT]);
+            plan = serde_json::from_str(&output).unwrap_or_default();
+            code == 0
+        });
         plan["warnings"].to_string()
     };
     cluster.ok("node-1", "CREATE UNLOGGED TABLE empty (n int)");

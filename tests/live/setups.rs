@@ -57,7 +57,14 @@ fn a_server_that_fails_every_new_connection_is_restarted_or_replaced() {
 /// One lab combines them all, and goes through a clone, a crash with a rewind, and a switchover.
 #[test]
 fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
-    let mut cluster = Cluster::start(quick());
+    // The slots have no consumers, so a new clone could never get their copies.
+    let mut cluster = Cluster::prepared(quick(), |lab| {
+        crate::harness::edit(
+            &lab.join("cluster.yaml"),
+            "lease_ms",
+            "logical_slots: discard\nlease_ms",
+        );
+    });
     cluster.steady_at("node-1");
     for statement in [
         "CREATE ROLE app LOGIN",

@@ -242,7 +242,8 @@ fn a_redis_is_fenced_earlier_and_no_deadline_of_the_guard_moves() {
 #[test]
 fn a_demoted_redis_releases_its_lease_with_its_final_offset_and_keeps_running() {
     let detached = Goal::Standby { upstream: None, may_init: false };
-    let cases: [(fn(&mut Machine) -> Output, Goal); 3] = [
+    type Event = fn(&mut Machine) -> Output;
+    let cases: [(Event, Goal); 3] = [
         (|machine| machine.wakeup(at(1_600)), detached.clone()),
         // The guard demoted it just before a renewal arrived.
         (|machine| machine.wakeup(at(4)), detached),

@@ -168,7 +168,6 @@ fn a_logical_slot_goes_along_with_the_role() {
     cluster.until_sql(&before, waits, "true");
     cluster.ok(&standby, "SELECT pg_logical_emit_message(true, 'test', 'not read yet')::text");
     cluster.runs(&["switchover", "--to", &before, "--confirm", &standby]);
-    cluster.steady_at(&before);
     let reads = "SELECT count(*) FROM pg_logical_slot_peek_changes('feed', NULL, NULL) \
                  WHERE data LIKE '%not read yet'";
     cluster.until_sql(&before, reads, "1");

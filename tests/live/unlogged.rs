@@ -18,7 +18,7 @@ const INDEXES: [(&str, &str, &str); 6] = [
     ("btree", "id", "id % 3 = 0 AND id > 100"),
     ("hash", "place", "place = '7x'"),
     ("gist", "spot", "spot <@ box(point(3, 3), point(70, 150))"),
-    ("spgist", "(id::text)", "id::text ^@ '1'"),
+    ("spgist", "(reverse(id::text))", "reverse(id::text) ^@ '1'"),
     ("gin", "tags", "tags && '{3, 4}'"),
     ("brin", "(-id)", "-id < -500"),
 ];
@@ -103,7 +103,8 @@ fn relations_of_several_segments_are_whole_after_a_clean_restart() {
         "ALTER TABLE wide ALTER pad SET STORAGE PLAIN",
         "INSERT INTO wide SELECT point(n, n), repeat('x', 2600) FROM generate_series(1, 140000) n",
         "INSERT INTO wide SELECT point(-n, n), repeat('y', 2600) FROM generate_series(1, 10) n",
-        "SELECT pg_relation_size('wide') > 1 << 30",
+        "CREATE INDEX wide_spot ON wide USING gist (spot) INCLUDE (pad) WITH (fillfactor = 40, buffering = on)",
+        "SELECT least(pg_relation_size('wide'), pg_relation_size('wide_spot')) > 1 << 30",
     ];
     assert_eq!(cluster.sql(NODE, &wide).unwrap(), "t");
     cluster.shut_down();

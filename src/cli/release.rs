@@ -20,6 +20,7 @@ use crate::agent::adapter::postgres::lifecycle::release::{
 };
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::redis::unmanaged::PlainRedis;
+use crate::agent::fencing::guard::guards_of;
 use crate::agent::routing::virtual_ip;
 use crate::config::AgentConfig;
 use crate::model::observation::{NodeReport, ResourceState};
@@ -111,6 +112,10 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
                 {
                     eprintln!("quorate: refused (resource): {why}");
                     return Ok(Outcome::Refused);
+                }
+                if let Err(why) = end_processes(&config).await {
+                    eprintln!("quorate: {why}; nothing was released");
+                    return Ok(Outcome::NotDone);
                 }
                 return restore_settings(&config, upstream.as_ref()).await;
             }
@@ -326,20 +331,32 @@ pub(super) async fn end_agent(config: &AgentConfig, own: &NodeReport) -> Result<
         format!("the agent (process {}) is not running on this host", own.pids.agent)
     })?;
     // Write the marker file first, so that a restarted agent does not take the server back.
-    let text = format!("{}; release token: {}\n", os::wall().rfc3339(), word(&own.member));
+    let (time, token) = (os::wall().rfc3339(), word(&own.member));
+    let text = format!("{time}; agent: {} {}; release token: {token}\n", agent.pid, agent.started);
     os::write_durably(&mark, &text).map_err(|error| format!("{}: {error}", mark.display()))?;
+    end_processes(config).await
+}
+
+/// Ends the agent that the marker file names, and every guard. An interrupted release may have left either.
+pub(super) async fn end_processes(config: &AgentConfig) -> Result<(), String> {
+    let mark = config.state_dir.join(RELEASED);
+    let named = || {
+        let text = os::read_text(&mark).ok()?;
+        let (pid, started) = text.split_once("agent: ")?.1.split(';').next()?.split_once(' ')?;
+        Some(Process { pid: pid.parse().ok()?, started: started.parse().ok()? })
+    };
+    let agent = named().filter(Process::still_runs);
     // A frozen agent can neither kill the database nor start another guard.
-    os::signal(agent.pid, Signal::STOP);
-    let guard = own.pids.guard.and_then(Process::of);
-    for process in guard.iter().chain([&agent]) {
+    agent.inspect(|agent| os::signal(agent.pid, Signal::STOP));
+    for process in guards_of(&config.state_dir).into_iter().filter_map(Process::of).chain(agent) {
         os::signal(process.pid, Signal::KILL);
         let began = os::now();
         while process.still_runs() && os::now().since(began) < GONE_WITHIN {
             tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         }
         if process.still_runs() {
-            os::signal(agent.pid, Signal::CONT);
             let _ = std::fs::remove_file(&mark);
+            agent.inspect(|agent| os::signal(agent.pid, Signal::CONT));
             return Err(format!(
                 "process {} survived SIGKILL (does another user own it?)",
                 process.pid
@@ -365,9 +382,7 @@ async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Resu
         );
         return Ok(Outcome::NotDone);
     }
-    let done = restore_settings(config, look.primary.as_ref()).await?;
-    say!("when you release the next node, pass: --released {}={word}", look.node);
-    Ok(done)
+    restore_settings(config, look.primary.as_ref()).await
 }
 
 /// Restores the server's settings for use without an agent, and says what was done.
@@ -390,7 +405,7 @@ pub(super) async fn restore(
 
 async fn restore_settings(config: &AgentConfig, upstream: Option<&NodeId>) -> Result<Outcome> {
     let node = &config.node.node_id;
-    match restore(config, upstream).await {
+    let outcome = match restore(config, upstream).await {
         Ok(done) => {
             for done in done {
                 say!("{done}");
@@ -402,14 +417,17 @@ async fn restore_settings(config: &AgentConfig, upstream: Option<&NodeId>) -> Re
                 config.data_dir().unwrap_or(Path::new("")).display(),
                 config.state_dir.display()
             );
-            Ok(Outcome::Done)
+            Outcome::Done
         }
         Err(why) => {
             eprintln!(
                 "quorate: {node} is released, but its settings were not restored: {why}; run the \
                  same command to retry (on a standby, add --primary)"
             );
-            Ok(Outcome::Unknown)
+            Outcome::Unknown
         }
-    }
+    };
+    let token = saved_token(config).unwrap_or_default();
+    say!("when you release the next node, pass: --released {node}={token}");
+    Ok(outcome)
 }

@@ -1,6 +1,9 @@
 //! Releasing a cluster: its servers keep running as plain, unmanaged PostgreSQL.
 
-use crate::harness::{Cluster, quick};
+use quorate::lab::{Options, What};
+use quorate::os::Process;
+
+use crate::harness::{Cluster, comes_true, quick};
 
 /// The token that `quorate release` prints, to pass when releasing the next node.
 pub fn word_of(output: &str) -> String {
@@ -75,4 +78,23 @@ fn a_cluster_is_given_back_and_its_servers_go_on() {
         cluster.client_sees("replication", 20, || cluster.count(node, "mine") == rows + 1);
     }
     assert_eq!(cluster.check_unlogged(&primary), unlogged);
+}
+
+#[test]
+fn a_release_that_is_interrupted_before_it_kills_the_guard_leaves_the_primary_running() {
+    let options = Options { nodes: 1, synchronous_standbys: 0, lease_ms: 4_000, ..quick() };
+    let mut cluster = Cluster::start(options);
+    let pids = cluster.steady().nodes[0].report.clone().unwrap().pids;
+    cluster.lab().kill_plane().unwrap();
+    let agent = Process::of(pids.agent).unwrap();
+    let marker = format!("now; agent: {} {}; release token: 12345678\n", agent.pid, agent.started);
+    std::fs::write(cluster.file("node-1", "state/released"), marker).unwrap();
+    cluster.lab().freeze("node-1", What::Agent, true).unwrap();
+    comes_true("the guard has left", 20, || !quorate::os::runs(pids.guard.unwrap()));
+
+    let (output, code) = cluster.on_host("node-1", "release", &["--begin", "node-1"]);
+    assert!(code == Some(0) && word_of(&output) == "node-1=12345678", "{output}");
+    assert!(!agent.still_runs());
+    assert_eq!(quorate::os::postmaster(&cluster.file("node-1", "data")), pids.postmaster);
+    cluster.ok("node-1", "CREATE TABLE mine ()");
 }

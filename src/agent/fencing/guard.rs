@@ -16,10 +16,11 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::deadline::Deadline;
 use super::demotion::{Demoter, Target};
+use crate::agent::adapter::postgres::release::RELEASED;
 use crate::model::{Span, Timestamp};
 use crate::os;
 use crate::os::{Folders, processes};
@@ -49,7 +50,7 @@ pub fn evidence(state_dir: &Path) -> PathBuf {
 }
 
 /// The guard's main function. Serves until the state directory is removed, or the program is and no
-/// agent is connected. It never exits while armed.
+/// agent is connected. While armed, it exits only on a released node.
 ///
 /// # Errors
 /// If the socket cannot be created.
@@ -69,12 +70,28 @@ pub fn run(state_dir: &Path) -> std::io::Result<()> {
         let state_dir = state_dir.to_owned();
         std::thread::spawn(move || watch(&deadline, &demoter, &state_dir));
     }
+    let (armed, marker) = (Arc::downgrade(&deadline), state_dir.join(RELEASED));
+    std::thread::spawn(move || exit_once_released(&armed, &marker));
     for stream in listener.incoming().flatten() {
         let deadline = Arc::clone(&deadline);
         let demoter = demoter.clone();
         std::thread::spawn(move || serve(stream, &deadline, &demoter));
     }
     Ok(())
+}
+
+/// A release freezes the agent and then kills the guard. If it is interrupted in between, the guard must not
+/// kill the released server. This has a thread of its own, because reading a disk must never delay a kill.
+fn exit_once_released(deadline: &Weak<Deadline<Folders>>, marker: &Path) {
+    let until = || Some(deadline.upgrade()?.armed()?.0);
+    loop {
+        let before = until();
+        let left = before.map_or(Span::secs(2), |at| os::now().until(at));
+        std::thread::sleep(left.max(Span::millis(100)).std() / 2);
+        if before.is_some() && until() == before && marker.exists() {
+            std::process::exit(0);
+        }
+    }
 }
 
 fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>, demoter: &Demoter) {
@@ -341,7 +358,7 @@ impl Guard {
 
 /// The PIDs of the guards for this state directory, found by command line. Paths are compared in
 /// canonical form.
-fn guards_of(state_dir: &Path) -> Vec<u32> {
+pub(crate) fn guards_of(state_dir: &Path) -> Vec<u32> {
     let whole = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let state_dir = whole(state_dir);
     let is = |pid: &u32| {

@@ -150,6 +150,10 @@ fn release_node(host: &Host, arguments: &Arguments, plan: &mut Plan) -> Result<O
                 host.act(async |config| release::wrong_primary(config, named, &[]).await)?;
             plan.obstacles.extend(wrong);
         }
+        let host = host.clone();
+        plan.step("", move || {
+            host.act(async |config| release::end_processes(config).await)?.map_err(|why| eyre!(why))
+        });
         return Ok(named);
     }
     let found = host.act(async |config| {

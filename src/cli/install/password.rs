@@ -57,8 +57,14 @@ pub(super) fn plan(text: String) -> Result<Plan> {
     std::os::unix::fs::fchown(&copy, Some(user.uid), None)?;
     let new = PostgresConfig { replication_passfile: Some(copy.path().into()), ..postgres.clone() };
     let role = postgres.peer_user().to_owned();
-    let password = passfile::password(&new, &role).filter(|password| !password.is_empty());
-    let password = password.ok_or_else(|| eyre!("the file has no line *:*:*:{role}:PASSWORD"))?;
+    let mut plan = Plan::default();
+    let password = match passfile::for_all_servers(&text, &config.cluster, &postgres) {
+        Ok(password) => password,
+        Err(why) => {
+            plan.obstacles.push(format!("the file {why}"));
+            return Ok(plan);
+        }
+    };
     let (accepts, refusal) = user.act(|| {
         runtime().map(|runtime| {
             runtime.block_on(async {
@@ -73,7 +79,6 @@ pub(super) fn plan(text: String) -> Result<Plan> {
             })
         })
     })??;
-    let mut plan = Plan::default();
     if let Some(why) = refusal {
         let hint = "run this command on the primary's host first";
         plan.obstacles.push(format!("no other server accepts this password ({why}). Hint: {hint}"));

@@ -257,6 +257,11 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
         std::os::unix::fs::fchown(&copy, Some(node.user.uid), None)?;
         *file = copy.path().into();
     }
+    let given = postgres.replication_passfile.as_ref().filter(|_| node.is_founder());
+    if let Some(text) = given.and_then(|file| bundle::read(&node.source_of(file)).ok()) {
+        let problem = passfile::for_all_servers(&text, &node.declared, &postgres).err();
+        plan.obstacles.extend(problem.map(|why| format!("the password file {why}")));
+    }
     if has_own_role(node, &postgres) {
         postgres.replication_user = Some(PEER_USER.into());
     }

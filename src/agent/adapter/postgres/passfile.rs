@@ -8,6 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ring::{hmac, pbkdf2};
 
 use crate::config::agent::PostgresConfig;
+use crate::model::topology::Cluster;
 use crate::os;
 
 /// The password for a Unix-socket connection; `None` if no line matches or the file is unreadable.
@@ -28,6 +29,32 @@ pub(crate) fn look_up(
     std::fs::metadata(file).ok().filter(|found| found.mode() & 0o077 == 0)?;
     let text = os::read_text(file).ok()?;
     find(text.trim_start_matches('\u{feff}'), host, port, database, user)
+}
+
+/// The one password that a file's `text` gives for every connection to a server of the cluster.
+pub(crate) fn for_all_servers(
+    text: &str,
+    cluster: &Cluster,
+    config: &PostgresConfig,
+) -> Result<String, String> {
+    let user = config.peer_user();
+    let mut first = None;
+    for node in cluster.data_nodes() {
+        let (host, port) = (node.hostname.trim_matches(['[', ']']), node.postgres_port);
+        // libpq looks a physical replication connection up under that name.
+        for database in [&config.database, "replication"] {
+            let found = find(text, host.as_ref(), port, database, user).filter(|it| !it.is_empty());
+            let why = match found {
+                None => "no password",
+                Some(found) if *first.get_or_insert_with(|| found.clone()) == found => continue,
+                Some(_) => "another password",
+            };
+            return Err(format!(
+                "has {why} for {host}:{port}:{database}:{user}. Hint: write one line, *:*:*:{user}:PASSWORD"
+            ));
+        }
+    }
+    Ok(first.unwrap_or_default())
 }
 
 /// Whether a role with this `rolpassword` accepts the password (RFC 5803); `None` if that is not known.
@@ -71,7 +98,7 @@ fn find(text: &str, socket: &Path, port: u16, database: &str, user: &str) -> Opt
     lines.filter(|fields| fields.len() >= 5).find(|f| fits(f))?.into_iter().nth(4)
 }
 
-/// Splits a line at `:`. A backslash escapes the next character.
+/// Splits a line at `:`. A backslash escapes the next character, if there is one.
 fn fields(line: &str) -> Vec<String> {
     let mut fields = vec![String::new()];
     let mut letters = line.chars();
@@ -79,7 +106,7 @@ fn fields(line: &str) -> Vec<String> {
         let last = fields.len() - 1;
         match letter {
             ':' => fields.push(String::new()),
-            '\\' => fields[last].extend(letters.next()),
+            '\\' => fields[last].push(letters.next().unwrap_or('\\')),
             _ => fields[last].push(letter),
         }
     }
@@ -100,6 +127,23 @@ mod tests {
             );
         }
         assert_eq!(is_accepted("", "app", "one"), Some(false));
+    }
+
+    #[test]
+    fn a_password_has_to_serve_every_server_and_replication() {
+        let text = "{cluster_id: c, name: C, regions: [r], nodes: [{node_id: a, hostname: a, role: primary, \
+            region: r}, {node_id: b, hostname: b, role: secondary, region: r}]}";
+        let cluster = crate::config::cluster::parse("cluster.yaml".as_ref(), text).unwrap();
+        let of = |text| for_all_servers(text, &cluster, &PostgresConfig::sample());
+        assert_eq!(of("*:5432:*:postgres:end\\\r\n").as_deref(), Ok("end\\"));
+        for (text, why) in [
+            ("*:5432:postgres:postgres:x", "no password for a:5432:replication:postgres"),
+            ("a:*:*:postgres:x", "no password for b:5432:postgres:postgres"),
+            ("b:*:*:postgres:old\n*:*:*:postgres:x", "another password for b:"),
+            ("*:*:*:postgres:", "no password"),
+        ] {
+            assert!(of(text).unwrap_err().contains(why), "{text}");
+        }
     }
 
     #[test]

@@ -9,17 +9,18 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use super::Outcome;
-use super::identity::{IdentityArguments, approval_key};
+use super::identity::{IdentityArguments, approval_key, refused};
 use super::output::{self, Format, say};
 use super::reload::report::{Report, ask};
 use crate::config::sources::{self, Texts};
+use crate::config::staleness::{self, Undone};
 use crate::config::{self, Identity};
 use crate::model::plan::Approval;
 use crate::model::reload::{ReloadRequest, file_names};
 use crate::model::revision::{Revision, RevisionQuery};
 use crate::model::topology::Cluster;
 use crate::model::words::joined;
-use crate::model::{Digest, WallTime};
+use crate::model::{Digest, NotDone, WallTime};
 use crate::os;
 use crate::setup::FileSet;
 use crate::wire::Client;
@@ -60,6 +61,17 @@ impl Delivery {
         }
         Ok(all)
     }
+}
+
+/// How many revisions a directory is compared with.
+const COMPARED_MAX: u64 = 200;
+
+#[derive(Debug, thiserror::Error)]
+#[error("no reachable host has revision {number}")]
+struct Gap {
+    number: u64,
+    /// The revisions after it.
+    found: Vec<Revision>,
 }
 
 /// A cluster's processes, with the plane first.
@@ -127,7 +139,7 @@ impl Hosts {
     }
 
     /// The revisions from `first` on. Each is the one that its successor names, except for revision 0.
-    async fn since(&self, first: u64) -> Result<Vec<Revision>> {
+    async fn since(&self, first: u64) -> Result<Vec<Revision>, Gap> {
         let mut chain = Vec::from_iter((first <= self.newest.number).then(|| self.newest.clone()));
         'numbers: for number in (first..self.newest.number).rev() {
             for (_, client, _) in &self.accepting {
@@ -139,7 +151,7 @@ impl Hosts {
                     continue 'numbers;
                 }
             }
-            return Err(eyre!("no reachable host has revision {number}"));
+            return Err(Gap { number, found: chain });
         }
         Ok(chain)
     }
@@ -230,8 +242,37 @@ pub(super) fn apply(directory: &Path, delivery: &Delivery) -> Result<Outcome> {
     }
     let identity = delivery.person.identity()?;
     let identity = identity.for_cluster(identity.cluster.clone().unwrap_or(cluster.cluster_id));
-    super::runtime()?
-        .block_on(async { deliver(&identity, Hosts::of(&identity).await?, files, delivery).await })
+    let marker = directory.join(staleness::MARKER);
+    super::runtime()?.block_on(async {
+        let hosts = Hosts::of(&identity).await?;
+        let chain = hosts.since(hosts.newest.number.saturating_sub(COMPARED_MAX)).await;
+        // A host that was added later lacks the first revisions.
+        let chain = chain.unwrap_or_else(|gap| gap.found);
+        let base = os::read_text(&marker).unwrap_or_default();
+        if let Some(undone) = staleness::undone(&files, &base, &chain) {
+            return Ok(refused(&NotDone::new("revision", out_of_date(directory, &undone))));
+        }
+        let outcome = deliver(&identity, hosts, files.clone(), delivery).await?;
+        if !delivery.dry_run
+            && let Ok(Hosts { newest, .. }) = Hosts::of(&identity).await
+            && newest.files == files
+        {
+            // A directory that cannot be written is judged by its contents.
+            let _ = std::fs::write(marker, staleness::marker_of(&newest));
+        }
+        Ok(outcome)
+    })
+}
+
+fn out_of_date(directory: &Path, Undone { revision, path }: &Undone<'_>) -> String {
+    let by = revision.signatures.first().map(|author| format!(" by {}", author.by));
+    format!(
+        "{0} is older than revision {1}{2}, and would undo it ({path}). Hint: move {0} aside, run \
+         `quorate config export {0}`, and repeat your edit there",
+        directory.display(),
+        revision.number,
+        by.unwrap_or_default()
+    )
 }
 
 pub(super) fn roll_back(number: Option<u64>, delivery: &Delivery) -> Result<Outcome> {
@@ -309,7 +350,7 @@ pub(super) fn history(
     let identity = person.identity()?;
     let chain = super::runtime()?.block_on(async {
         let hosts = Hosts::or_agents(&identity).await?;
-        hosts.since(hosts.newest.number.saturating_sub(limit)).await
+        Ok::<_, color_eyre::Report>(hosts.since(hosts.newest.number.saturating_sub(limit)).await?)
     })?;
     let entries = chain.windows(2).rev().filter_map(|two| {
         let (author, approvers) = two[1].signatures.split_first()?;
@@ -363,6 +404,7 @@ pub(super) fn export(
         hosts.get(number.unwrap_or(hosts.newest.number)).await
     })?;
     let mut files = FileSet::default();
+    files.add(staleness::MARKER.into(), staleness::marker_of(&revision));
     // No other name may choose a path on this machine.
     for (name, text) in Revision::base(revision.cluster, revision.files).files {
         files.add(name.into(), &*text);

@@ -44,6 +44,7 @@ pub(crate) mod schedules;
 pub mod secret;
 mod silence;
 pub mod sources;
+pub(crate) mod staleness;
 pub mod store;
 pub mod supervisor;
 pub mod token;

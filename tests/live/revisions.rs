@@ -74,3 +74,25 @@ fn a_route_is_added_with_one_file_and_reaches_a_host_that_was_away() {
     let (code, _, error) = cluster.quorate(&["reload", "--reason", "CHG-3"]);
     assert!(code == 3 && error.contains("revision 3 takes its place"), "{error}");
 }
+
+#[test]
+fn an_older_directory_cannot_bring_a_removed_user_back() {
+    let mut cluster = Cluster::start(Options { simulated: true, ..quick() });
+    cluster.steady();
+    let lab = cluster.lab().dir().to_owned();
+    let [older, newer] = ["older", "newer"].map(|name| lab.join(name).display().to_string());
+    let apply = |directory| cluster.quorate(&["config", "apply", directory, "--reason", "test"]);
+    cluster.runs(&["config", "export", &older]);
+    cluster.runs(&["config", "export", &newer]);
+    cluster.edit_file("newer/allowlist.yaml", "name: auditor", "name: successor");
+    assert_eq!([apply(&newer).0, apply(&newer).0], [0, 0]);
+
+    cluster.edit_file("older/policy.yaml", "time_s: 60", "time_s: 90");
+    let (code, _, error) = apply(&older);
+    assert!(code == 3 && error.contains("allowlist.yaml: identities auditor"), "{error}");
+    std::fs::remove_file(lab.join("older/.revision")).unwrap();
+    assert_eq!(apply(&older).0, 3);
+
+    cluster.edit_file("newer/allowlist.yaml", "name: successor", "name: auditor");
+    assert_eq!(apply(&newer).0, 0, "a directory may take back its own change");
+}

@@ -1,0 +1,109 @@
+//! Notices a directory of shared files that is older than the revision in force.
+//!
+//! `config export` and `config apply` leave a marker with the revision that a directory has. A directory without
+//! one, such as a fresh checkout, is taken to have the newest revision whose changes it shows.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::sources::Texts;
+use crate::model::revision::Revision;
+
+pub(crate) const MARKER: &str = ".revision";
+
+/// The text of the marker for a directory that has this revision.
+pub(crate) fn marker_of(revision: &Revision) -> String {
+    format!("{} {}\n", revision.number, revision.digest().as_str())
+}
+
+/// Every value of the files, by its path. An entry of a list is known by its name, or else by its value.
+fn values(files: &Texts) -> BTreeMap<String, Value> {
+    fn add(path: String, value: &Value, all: &mut BTreeMap<String, Value>) {
+        match value {
+            Value::Object(fields) => {
+                fields.iter().for_each(|(name, field)| add(format!("{path} {name}"), field, all));
+            }
+            Value::Array(items) => {
+                for item in items {
+                    let name = [&item["node_id"], &item["name"], item];
+                    let name = name.into_iter().find_map(Value::as_str);
+                    add(format!("{path} {}", name.unwrap_or(&item.to_string())), item, all);
+                }
+            }
+            Value::Null => {}
+            value => _ = all.insert(path, value.clone()),
+        }
+    }
+    let mut all = BTreeMap::new();
+    for (name, text) in files {
+        let tree = super::parse(Path::new(name), text).unwrap_or_default();
+        add(format!("{name}:"), &tree, &mut all);
+    }
+    all
+}
+
+/// A change that a directory would take back.
+pub(crate) struct Undone<'a> {
+    pub(crate) revision: &'a Revision,
+    /// The file and the keys of one value.
+    pub(crate) path: String,
+}
+
+/// The newest change that is still in force, and that `files` would take back without ever having had it.
+/// `chain` ends with the revision in force.
+pub(crate) fn undone<'a>(files: &Texts, marker: &str, chain: &'a [Revision]) -> Option<Undone<'a>> {
+    let base = chain.iter().rposition(|revision| marker_of(revision).trim() == marker.trim());
+    let (given, newest) = (values(files), values(&chain.last()?.files));
+    for pair in chain[base.unwrap_or(0)..].windows(2).rev() {
+        let (before, after) = (values(&pair[0].files), values(&pair[1].files));
+        let changed = before.keys().chain(after.keys()).filter(|path| {
+            before.get(*path) != after.get(*path) && after.get(*path) == newest.get(*path)
+        });
+        let changed = Vec::from_iter(changed);
+        if let Some(path) = changed.iter().find(|path| given.get(**path) == before.get(**path)) {
+            return Some(Undone { revision: &pair[1], path: (*path).clone() });
+        } else if base.is_none() && changed.iter().any(|path| given.get(*path) == after.get(*path))
+        {
+            break;
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::WallTime;
+
+    fn files((users, limit): (&str, u32)) -> Texts {
+        let users = Vec::from_iter(users.split(' ').map(|name| format!("{{name: {name}}}")));
+        let allowlist = format!("identities: [{}]", users.join(", "));
+        let both = [("allowlist.yaml", allowlist), ("policy.yaml", format!("limit: {limit}"))];
+        both.into_iter().map(|(name, text)| (name.into(), text.into())).collect()
+    }
+
+    #[test]
+    fn a_directory_may_take_back_only_what_it_has_had() {
+        let mut chain = vec![Revision::base("c".into(), files(("ann leaver", 60)))];
+        for next in [("ann", 60), ("ann", 90)] {
+            chain.push(chain.last().unwrap().child(files(next), WallTime(0)));
+        }
+        for (given, base, expected) in [
+            (("ann leaver", 120), None, Some(1)),
+            (("ann leaver new", 120), Some(0), Some(1)),
+            (("ann leaver", 90), Some(0), Some(1)),
+            (("ann new", 60), Some(1), Some(2)),
+            (("ann new", 60), None, Some(2)),
+            (("ann", 90), None, None),
+            (("ann", 120), None, None),
+            (("ann new", 90), Some(0), None),
+            (("ann leaver", 60), Some(2), None),
+        ] {
+            let marker = base.map_or(String::new(), |number: usize| marker_of(&chain[number]));
+            let found = undone(&files(given), &marker, &chain).map(|it| it.revision.number);
+            assert_eq!(found, expected, "{given:?} from {base:?}");
+        }
+    }
+}

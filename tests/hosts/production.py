@@ -81,7 +81,7 @@ def _replace_node(site, writer):
         db1.run(f"quorate sign {digest} --identity orders/users/dba >sign-off.json")
         db1.run(f"{retire} --reason test --signature sign-off.json", expected, ANSWERS)
     site.follow("operate/hosts.md", "Retiring a node", names={"db4": "db3"})
-    db3.run("test -z \"$(pgrep quorate; pgrep postgres; pgrep pgbouncer; find /etc/quorate /var/lib/quorate* -name '*key.pem' -o -name '*.pgpass')\"")
+    db3.run("test -z \"$(pgrep quorate; pgrep postgres; pgrep pgbouncer; find /root /etc/quorate /var/lib/quorate* -name '*key.pem' -o -name '*.pgpass')\"")
     db3.run("quorate uninstall --retired --yes")
     del site.hosts["db3"]
     site.healthy()

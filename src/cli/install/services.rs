@@ -21,6 +21,8 @@ use crate::wire::credentials::{certificate_in, certificates};
 
 pub(super) const PLANE_UNIT: &str = "quorate-plane.service";
 pub(super) const ETCD_UNIT: &str = "quorate-etcd.service";
+/// Lists the directories that this host was installed from, which have copies of its keys.
+pub(super) const INSTALLED_FROM: &str = "installed-from";
 
 pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Result<()> {
     let mut units = vec![];
@@ -62,6 +64,12 @@ pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Resul
                 )?;
             }
         }
+        let source = format!("{}\n", node.directory.display());
+        plan.change("", &Path::new(ETC).join(INSTALLED_FROM), move |file| {
+            let noted = crate::os::read_text(file).unwrap_or_default();
+            let is_noted = noted.split_inclusive('\n').any(|line| line == source);
+            if is_noted { Ok(()) } else { std::fs::write(file, noted + &source) }
+        });
         let restarts = drop_in(node, plan)? | agent_yaml(node, plan)?;
         units.push((AGENT_UNIT, restarts || has_new_files || is_stale || !plan.moved.is_empty()));
     }

@@ -1,6 +1,7 @@
 //! `quorate uninstall --retired`: stops everything on the host of a retired node, and deletes its keys.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use color_eyre::Result;
@@ -11,19 +12,23 @@ use crate::cli::host::{self, AGENT, ETC, PLANE};
 use crate::cli::install::node::{AGENT_UNIT, reports, stop_server};
 use crate::cli::install::plan::{self, Plan};
 use crate::cli::install::routes::PGBOUNCER_INI;
-use crate::cli::install::services::{ETCD_UNIT, PLANE_UNIT};
+use crate::cli::install::services::{ETCD_UNIT, INSTALLED_FROM, PLANE_UNIT};
 use crate::cli::{release, runtime};
 use crate::config::{self, AgentConfig};
+use crate::model::conf::bytes_of;
 use crate::os;
-use crate::setup::files;
 use crate::setup::production::BACKUP_CONFIG;
+use crate::setup::{bundle, files};
+use crate::wire::credentials::certificates;
+use crate::wire::tls::common_name;
 
 const CONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) fn plan() -> Result<Plan> {
     let mut plan = Plan::default();
     let etc = Path::new(ETC);
-    let mut secrets = vec![etc.join(BACKUP_CONFIG)];
+    let mut secrets = earlier_versions(&etc.join(BACKUP_CONFIG));
+    secrets.push(etc.join(BACKUP_CONFIG));
     // A plane without a member of its own is not the node's, and may be the only one.
     if etc.join(config::member::FILE).exists() {
         disable(&[PLANE_UNIT, ETCD_UNIT], &mut plan);
@@ -37,11 +42,62 @@ pub(super) fn plan() -> Result<Plan> {
         stop_node(&config, &mut plan)?;
         delete_sudoers(&config.cluster, &mut plan);
         secrets.extend(["certificates", "passwords"].map(|name| config.state_dir.join(name)));
+        for copy in copies_of_directory(&config) {
+            secrets
+                .extend(["agent", "plane", bundle::SERVER, BACKUP_CONFIG].map(|it| copy.join(it)));
+            let authority = copy.ancestors().nth(2).filter(|root| root.join("authority").exists());
+            plan.remaining.extend(authority.map(|root| {
+                format!(
+                    "move {} off this host; it has the keys of the whole cluster",
+                    root.display()
+                )
+            }));
+        }
     }
     stop_pooler(&mut plan)?;
 
     secrets.iter().chain([&etc.join("agent")]).for_each(|path| delete(path, &mut plan));
     Ok(plan)
+}
+
+/// The copies that `install` has kept of a file.
+fn earlier_versions(file: &Path) -> Vec<PathBuf> {
+    let first = file.with_added_extension(files::ASIDE).to_string_lossy().into_owned();
+    let beside = file.with_file_name("").read_dir().into_iter().flatten().flatten();
+    beside.map(|entry| entry.path()).filter(|it| it.to_string_lossy().starts_with(&first)).collect()
+}
+
+/// The node's directories that were brought to this host: those that `install` has noted, and any other in or near
+/// a home directory, where the manual puts them.
+fn copies_of_directory(config: &AgentConfig) -> BTreeSet<PathBuf> {
+    let inside = |directories: &[PathBuf]| {
+        let entries = directories.iter().flat_map(|it| it.read_dir()).flatten().flatten();
+        let found = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        Vec::from_iter(found.map(|entry| entry.path()))
+    };
+    let mut level = inside(&["/home".into()]);
+    level.extend([PathBuf::from("/root"), "/tmp".into()].into_iter().chain(std::env::home_dir()));
+    let noted = os::read_text(Path::new(ETC).join(INSTALLED_FROM)).unwrap_or_default();
+    let mut all = BTreeSet::from_iter(noted.lines().map(PathBuf::from));
+    for _ in 0..3 {
+        level = inside(&level);
+        all.extend(level.iter().cloned());
+    }
+    let is_of_this_node = |directory: &PathBuf| {
+        let name = || common_name(certificates(&directory.join("agent/cert.pem")).ok()?.first()?);
+        // Another installation may use the same names.
+        let password = |root: &Path| std::fs::read(root.join(bundle::ROUTE_PASSWORD)).ok();
+        let authority = |root: &Path| certificates(&root.join("agent/ca.pem")).ok();
+        let is_same = || {
+            authority(directory) == authority(ETC.as_ref())
+                || password(directory).is_some_and(|own| Some(own) == password(ETC.as_ref()))
+        };
+        name().as_deref() == Some(config.node.node_id.as_str()) && is_same()
+    };
+    all.into_iter()
+        .filter(|it| config::real(it) != Path::new(ETC))
+        .filter(is_of_this_node)
+        .collect()
 }
 
 /// An agent that takes the connection, but sends no report, has refused this node's certificate.
@@ -102,19 +158,17 @@ fn stop_pooler(plan: &mut Plan) -> Result<()> {
         return Ok(());
     }
     disable(&["pgbouncer.service"], plan);
-    let file = ini.with_file_name("userlist.txt");
-    let users = plan::read(&file)?.unwrap_or_default();
-    let kept = users.split_inclusive('\n').filter(|line| !line.starts_with("\"quorate_"));
-    let kept = String::from_iter(kept);
-    if kept != users {
-        plan.change(
-            &format!("remove quorate's users from {}", file.display()),
-            &file,
-            move |file| {
-                files::replace(file, &crate::model::conf::bytes_of(&kept))
-                    .map_err(std::io::Error::other)
-            },
-        );
+    let users_file = ini.with_file_name("userlist.txt");
+    for file in earlier_versions(&users_file).into_iter().chain([users_file]) {
+        let users = plan::read(&file)?.unwrap_or_default();
+        let kept = users.split_inclusive('\n').filter(|line| !line.starts_with("\"quorate_"));
+        let kept = String::from_iter(kept);
+        if kept != users {
+            let what = format!("remove quorate's users from {}", file.display());
+            plan.change(&what, &file, move |file| {
+                files::replace(file, &bytes_of(&kept)).map_err(std::io::Error::other)
+            });
+        }
     }
     Ok(())
 }

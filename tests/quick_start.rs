@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed expectation is a failed test")]
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -35,7 +36,9 @@ impl Lab {
         let nodes = status["nodes"].as_array().unwrap();
         let port = &nodes.iter().find(|found| found["node_id"] == node).unwrap()["postgres_port"];
         let server = format!("host=127.0.0.1 port={port} user=postgres connect_timeout=3");
-        let output = Command::new("psql").args(["-AtXc", query, &server]).output().unwrap();
+        let mut psql = Command::new("psql");
+        psql.env("PGPASSFILE", self.0.path().join("lab/pgpass"));
+        let output = psql.args(["-AtXwc", query, &server]).output().unwrap();
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
@@ -64,6 +67,10 @@ fn a_killed_primary_is_replaced_and_rejoins() {
     let lab = Lab(tempfile::Builder::new().prefix("qt-").tempdir_in("/tmp").unwrap());
     lab.run("lab up --lease 8s");
     lab.until("a healthy cluster", || lab.is_healthy());
+    let mode = lab.0.path().join("lab").metadata().unwrap().permissions().mode();
+    assert_eq!(mode & 0o077, 0, "other users can read the lab");
+    let methods = "SELECT DISTINCT auth_method FROM pg_hba_file_rules WHERE type <> 'local'";
+    assert_eq!(lab.query("node-1", methods).as_deref(), Some("scram-sha-256"));
     let mut load = lab.command("lab load --time 10s --output json");
     let load = load.stdout(Stdio::piped()).spawn().unwrap();
     let inserts = "SELECT sum(n_tup_ins) > 0 FROM pg_stat_user_tables";

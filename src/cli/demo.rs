@@ -37,7 +37,7 @@ pub(super) fn run(
     // The console may have closed already; the lab is still shut down.
     let progress = |text: &str| _ = steps.blocking_send(Ok(Step::Said(text.to_owned())));
     let fail = |why: String| _ = steps.blocking_send(Err(why));
-    let options = Options { approvals: 1, scripted_approver: true, ..options };
+    let options = Options { approvals: 1, scripted_approver: true, is_private: true, ..options };
     let lab = match Lab::create(directory, options, program, progress) {
         Ok(lab) => lab,
         Err(error) => {

@@ -93,6 +93,9 @@ enum Command {
         /// Directory with the PostgreSQL binaries.
         #[arg(long, value_name = "DIR", conflicts_with = "simulated")]
         postgres: Option<PathBuf>,
+        /// Ask for no passwords. Every user of this machine can then run programs as the lab's user.
+        #[arg(long)]
+        trust: bool,
     },
     /// Show the addresses and processes of the lab's nodes.
     Status {
@@ -223,6 +226,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             no_plane,
             simulated,
             postgres,
+            trust,
             sync: _,
         } => {
             let options = Options {
@@ -245,6 +249,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                         && active_active.is_none()
                         && must_simulate()?),
                 postgres: postgres.map(|p| p.canonicalize()).transpose()?,
+                is_private: !trust,
                 ..Options::default()
             };
             let mut options = layout.into_iter().fold(options, Options::with_layout);
@@ -278,6 +283,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             for n in lab.status() {
                 say!("{:<8} {}", n.node_id, addresses(&lab, &n));
             }
+            lab.login_hint().inspect(|hint| say!("To log in: {hint}"));
             if let Some(port) = lab.pgbouncer_port() {
                 say!("Through PgBouncer: psql -h 127.0.0.1 -p {port} -U postgres");
             }
@@ -500,6 +506,7 @@ fn status(lab: &Lab, output: &str) -> Result<()> {
     if let Some(port) = lab.pgbouncer_port() {
         say!("pgbouncer 127.0.0.1:{port}  {}", process(lab.pgbouncer_pid()));
     }
+    lab.login_hint().inspect(|hint| say!("To log in: {hint}"));
     for n in nodes {
         let pid = |p: Option<u32>| p.map_or("-".to_owned(), |p| p.to_string());
         if lab.state.options.engine != Engine::Postgres || lab.state.options.is_witness(&n.node_id)

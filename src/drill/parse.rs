@@ -58,6 +58,8 @@ struct LabEntry {
     required_approvers: usize,
     #[serde(default)]
     allowed_regions: Vec<Text>,
+    #[serde(default)]
+    trust: bool,
 }
 
 #[derive(Deserialize)]
@@ -221,6 +223,7 @@ fn lab_options(checker: &Checker<'_>, entry: &Spanned<LabEntry>) -> Result<Optio
         regions,
         synchronous_standbys,
         engine: lab.engine,
+        is_private: !lab.trust,
         strategy: lab.strategy.unwrap_or(default.strategy),
         approvals: lab.required_approvers,
         allowed_regions: lab.allowed_regions.iter().map(|region| region.value.clone()).collect(),

@@ -1,5 +1,6 @@
 //! A lab of two or three writing clusters, each in its own region. The plane is in a further region.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -95,12 +96,14 @@ impl Ports {
 }
 
 /// The `links` of one cluster's `cluster.yaml`, given the ports of all.
-pub(super) fn section(options: &Options, all: &[Ports]) -> Option<String> {
+pub(super) fn section(dir: &Path, options: &Options, all: &[Ports]) -> Option<String> {
     let own = layout::cluster_id(options.home_region?);
     let keys = |peer: usize, indent| {
         let proxies = all[peer].links.iter().filter(|link| link.from == own);
         let hosts = joined(proxies.map(|link| format!("\"127.0.0.1:{}\"", link.listen)), ", ");
-        format!("peer: {}\n{:indent$}hosts: [{hosts}]\n", layout::cluster_id(peer), "")
+        let passfile = format!("{:indent$}passfile: {:?}\n", "", dir.join(layout::PASSFILE));
+        let passfile = if options.is_private { &passfile } else { "" };
+        format!("peer: {}\n{:indent$}hosts: [{hosts}]\n{passfile}", layout::cluster_id(peer), "")
     };
     let after = options.lease_ms.div_ceil(500).max(15);
     let peers = match Vec::from_iter(options.peers())[..] {
@@ -168,7 +171,7 @@ impl Lab {
             port,
             user: None,
             database: None,
-            password_file: None,
+            password_file: self.state.options.is_private.then(|| self.identity(layout::PASSWORD)),
             ca: None,
         })
         .await?)

@@ -61,7 +61,12 @@ pub(super) async fn once(
 ) -> Result<Report, LabError> {
     let programs = Programs::find(programs).map_err(|e| error_in("baseline")(&e))?;
     let servers = Servers::make(&dir.join("floor"), programs, user, settings).await?;
-    let target = Target { nodes: servers.ports.postgres.clone(), simulated: false, redis: None };
+    let target = Target {
+        nodes: servers.ports.postgres.clone(),
+        simulated: false,
+        redis: None,
+        password: None,
+    };
     workload.prepare(&target).await?;
     first(&servers.connect(PRIMARY).await?, BOTH_SYNCHRONOUS).await?;
     target.prepare(STARTS_WITHIN).await.map_err(LabError)?;

@@ -12,6 +12,7 @@ use tokio_postgres::{AsyncMessage, Client, NoTls};
 use super::redis::{RedisTarget, Writer};
 use crate::agent::adapter::sim::database::{Answer, Request};
 use crate::agent::adapter::sim::log::Write;
+use crate::wire::redis;
 
 /// The databases that a load writes to.
 #[derive(Clone, Debug)]
@@ -22,12 +23,14 @@ pub struct Target {
     pub simulated: bool,
     /// The nodes' Redis servers, if they have any.
     pub redis: Option<RedisTarget>,
+    /// `None` if the servers ask for none.
+    pub password: Option<String>,
 }
 
 const CONNECT_MAX: Duration = Duration::from_millis(250);
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(10);
-/// A superuser that needs no password on loopback.
+/// The superuser.
 pub(super) const USER: &str = "postgres";
 
 /// A connection to one database.
@@ -50,13 +53,38 @@ pub(super) enum Wrote {
     Unknown,
 }
 
+/// One server of a lab, with its password.
+#[derive(Clone, Copy)]
+pub(super) struct Server<'a> {
+    pub(super) port: u16,
+    pub(super) password: Option<&'a str>,
+}
+
+impl Server<'_> {
+    pub(super) fn postgres(self) -> tokio_postgres::Config {
+        let mut config = tokio_postgres::Config::new();
+        config.host("127.0.0.1").port(self.port).user(USER).dbname("postgres");
+        self.password.inspect(|password| _ = config.password(password));
+        config
+    }
+
+    pub(super) async fn redis(self) -> Result<redis::Connection, redis::Error> {
+        let login = redis::Login { password: self.password.map(Into::into), ..Default::default() };
+        redis::Connection::tcp(&format!("127.0.0.1:{}", self.port), &login).await
+    }
+}
+
 impl Target {
+    pub(super) fn server(&self, port: u16) -> Server<'_> {
+        Server { port, password: self.password.as_deref() }
+    }
+
     pub(super) async fn connect(&self, port: u16) -> Option<Connection> {
         let Some(redis) = &self.redis else { return self.connect_database(port).await };
         let is_alone = redis.ports.get(&port) == Some(&port);
         let postgres =
             if is_alone { None } else { Some(Box::new(self.connect_database(port).await?)) };
-        Some(Connection::Redis(redis.connect(port).await?, postgres))
+        Some(Connection::Redis(redis.connect(self.server(port)).await?, postgres))
     }
 
     async fn connect_database(&self, port: u16) -> Option<Connection> {
@@ -66,8 +94,8 @@ impl Target {
             stream.set_nodelay(true).ok()?;
             return Some(Connection::Simulated(BufReader::new(stream)));
         }
-        let mut config = tokio_postgres::Config::new();
-        config.host("127.0.0.1").port(port).user(USER).dbname("postgres").application_name("load");
+        let mut config = self.server(port).postgres();
+        config.application_name("load");
         let attempt = tokio::time::timeout(CONNECT_MAX, config.connect(NoTls));
         let (client, mut connection) = attempt.await.ok()?.ok()?;
         let warned = Arc::new(AtomicU64::new(0));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -155,6 +156,13 @@ impl Lab {
         if options.engine.supervisor().is_some() && options.clusters > 1 {
             return Err(LabError("a lab with Patroni or Sentinel has one cluster".into()));
         }
+        if let Some(tool) = options.engine.supervisor().filter(|_| options.is_private) {
+            return Err(LabError(format!(
+                "a lab with {} asks for no passwords, so every user of this machine can run \
+                 programs through it. Hint: accept that with --trust",
+                tool.name()
+            )));
+        }
         std::fs::create_dir_all(dir).map_err(io(dir.display()))?;
         let dir = dir.canonicalize().map_err(io(dir.display()))?;
         if dir.as_os_str().len() > 70 {
@@ -165,7 +173,6 @@ impl Lab {
         }
         let user = User::unprivileged();
         if let Some(user) = &user {
-            use std::os::unix::fs::MetadataExt as _;
             let closed = dir
                 .ancestors()
                 .skip(1)
@@ -180,6 +187,14 @@ impl Lab {
                 return Err(LabError(why));
             }
         }
+        let owner = dir.metadata().map_err(io(dir.display()))?.uid();
+        if owner != rustix::process::geteuid().as_raw() && user.iter().all(|it| it.uid != owner) {
+            let why = format!("{} belongs to another user; choose another --dir", dir.display());
+            return Err(LabError(why));
+        }
+        let mode = if options.is_private { 0o700 } else { 0o755 };
+        std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(mode))
+            .map_err(io(dir.display()))?;
         let nodes: Vec<String> = (1..=options.nodes).map(|i| format!("node-{i}")).collect();
         let mut blocks = vec![];
         let mut ports = Vec::<Ports>::new();
@@ -227,9 +242,6 @@ impl Lab {
             process::give(&dir, user)
                 .map_err(io("making the unprivileged user the owner of the directory"))?;
         }
-        use std::os::unix::fs::PermissionsExt as _;
-        std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o755))
-            .map_err(io(dir.display()))?;
         let mut first = None;
         for (index, (ports, block)) in ports.into_iter().zip(blocks).enumerate() {
             let dir = dir.join(layout::home(index)).components().collect();
@@ -347,7 +359,25 @@ impl Lab {
             waits: is_redis && options.synchronous_standbys > 0 && options.nodes > 1,
             marker: format!("quorate:{}", layout::cluster_id(*index)),
         });
-        Target { nodes, simulated: options.simulated, redis }
+        Target { nodes, simulated: options.simulated, redis, password: self.password() }
+    }
+    /// The password of every database; `None` in a lab that trusts its clients.
+    pub(super) fn password(&self) -> Option<String> {
+        let file = self.state.options.is_private.then(|| self.identity(layout::PASSWORD))?;
+        Some(os::read_text(file).ok()?.trim().into())
+    }
+    /// How clients find that password.
+    pub(crate) fn login_hint(&self) -> Option<String> {
+        let Options { is_private, simulated, engine, .. } = &self.state.options;
+        let file = |name| self.identity(name).display().to_string();
+        let variables = [
+            (engine.database() != DatabaseKind::Redis)
+                .then(|| format!(" PGPASSFILE={}", file(layout::PASSFILE))),
+            (engine.database().has_redis())
+                .then(|| format!(" REDISCLI_AUTH=$(cat {})", file(layout::PASSWORD))),
+        ];
+        (*is_private && !simulated)
+            .then(|| format!("export{}", String::from_iter(variables.into_iter().flatten())))
     }
     /// TCP ports of the databases.
     pub fn postgres_ports(&self) -> &BTreeMap<String, u16> {

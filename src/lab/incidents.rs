@@ -6,9 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
-use super::client::USER;
+use super::client::{Server, USER};
 use super::{Lab, What};
-use crate::wire::redis::{Connection, Login};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Incident {
@@ -102,13 +101,17 @@ pub(crate) const GID: &str = "order-4711";
 struct Session(Client);
 
 impl Session {
-    async fn open(port: u16, database: &str) -> Staged<Self> {
-        Self::open_as(port, database, (USER, APPLICATION)).await
+    async fn open(server: Server<'_>, database: &str) -> Staged<Self> {
+        Self::open_as(server, database, (USER, APPLICATION)).await
     }
 
-    async fn open_as(port: u16, database: &str, (user, name): (&str, &str)) -> Staged<Self> {
-        let mut config = tokio_postgres::Config::new();
-        config.host("127.0.0.1").port(port).user(user).dbname(database).application_name(name);
+    async fn open_as(
+        server: Server<'_>,
+        database: &str,
+        (user, name): (&str, &str),
+    ) -> Staged<Self> {
+        let mut config = server.postgres();
+        config.user(user).dbname(database).application_name(name);
         let (client, connection) =
             config.connect(NoTls).await.map_err(|error| error.to_string())?;
         crate::os::tasks::spawn(connection);
@@ -172,6 +175,8 @@ impl Lab {
         let nodes = self.status();
         let own = nodes.iter().find(|one| one.node_id == node).ok_or("the lab has no such node")?;
         let redis = own.redis_port.ok_or("this node has no Redis");
+        let password = self.password();
+        let at = |port| Server { port, password: password.as_deref() };
         let pooler = self.pgbouncer_port().ok_or("this needs a lab with --pgbouncer");
         match incident {
             Incident::Crash => {
@@ -183,11 +188,11 @@ impl Lab {
                     .map(|_| staged())
                     .map_err(|error| error.0);
             }
-            Incident::FullRedis => return fill_redis(redis?).await.map(|()| staged()),
-            Incident::EndlessScript => return endless_script(redis?, staged).await,
-            Incident::IdleTransactions => return fill_pool(pooler?, staged).await,
+            Incident::FullRedis => return fill_redis(at(redis?)).await.map(|()| staged()),
+            Incident::EndlessScript => return endless_script(at(redis?), staged).await,
+            Incident::IdleTransactions => return fill_pool(at(pooler?), staged).await,
             Incident::PausedPooler => {
-                return Session::open(pooler?, "pgbouncer")
+                return Session::open(at(pooler?), "pgbouncer")
                     .await?
                     .run(&["PAUSE"])
                     .await
@@ -197,9 +202,9 @@ impl Lab {
         }
         let primary =
             nodes.iter().find(|one| one.role == "primary").ok_or("there is no primary")?;
-        let port = own.postgres_port;
-        let here = Session::open(port, "postgres").await?;
-        let primary = Session::open(primary.postgres_port, "postgres").await?;
+        let server = at(own.postgres_port);
+        let here = Session::open(server, "postgres").await?;
+        let primary = Session::open(at(primary.postgres_port), "postgres").await?;
         match incident {
             Incident::ReadOnly => {
                 here.run(&[
@@ -244,15 +249,15 @@ impl Lab {
                     "LOCK invoices",
                 ])
                 .await?;
-                return crowd(port, 12, "INSERT INTO invoices VALUES (1)", staged).await;
+                return crowd(server, 12, "INSERT INTO invoices VALUES (1)", staged).await;
             }
             Incident::QueryStorm => {
                 let query = "SET jit = off; SET statement_timeout = '10min'; \
                     SELECT count(*) FROM (SELECT generate_series(1, 1e12::bigint)) s";
-                return crowd(port, 60, query, staged).await;
+                return crowd(server, 60, query, staged).await;
             }
             Incident::Wraparound => {
-                let holder = age_database(port, &here).await?;
+                let holder = age_database(server, &here).await?;
                 staged();
                 holder.ended().await;
                 return Ok(());
@@ -266,9 +271,9 @@ impl Lab {
                 let create = "CREATE TABLE IF NOT EXISTS invoices (n int)";
                 let prepare = format!("PREPARE TRANSACTION '{GID}'");
                 here.run(&[create, "BEGIN", "LOCK invoices", &prepare]).await?;
-                return crowd(port, 12, "INSERT INTO invoices VALUES (1)", staged).await;
+                return crowd(server, 12, "INSERT INTO invoices VALUES (1)", staged).await;
             }
-            Incident::ConnectionLeak => return leak(port, here, primary, staged).await,
+            Incident::ConnectionLeak => return leak(server, here, primary, staged).await,
             _ => {}
         }
         staged();
@@ -303,10 +308,10 @@ impl Lab {
 }
 
 /// Runs one statement in many sessions, until all have ended.
-async fn crowd(port: u16, count: usize, statement: &str, staged: impl FnOnce()) -> Staged {
+async fn crowd(server: Server<'_>, count: usize, statement: &str, staged: impl FnOnce()) -> Staged {
     let mut sessions = vec![];
     for _ in 0..count {
-        sessions.push(Session::open(port, "postgres").await?);
+        sessions.push(Session::open(server, "postgres").await?);
     }
     staged();
     let statements = [statement];
@@ -314,16 +319,22 @@ async fn crowd(port: u16, count: usize, statement: &str, staged: impl FnOnce()) 
     Ok(())
 }
 
-async fn leak(port: u16, here: Session, primary: Session, staged: impl FnOnce()) -> Staged {
+async fn leak(
+    server: Server<'_>,
+    here: Session,
+    primary: Session,
+    staged: impl FnOnce(),
+) -> Staged {
     if primary.run(&["SELECT to_regrole('bill') IS NULL"]).await? == "t" {
-        primary.run(&["CREATE ROLE bill LOGIN"]).await?;
+        let password = server.password.unwrap_or_default();
+        primary.run(&[&format!("CREATE ROLE bill LOGIN PASSWORD '{password}'")]).await?;
     }
     here.until("SELECT to_regrole('bill') IS NOT NULL").await?;
     drop((here, primary));
     let mut sessions = vec![];
     // The sessions that have just been closed free their places a moment later.
     for _ in 0..5 {
-        while let Ok(session) = Session::open_as(port, "postgres", ("bill", "billing")).await {
+        while let Ok(session) = Session::open_as(server, "postgres", ("bill", "billing")).await {
             sessions.push(session);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -335,20 +346,20 @@ async fn leak(port: u16, here: Session, primary: Session, staged: impl FnOnce())
 }
 
 /// The default pool has twenty connections. The other clients wait, and then leave.
-async fn fill_pool(port: u16, staged: impl FnOnce()) -> Staged {
+async fn fill_pool(server: Server<'_>, staged: impl FnOnce()) -> Staged {
     let mut sessions = vec![];
     for _ in 0..20 {
-        let session = Session::open_as(port, "postgres", (USER, "checkout")).await?;
+        let session = Session::open_as(server, "postgres", (USER, "checkout")).await?;
         session.run(&["BEGIN", "SELECT 1"]).await?;
         sessions.push(session);
     }
-    crowd(port, 5, "SELECT 1", staged).await?;
+    crowd(server, 5, "SELECT 1", staged).await?;
     join_all(sessions.iter().map(Session::ended)).await;
     Ok(())
 }
 
-async fn endless_script(port: u16, staged: impl FnOnce()) -> Staged {
-    let mut server = Connection::tcp(&format!("127.0.0.1:{port}"), &Login::default()).await?;
+async fn endless_script(server: Server<'_>, staged: impl FnOnce()) -> Staged {
+    let mut server = server.redis().await?;
     match server.call::<()>(&["EVAL", "while true do end", "0"]).await {
         Err(crate::wire::redis::Error::Unreachable(_)) => {
             staged();
@@ -360,10 +371,10 @@ async fn endless_script(port: u16, staged: impl FnOnce()) -> Staged {
 
 /// Dates a table back instead of running two billion transactions. Returns the session whose lock keeps
 /// autovacuum from freezing it.
-async fn age_database(port: u16, here: &Session) -> Staged<Session> {
+async fn age_database(server: Server<'_>, here: &Session) -> Staged<Session> {
     const OLD: &str = "((txid_current() + 2147483648 + 900000) % 4294967296)::text::xid";
     here.run(&["CREATE DATABASE aged"]).await?;
-    let holder = Session::open(port, "aged").await?;
+    let holder = Session::open(server, "aged").await?;
     let date_back = format!("UPDATE pg_class SET relfrozenxid = {OLD} WHERE relname = 'history'");
     holder.run(&["CREATE TABLE history ()", &date_back]).await?;
     let old = holder.run(&["SELECT relfrozenxid FROM pg_class WHERE relname = 'history'"]).await?;
@@ -377,8 +388,8 @@ async fn age_database(port: u16, here: &Session) -> Staged<Session> {
     }
 }
 
-async fn fill_redis(port: u16) -> Staged {
-    let mut server = Connection::tcp(&format!("127.0.0.1:{port}"), &Login::default()).await?;
+async fn fill_redis(server: Server<'_>) -> Staged {
+    let mut server = server.redis().await?;
     server.call::<()>(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]).await?;
     server.call::<()>(&["CONFIG", "SET", "maxmemory", "8mb"]).await?;
     let value = "x".repeat(1_000);

@@ -80,7 +80,14 @@ pub struct Options {
     /// `max_lag` of `accept_estimated_loss`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accept_loss_ms: Option<u64>,
+    /// Whether its databases ask for a password, and its directory is closed to other users.
+    #[serde(default)]
+    pub is_private: bool,
 }
+
+/// The files with a private lab's password: alone, and as libpq reads it.
+pub(super) const PASSWORD: &str = "password";
+pub(super) const PASSFILE: &str = "pgpass";
 
 /// The name of the identity that approves requests in the demo and in solo drills.
 pub const SCRIPTED_APPROVER: &str = "scripted-approver";
@@ -129,6 +136,7 @@ impl Default for Options {
             layout: None,
             region_delay_ms: 0,
             home_region: None,
+            is_private: false,
         }
     }
 }
@@ -235,12 +243,20 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
     };
     let signers: Vec<&str> = std::iter::once("operator").chain(options.approvers()).collect();
     add_access(&mut files, options, nodes, &signers)?;
+    let password = options.is_private.then(crate::setup::bundle::password).transpose()?;
+    if let Some(password) = &password {
+        files.add_secret(PASSWORD.into(), format!("{password}\n"));
+        files.add_secret(PASSFILE.into(), format!("*:*:*:*:{password}\n"));
+    }
     for (index, ports) in all.iter().enumerate() {
-        let link = super::active_active::section(&options.of_cluster(index), all);
+        let link = super::active_active::section(dir, &options.of_cluster(index), all);
         add_topology(&mut files, (dir, &options.of_cluster(index)), nodes, (index, ports), link)?;
+        if let Some(port) = ports.pgbouncer {
+            super::pgbouncer::add_files(&mut files, (dir, &home(index)), port, password.as_deref());
+        }
         match options.engine.supervisor() {
             Some(tool) => supervisors::add_files(&mut files, (dir, tool), options, ports)?,
-            None => add_agents(&mut files, &authority, options, nodes, (index, ports))?,
+            None => add_agents(&mut files, &authority, (dir, options), nodes, (index, ports))?,
         }
     }
     let (ports, several) = (all.first().ok_or("a lab needs a cluster")?, all.len() > 1);
@@ -341,8 +357,8 @@ fn add_topology(
     }
     if let Some(port) = ports.pgbouncer {
         let hosts = options.proxy_host().map_or(nodes.to_vec(), |host| vec![host]);
-        cluster += &super::pgbouncer::section(&dir.join(home(index)), &hosts, port);
-        super::pgbouncer::add_files(files, (dir, &home(index)), port);
+        let password = options.is_private.then(|| dir.join(PASSWORD));
+        cluster += &super::pgbouncer::section(&dir.join(home(index)), &hosts, port, password);
     }
     if options.backups {
         cluster += &super::backups::add_files(files, (dir, &home(index)), nodes, &regions[0]);
@@ -409,7 +425,7 @@ fn add_access(
 fn add_agents(
     files: &mut FileSet,
     authority: &Authority,
-    options: &Options,
+    (dir, options): (&Path, &Options),
     nodes: &[String],
     (index, ports): (usize, &Ports),
 ) -> Written {
@@ -446,9 +462,15 @@ fn add_agents(
         let wal_level = options.home_region.map_or("", |_| ", --set=wal_level=logical");
         let mut servers = String::new();
         if database != DatabaseKind::Redis && !is_witness {
+            let (mut logins, mut passfile) = ("--auth=trust".to_owned(), String::new());
+            if options.is_private {
+                let file = format!("--pwfile={}", dir.join(PASSWORD).display());
+                logins = format!("--auth-local=trust, --auth-host=scram-sha-256, {file:?}");
+                passfile = format!("  replication_passfile: {up}/{PASSFILE}\n");
+            }
             write!(
                 servers,
-                "postgres:\n  data_dir: data\n  socket_dir: socket\n{programs}  initdb_args: [--auth=trust, --no-sync{wal_level}]\n"
+                "postgres:\n  data_dir: data\n  socket_dir: socket\n{programs}{passfile}  initdb_args: [{logins}, --no-sync{wal_level}]\n"
             )?;
         }
         if let Some(port) = ports.sentinel.get(node).filter(|_| !is_witness) {
@@ -458,6 +480,9 @@ fn add_agents(
                 "redis:\n  data_dir: redis\n  config_file: redis.conf\n  program: {}",
                 program.display()
             )?;
+            if options.is_private {
+                writeln!(servers, "  password_file: {up}/{PASSWORD}")?;
+            }
             writeln!(servers, "sentinel:\n  listen: 127.0.0.1:{port}")?;
             files.add(home.join(node).join("redis.conf"), "bind 127.0.0.1\n");
         }

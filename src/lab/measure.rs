@@ -357,6 +357,11 @@ pub(crate) async fn run_under(
     if floor && lab.state.options.engine != super::Engine::Postgres {
         return Err(LabError("the baseline is for --engine postgres".into()));
     }
+    if floor && lab.state.options.is_private {
+        return Err(LabError(
+            "the baseline asks for no passwords, so it needs a lab with --trust".into(),
+        ));
+    }
     if floor {
         super::baseline::is_for(event)?;
     }

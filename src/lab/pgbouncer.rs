@@ -1,6 +1,6 @@
 //! PgBouncer in a lab. All agents share the one pooler, so it survives the loss of any node.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use super::cluster::{Lab, LabError, io};
@@ -8,7 +8,7 @@ use super::process;
 use crate::setup::FileSet;
 
 /// The path of `pgbouncer`. Debian installs it outside an ordinary user's `PATH`.
-pub(crate) fn program() -> Result<std::path::PathBuf, LabError> {
+pub(crate) fn program() -> Result<PathBuf, LabError> {
     let usual = Path::new("/usr/sbin/pgbouncer");
     if usual.is_file() {
         Ok(usual.into())
@@ -19,26 +19,39 @@ pub(crate) fn program() -> Result<std::path::PathBuf, LabError> {
 
 /// The `routes` section of the lab's `cluster.yaml`. Its path is absolute, because a plane may read the
 /// file through a link.
-pub(super) fn section(home: &Path, nodes: &[String], port: u16) -> String {
+pub(super) fn section(
+    home: &Path,
+    nodes: &[String],
+    port: u16,
+    password_file: Option<PathBuf>,
+) -> String {
     format!(
-        "routes:\n  - name: pooler\n    nodes: [{}]\n    client: {{address: \"127.0.0.1:{port}\"}}\n    \
+        "routes:\n  - name: pooler\n    nodes: [{}]\n    client: {{address: \"127.0.0.1:{port}\"{}}}\n    \
          pgbouncer:\n      file: {:?}\n      databases: {{postgres: dbname=postgres}}\n",
         nodes.join(", "),
+        password_file.map(|file| format!(", password_file: {file:?}")).unwrap_or_default(),
         home.join("pgbouncer/quorate.ini")
     )
 }
 
 /// Adds PgBouncer's files to the cluster's directory, which is `home` within the lab's `dir`.
-pub(super) fn add_files(files: &mut FileSet, (dir, home): (&Path, &Path), port: u16) {
+pub(super) fn add_files(
+    files: &mut FileSet,
+    (dir, home): (&Path, &Path),
+    port: u16,
+    password: Option<&str>,
+) {
     let own = home.join("pgbouncer");
     let text = format!(
         "[databases]\n%include {0}/quorate.ini\n\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
-         unix_socket_dir =\nauth_type = trust\nauth_file = {0}/users.txt\nadmin_users = postgres\n\
+         unix_socket_dir =\nauth_type = {1}\nauth_file = {0}/users.txt\nadmin_users = postgres\n\
          pool_mode = transaction\nserver_login_retry = 0.05\nlog_connections = 0\nlog_disconnections = 0\n",
-        dir.join(&own).display()
+        dir.join(&own).display(),
+        password.map_or("trust", |_| "scram-sha-256")
     );
     files.add(own.join("pgbouncer.ini"), text);
-    files.add(own.join("users.txt"), "\"postgres\" \"\"\n");
+    files
+        .add(own.join("users.txt"), format!("\"postgres\" \"{}\"\n", password.unwrap_or_default()));
     files.add(own.join("quorate.ini"), "");
 }
 

@@ -186,7 +186,7 @@ impl Lab {
 
 /// One member, which requires client certificates.
 fn etcd_arguments(home: &Path, (client, peer): (u16, u16)) -> Vec<String> {
-    let (home, peer) = (home.display(), format!("http://127.0.0.1:{peer}"));
+    let (home, peer) = (home.display(), format!("https://127.0.0.1:{peer}"));
     vec![
         format!("--data-dir={home}/data"),
         format!("--listen-client-urls=https://127.0.0.1:{client}"),
@@ -198,6 +198,11 @@ fn etcd_arguments(home: &Path, (client, peer): (u16, u16)) -> Vec<String> {
         format!("--cert-file={home}/cert.pem"),
         format!("--key-file={home}/key.pem"),
         "--client-cert-auth".into(),
+        // The peers' port serves clients too.
+        format!("--peer-trusted-ca-file={home}/ca.pem"),
+        format!("--peer-cert-file={home}/cert.pem"),
+        format!("--peer-key-file={home}/key.pem"),
+        "--peer-client-cert-auth".into(),
     ]
 }
 

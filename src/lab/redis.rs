@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Lab;
-use super::client::Wrote;
+use super::client::{Server, Wrote};
 use crate::os;
-use crate::wire::redis::{Connection, Error, Login};
+use crate::wire::redis::{Connection, Error};
 
 /// The set that the test client adds its numbers to.
 const KEY: &str = "load";
@@ -27,9 +27,10 @@ pub struct RedisTarget {
 pub(super) struct Writer(Connection, RedisTarget);
 
 impl RedisTarget {
-    pub(super) async fn connect(&self, node_port: u16) -> Option<Writer> {
-        let address = format!("127.0.0.1:{}", self.ports.get(&node_port)?);
-        Some(Writer(Connection::tcp(&address, &Login::default()).await.ok()?, self.clone()))
+    /// `node` has the node's port in `Target::nodes`.
+    pub(super) async fn connect(&self, node: Server<'_>) -> Option<Writer> {
+        let server = Server { port: *self.ports.get(&node.port)?, ..node };
+        Some(Writer(server.redis().await.ok()?, self.clone()))
     }
 }
 
@@ -103,6 +104,10 @@ impl Lab {
             let mut stream =
                 std::net::TcpStream::connect(("127.0.0.1", self.state.ports.redis[node]))?;
             stream.set_read_timeout(Some(Duration::from_millis(300)))?;
+            if let Some(password) = self.password() {
+                stream.write_all(format!("AUTH {password}\r\n").as_bytes())?;
+                stream.read_exact(&mut [0; b"+OK\r\n".len()])?;
+            }
             let mut reply = [0; 13];
             stream
                 .write_all(b"ROLE\r\n")

@@ -48,8 +48,9 @@ fn primary_of(target: &Target) -> String {
     format!("host={hosts} port={} user={USER} target_session_attrs=read-write", ports.join(","))
 }
 
-async fn connect(address: &str) -> Result<Client, LabError> {
-    let address = format!("{address} application_name=workload");
+async fn connect(target: &Target, address: &str) -> Result<Client, LabError> {
+    let password = target.password.as_deref().unwrap_or_default();
+    let address = format!("{address} password='{password}' application_name=workload");
     let (client, connection) = tokio_postgres::connect(&address, NoTls).await.map_err(failed)?;
     crate::os::tasks::spawn(connection);
     Ok(client)
@@ -61,13 +62,14 @@ async fn ask_text(server: &Client, query: &str) -> Result<String, LabError> {
 
 /// The lines of `postgresql.conf` that give a baseline the size of this cluster's servers.
 pub(super) async fn settings_of(target: &Target) -> Result<String, LabError> {
-    ask_text(&connect(&primary_of(target)).await?, SETTINGS).await
+    ask_text(&connect(target, &primary_of(target)).await?, SETTINGS).await
 }
 
 fn pgbench(target: &Target, options: &str) -> Result<Command, LabError> {
     let programs = Programs::find(None).map_err(|error| LabError(error.to_string()))?;
     let mut command = programs.command("pgbench");
     command.args(options.split(' ')).arg(primary_of(target));
+    command.envs(target.password.iter().map(|password| ("PGPASSWORD", password)));
     Ok(command)
 }
 
@@ -75,7 +77,7 @@ impl Workload {
     /// Creates pgbench's tables, unless they have this scale.
     pub(super) async fn prepare(self, target: &Target) -> Result<(), LabError> {
         let Some(scale) = self.pgbench else { return Ok(()) };
-        let primary = connect(&primary_of(target)).await?;
+        let primary = connect(target, &primary_of(target)).await?;
         // The last step of the initialisation creates that index.
         let query =
             "SELECT count(*)::text, 'pgbench_accounts_pkey'::regclass::text FROM pgbench_branches";
@@ -94,7 +96,7 @@ impl Workload {
             return Ok(None);
         }
         crate::os::raise_file_limit();
-        let observer = connect(&primary_of(target)).await?;
+        let observer = connect(target, &primary_of(target)).await?;
         // Every run then has the same amount of WAL since the last checkpoint.
         observer.batch_execute("CHECKPOINT").await.map_err(failed)?;
         let port = ask_text(&observer, "SHOW port").await?;
@@ -102,7 +104,7 @@ impl Workload {
         for _ in 0..self.sessions {
             running
                 .sessions
-                .push(connect(&format!("host=127.0.0.1 port={port} user={USER}")).await?);
+                .push(connect(target, &format!("host=127.0.0.1 port={port} user={USER}")).await?);
         }
         if self.pgbench.is_some() {
             let options = format!("--no-vacuum --client={PGBENCH_CLIENTS} --time=600");

@@ -102,6 +102,7 @@ fn clients_behind_haproxy_go_where_the_role_goes() {
         nodes: [("router".to_owned(), router.write)].into(),
         simulated: false,
         redis: None,
+        password: None,
     };
     cluster.runtime.block_on(target.prepare(Duration::from_secs(30))).unwrap();
     let load = cluster.load_on(target);

@@ -5,12 +5,14 @@
 //!   lease, and what state the resource should be in.
 //! - `runtime` is the main loop. It feeds events to the machine and carries out its effects.
 //! - `adapter` brings the resource to the desired state and reports what it observes.
+//! - `encryption` has the servers offer TLS to each other, and then require it.
 //! - `fencing` kills the server if the lease is not extended in time.
 //! - `http` answers the health checks of load balancers.
 //! - `routing` points poolers, proxies, DNS names and virtual IPs at the primary.
 //! - `sentinel` tells Redis Sentinel clients where the primary is.
 
 pub mod adapter;
+pub(crate) mod encryption;
 pub mod fencing;
 pub mod http;
 pub mod machine;

@@ -161,7 +161,8 @@ struct PostgresEntry {
     #[serde(default)]
     replication_passfile: Option<PathBuf>,
     /// Additional libpq parameters for every connection to another node's server, such as
-    /// `sslmode=verify-full sslrootcert=/etc/ssl/ca.pem`. Default: none.
+    /// `sslmode=verify-full sslrootcert=/etc/ssl/ca.pem`. An `sslmode` replaces the options of `replication_tls`.
+    /// Default: none.
     #[serde(default)]
     replication_options: Option<String>,
     /// Whether the agent maintains a block in `pg_hba.conf`, with the other nodes and the
@@ -230,6 +231,8 @@ pub struct PostgresConfig {
     /// Additional libpq parameters for every connection to a peer's database, such as
     /// `sslmode=verify-full sslrootcert=/etc/ssl/ca.pem`.
     pub replication_options: Option<String>,
+    /// The agent's directory for the encryption of those connections; `None` leaves them to libpq's defaults.
+    pub tls_dir: Option<PathBuf>,
     /// Whether the agent maintains its block in `pg_hba.conf`.
     pub manage_pg_hba: bool,
     /// Arguments for `initdb` when a new database is created.
@@ -279,6 +282,9 @@ pub struct AgentConfig {
     pub sources: Sources,
 }
 
+/// The directory in `state_dir` for the encryption of replication.
+pub(crate) const TLS_DIRECTORY: &str = "replication-tls";
+
 /// Marks a directory of Debian's layout that a major upgrade has moved.
 pub(crate) const MOVED_MARKER: &str = "quorate.moved";
 
@@ -311,6 +317,12 @@ impl PostgresConfig {
         self.replication_user.as_ref().unwrap_or(&self.user)
     }
 
+    /// The last `sslmode` in `replication_options`.
+    pub(crate) fn own_sslmode(&self) -> Option<&str> {
+        let (_, rest) = self.replication_options.as_deref()?.rsplit_once("sslmode")?;
+        rest.split(['=', ' ', '\'']).find(|word| !word.is_empty())
+    }
+
     /// Whether `directory` is the socket directory, after resolving links such as `/var/run` to
     /// `/run`.
     pub fn is_socket_dir(&self, directory: &str) -> bool {
@@ -333,6 +345,7 @@ impl PostgresConfig {
             database: "postgres".into(),
             replication_passfile: None,
             replication_options: None,
+            tls_dir: None,
             replication_user: None,
             manage_pg_hba: false,
             initdb_args: vec![],
@@ -527,12 +540,22 @@ impl AgentConfig {
             database: p.database,
             replication_passfile: p.replication_passfile.map(|f| relative_to(path, &f)),
             replication_options: p.replication_options,
+            tls_dir: Some(state_dir.join(TLS_DIRECTORY)),
             manage_pg_hba: p.manage_pg_hba,
             initdb_args: p.initdb_args,
             forks_max_mb: p.forks_max_mb.0,
             // The range that `pg_basebackup` accepts; any other value means no limit.
             clone_max_mb_s: p.clone_max_mb_s.filter(|most| (1..=1_024).contains(most)),
         });
+        let mode = postgres.as_ref().and_then(PostgresConfig::own_sslmode);
+        if let Some(mode @ ("disable" | "allow" | "prefer")) = mode
+            && cluster.replication_tls == Some(true)
+        {
+            let what = format!(
+                "postgres.replication_options has sslmode={mode}, but cluster.yaml has replication_tls: true"
+            );
+            return Err(Problem::file(path, what));
+        }
         let declared_planes =
             Some(cluster.plane_addresses().join(",")).filter(|all| !all.is_empty());
         let config = Self {

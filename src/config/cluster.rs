@@ -104,6 +104,9 @@ pub(super) struct File {
     /// `manage_pg_hba`. Default: none.
     #[serde(default)]
     pg_hba: Vec<Spanned<String>>,
+    /// `true` has the agents [encrypt replication](../operate/certificates.md#replication), and `false` accepts that it
+    /// may be read. Default: nothing is changed, and an unencrypted stream makes the cluster DEGRADED.
+    replication_tls: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -189,6 +192,9 @@ struct NodeEntry {
     /// The TCP port of the node's Redis server, from 1 to 65535. Default: 6379.
     #[serde(default = "redis_port")]
     redis_port: u16,
+    /// The TCP port at which that server replicates with TLS. Default: the `tls-port` of your own `redis.conf`, or
+    /// else `redis_port` plus 10000.
+    redis_tls_port: Option<std::num::NonZeroU16>,
     /// The TCP port of the node's service, from 1 to 65535. Default: 80.
     #[serde(default = "service_port")]
     service_port: u16,
@@ -389,6 +395,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         logical_slots: file.logical_slots.as_ref().map(|key| key.value),
         links: vec![],
         pg_hba: vec![],
+        replication_tls: file.replication_tls,
         accept_estimated_loss: file.accept_estimated_loss.as_ref().map(|key| key.value.limits()),
     };
     for (entry, node) in nodes.iter().zip(&cluster.nodes) {
@@ -568,6 +575,7 @@ fn node(entry: &NodeEntry, engine: DatabaseKind) -> Node {
         plane_port: entry.plane_port.map(u16::from),
         postgres_port: entry.postgres_port,
         redis_port: engine.has_redis().then_some(entry.redis_port),
+        redis_tls_port: entry.redis_tls_port.map(u16::from),
         service_port: (engine == DatabaseKind::Service).then_some(entry.service_port),
     }
 }

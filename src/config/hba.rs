@@ -13,6 +13,7 @@ use super::agent::PostgresConfig;
 use super::problem::Spanned;
 use crate::model::route::{Method, Route};
 use crate::model::topology::{Cluster, Node, Role};
+use crate::setup::bundle::PEER_USER;
 
 /// The role that `quorate install` creates for the test writes of routes.
 pub(crate) const ROUTE_USER: &str = "quorate_route";
@@ -21,6 +22,7 @@ pub(crate) const POOLER_USER: &str = "quorate_pooler";
 const BEGIN: &str = "# BEGIN quorate";
 const END: &str = "# END quorate";
 const METHODS: [&str; 4] = ["scram-sha-256", "md5", "cert", "reject"];
+const PEER_DATABASES: &str = "all,replication";
 const RULES_MAX: usize = 500;
 /// Older servers refuse the whole file for a token of 256 bytes.
 const TOKEN_BYTES_MAX: usize = 255;
@@ -157,13 +159,12 @@ pub(crate) struct Blocks {
 /// The lines of the blocks. A node whose `addresses` are not known keeps those that it has in `file`.
 pub(crate) fn lines(
     cluster: &Cluster,
-    postgres: &PostgresConfig,
+    (postgres, requires_tls): (&PostgresConfig, bool),
     file: &str,
     addresses: impl Fn(&Node) -> Vec<IpAddr>,
 ) -> Blocks {
-    let options = postgres.replication_options.as_deref().unwrap_or_default();
-    let needs_tls = ["sslmode=require", "sslmode=verify"].iter().any(|mode| options.contains(mode));
-    let kind = if needs_tls { "hostssl" } else { "host" };
+    let needs_tls = matches!(postgres.own_sslmode(), Some("require" | "verify-ca" | "verify-full"));
+    let kind = if requires_tls || needs_tls { "hostssl" } else { "host" };
     // An older role may have an MD5 password. This method uses SCRAM if it has not.
     let method = if postgres.replication_user.is_some() { "scram-sha-256" } else { "md5" };
     let user = postgres.peer_user().replace('"', "\"\"");
@@ -185,9 +186,12 @@ pub(crate) fn lines(
     let mut lines = vec![];
     for node in &cluster.nodes {
         lines.extend(for_node(node, "node", &|address| {
-            let peer = (node.role != Role::Witness)
-                .then(|| format!("{kind} all,replication \"{user}\" {address} {method}"));
-            peer.into_iter().chain(route(address)).collect()
+            let peer = format!("{kind} {PEER_DATABASES} \"{user}\" {address} {method}");
+            // A later rule could admit it without TLS. A role of the owner's is left to those.
+            let plain = (requires_tls && user == PEER_USER)
+                .then(|| format!("hostnossl {PEER_DATABASES} \"{user}\" {address} reject"));
+            let peer = [peer].into_iter().chain(plain).filter(|_| node.role != Role::Witness);
+            peer.chain(route(address)).collect()
         }));
     }
     // A connection to the virtual IP comes from that address.
@@ -207,6 +211,17 @@ pub(crate) fn lines(
     }
     lines.extend(cluster.pg_hba.iter().cloned());
     Blocks { first: lines, last }
+}
+
+/// The file with nodes' lines that admit connections without TLS too.
+pub(crate) fn without_required_tls(file: &str) -> String {
+    let relaxed = |line: &str| match line.split_once(' ') {
+        Some((kind, rest)) if rest.starts_with(PEER_DATABASES) && rest.contains(" # node ") => {
+            (kind != "hostnossl").then(|| format!("host {rest}"))
+        }
+        _ => Some(line.into()),
+    };
+    file.split_inclusive('\n').filter_map(relaxed).collect()
 }
 
 /// The databases in which a route's PgBouncer looks up passwords as [`POOLER_USER`].

@@ -23,6 +23,7 @@ pub mod database;
 pub mod drift;
 pub mod drill;
 pub(crate) mod edits;
+pub mod encryption;
 pub mod epoch_history;
 pub mod error;
 pub mod estimate;

@@ -58,6 +58,9 @@ pub struct NodeReport {
     /// Why `pg_hba.conf` lacks lines that `cluster.yaml` asks for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hba_problem: Option<String>,
+    /// Whether its replication is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<super::encryption::Encryption>,
     /// Why passwords from a variable or a command may be out of date.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_problems: Vec<String>,

@@ -267,6 +267,13 @@ impl Sender {
     pub(crate) const JOINING: &str = "quorate-joining";
     /// The name of a node's clone or rewind.
     pub(crate) const REBUILDING: &str = "quorate-rebuild";
+
+    /// Whether it leads to one of these nodes or through a link, and is not encrypted.
+    pub(crate) fn is_plain_between<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> bool {
+        let is_own = self.name.starts_with("quorate")
+            || nodes.into_iter().any(|node| node.as_str() == self.name);
+        is_own && self.is_encrypted == Some(false)
+    }
 }
 
 #[cfg(test)]

@@ -78,6 +78,9 @@ pub struct Node {
     /// TCP port of its Redis; `None` if the cluster has no Redis.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redis_port: Option<u16>,
+    /// The port at which its Redis replicates with TLS; `None` for the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redis_tls_port: Option<u16>,
     /// The port of its service; `None` in a cluster of databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_port: Option<u16>,
@@ -116,6 +119,7 @@ impl Node {
             agent_address: String::new(),
             postgres_port: 5432,
             redis_port: None,
+            redis_tls_port: None,
             service_port: None,
             non_voting: false,
             replicate_from: None,
@@ -211,6 +215,9 @@ pub struct Cluster {
     /// The applications' lines for `pg_hba.conf`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pg_hba: Vec<String>,
+    /// Whether the servers require TLS of each other; `None` if the owner has not decided.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_tls: Option<bool>,
     /// The lag within which an asynchronous cluster fails over without an operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accept_estimated_loss: Option<super::estimate::LagLimits>,
@@ -278,6 +285,7 @@ impl Cluster {
             receivers: _,
             encryption_key_region: _,
             pg_hba: _,
+            replication_tls: _,
             accept_estimated_loss: _,
         } = self;
         let is_same = |(old, new): (&Node, &Node)| {

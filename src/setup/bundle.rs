@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::{Deployment, FileSet, SetupError};
+use crate::agent::encryption::postgres::is_agents;
 use crate::model::conf::text_of;
 
 /// The role for connections between the servers.
@@ -99,7 +100,7 @@ pub(crate) fn server_files(
     let fits =
         |name: &&Path| name.iter().count() <= DEPTH_MAX && name.iter().all(|part| part != "..");
     while let Some(file) = pending.pop() {
-        if !file.is_file() || !seen.insert(file.clone()) {
+        if !file.is_file() || is_agents(&file) || !seen.insert(file.clone()) {
             continue;
         }
         let Some(name) = file.strip_prefix(directory).ok().filter(fits) else {

@@ -271,6 +271,7 @@ impl Deployment {
         let standbys = self.layout.synchronous_standbys.unwrap_or(standbys.min(1));
         let optional = [
             (standbys > 0 && regions(true).len() > 1, "synchronous_across: region\n".to_owned()),
+            (!self.is_local(), "replication_tls: true\n".to_owned()),
             (self.layout.commits_alone, "synchronous_fallback: alone\n".to_owned()),
             (
                 self.layout.engine != DatabaseKind::Postgres,

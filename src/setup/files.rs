@@ -99,17 +99,35 @@ pub(crate) fn replace(
 pub(crate) fn write_as(
     path: &Path,
     contents: &[u8],
-    (uid, gid): (u32, u32),
+    owner: (u32, u32),
     mode: u32,
 ) -> io::Result<()> {
+    write_with(path, contents, Some(owner), mode)
+}
+
+fn write_with(
+    path: &Path,
+    contents: &[u8],
+    owner: Option<(u32, u32)>,
+    mode: u32,
+) -> io::Result<()> {
+    let (uid, gid) = owner.unzip();
     let directory = path.parent().unwrap_or(path);
     let mut new = tempfile::NamedTempFile::new_in(directory)?;
-    std::os::unix::fs::fchown(&new, Some(uid), Some(gid))?;
+    std::os::unix::fs::fchown(&new, uid, gid)?;
     new.as_file().set_permissions(Permissions::from_mode(mode))?;
     new.write_all(contents)?;
     new.as_file().sync_all()?;
     new.persist(path)?;
     File::open(directory)?.sync_all()
+}
+
+/// Creates or replaces a file of this user atomically, unless it has these contents. Returns whether it has changed.
+pub(crate) fn update(path: &Path, contents: &[u8], mode: u32) -> io::Result<bool> {
+    if std::fs::read(path).is_ok_and(|old| old == contents) {
+        return Ok(false);
+    }
+    write_with(path, contents, None, mode).map(|()| true)
 }
 
 /// Has root work on a path as the user who owns a directory above it, if there is one. That user could

@@ -542,7 +542,7 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
     agent.cluster.pg_hba = vec!["host shop intern all reject".into()];
     let postgres = agent.postgres.unwrap();
     let lines = |file: &str, is_resolved: bool| {
-        crate::config::hba::lines(&agent.cluster, &postgres, file, |node| {
+        crate::config::hba::lines(&agent.cluster, (&postgres, false), file, |node| {
             node.hostname.parse().into_iter().filter(|_| is_resolved).collect()
         })
     };

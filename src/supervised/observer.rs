@@ -62,6 +62,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
         links: vec![],
         encryption_key_region: None,
         pg_hba: vec![],
+        replication_tls: None,
         receivers: Default::default(),
         accept_estimated_loss: None,
     }

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{ConnectionAddr, FromRedisValue, IntoConnectionInfo as _};
 use secrecy::{ExposeSecret as _, SecretString};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The default limit for connecting, and for each reply.
 pub const REPLY_MAX: Duration = Duration::from_secs(1);
@@ -20,6 +24,19 @@ pub struct Login {
     pub password: Option<SecretString>,
     /// `None` for TCP without TLS.
     pub tls: Option<ClientTls>,
+}
+
+impl Login {
+    fn settings(&self) -> redis::RedisConnectionInfo {
+        let mut settings = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
+        if let Some(user) = &self.user {
+            settings = settings.set_username(user);
+        }
+        if let Some(password) = &self.password {
+            settings = settings.set_password(password.expose_secret());
+        }
+        settings
+    }
 }
 
 /// The PEM files of a TLS client.
@@ -97,6 +114,29 @@ impl Connection {
         Self::open(address, login, login.tls.as_ref(), REPLY_MAX).await
     }
 
+    /// Connects with the caller's own TLS.
+    pub(crate) async fn with_tls(
+        (host, port): (&str, u16),
+        login: &Login,
+        tls: ClientConfig,
+    ) -> Result<Self, String> {
+        let open = async {
+            let tcp = tokio::net::TcpStream::connect((host, port)).await?;
+            tcp.set_nodelay(true)?;
+            let name = ServerName::try_from(host.to_owned())?;
+            let stream = TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?;
+            let limits = redis::AsyncConnectionConfig::new().set_response_timeout(Some(REPLY_MAX));
+            let opened =
+                MultiplexedConnection::new_with_config(&login.settings(), stream, limits).await;
+            let (connection, driver) = opened.map_err(Error::from)?;
+            // It ends with the last clone of the connection.
+            crate::os::tasks::spawn(driver);
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Self(connection))
+        };
+        let opened = tokio::time::timeout(REPLY_MAX, open).await.map_err(|_| "timed out")?;
+        opened.map_err(|error| error.to_string())
+    }
+
     /// Connects to a Unix socket.
     ///
     /// # Errors
@@ -135,13 +175,7 @@ impl Connection {
         tls: Option<&ClientTls>,
         limit: Duration,
     ) -> Result<Self, Error> {
-        let mut settings = redis::RedisConnectionInfo::default().set_skip_set_lib_name();
-        if let Some(user) = &login.user {
-            settings = settings.set_username(user);
-        }
-        if let Some(password) = &login.password {
-            settings = settings.set_password(password.expose_secret());
-        }
+        let settings = login.settings();
         let tcp = redis::io::tcp::TcpSettings::default().set_nodelay(true);
         let info = to.into_connection_info()?.set_redis_settings(settings).set_tcp_settings(tcp);
         let client = match tls {

@@ -9,9 +9,12 @@ use tokio::sync::watch;
 
 use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
 use crate::agent::adapter::postgres::session::Session;
+use crate::agent::encryption;
+use crate::agent::fencing::managed_server::has_ever_run;
 use crate::config::agent::PostgresConfig;
 use crate::config::{AgentConfig, hba};
 use crate::model::conf::{bytes_of, text_of};
+use crate::model::topology::Node;
 use crate::os;
 use crate::setup::files;
 
@@ -32,12 +35,14 @@ pub(super) fn check(running: &AgentConfig, new: &AgentConfig) -> Result<(), Stri
     for rule in new.cluster.pg_hba.iter().filter(|rule| !running.cluster.pg_hba.contains(rule)) {
         let fields = hba::fields(rule);
         let verifies_clients = fields[4] == "cert" || fields.len() > 5;
-        if fields[0] == "hostssl" && !is_on_at_start(postgres, "ssl") {
+        let has_own_tls = is_on_at_start(postgres, "ssl");
+        if fields[0] == "hostssl" && !has_own_tls && new.cluster.replication_tls != Some(true) {
             return Err(format!("pg_hba: {rule:?} needs ssl = on"));
         } else if verifies_clients
-            && value_at_start(postgres, "ssl_ca_file").unwrap_or_default().is_empty()
+            && (!has_own_tls
+                || value_at_start(postgres, "ssl_ca_file").unwrap_or_default().is_empty())
         {
-            return Err(format!("pg_hba: {rule:?} needs ssl_ca_file"));
+            return Err(format!("pg_hba: {rule:?} needs ssl = on and ssl_ca_file"));
         }
     }
     Ok(())
@@ -114,8 +119,11 @@ async fn update(
     }
     let about = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let old = text_of(&std::fs::read(&path).map_err(|error| about(&error))?);
-    let lines =
-        hba::lines(&config.cluster, postgres, &old, |node| addresses[&node.node_id].clone());
+    // A server offers TLS only from its adoption on.
+    let requires_tls =
+        encryption::postgres::is_required(postgres) && has_ever_run(&config.state_dir);
+    let addresses = |node: &Node| addresses[&node.node_id].clone();
+    let lines = hba::lines(&config.cluster, (postgres, requires_tls), &old, addresses);
     let new = hba::with_blocks(&old, &lines).map_err(|why| about(&why))?;
     if new != old {
         let original = path.with_added_extension(files::ASIDE);

@@ -248,6 +248,7 @@ impl Agent {
                 .as_ref()
                 .is_some_and(|server| server.facts().has_active_manager),
             secret_problems: self.secret_problems.borrow().clone(),
+            encryption: self.encryption.borrow().clone(),
             hba_problem: self.hba_problem.borrow().clone(),
             revision: self.reloader.revision_state(),
             maintenance: self.maintainer.report.borrow().clone(),

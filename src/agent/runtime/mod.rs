@@ -57,6 +57,7 @@ use super::adapter::database::{self, Database};
 use super::adapter::unmanaged::{
     BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer, was_adopted_alone,
 };
+use super::encryption;
 use super::fencing::guard_supervisor::{Keeper, Kept};
 use super::fencing::self_fence::Fence;
 use super::http::{self, RouterFacts};
@@ -137,6 +138,7 @@ struct Agent {
     has_new_nodes: watch::Receiver<bool>,
     secret_problems: watch::Receiver<Vec<String>>,
     hba_problem: watch::Receiver<Option<String>>,
+    encryption: watch::Receiver<Option<crate::model::encryption::Encryption>>,
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
     restoring: restore::Restoring,
@@ -187,6 +189,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     config.passwords.iter().for_each(|password| os::child::note_source(&password.source));
     passwords::prepare(&config, os::secrets::NEEDED_MAX).await.map_err(StartError::Other)?;
     database.prepare(&config)?;
+    encryption::prepare(&config).map_err(StartError::Other)?;
     resolver::system().persist(config.state_dir.join("addresses.json"));
     let listener = bind(&config.listen).await?;
     let mut timer = os::Timer::new().map_err(|e| other("cannot create a timer", e))?;
@@ -310,6 +313,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         reloaded: reloader.running(),
         has_new_nodes: node_list::watch(reloader.running()),
         secret_problems: passwords::watch(&reloader.config()),
+        encryption: encryption::start(reloader.running())
+            .map_err(|e| other("cannot start the agent's threads", e))?,
         hba_problem: hba::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,
         reloader,

@@ -170,7 +170,9 @@ pub(super) async fn login_problem(
     node: &NodeId,
 ) -> Option<String> {
     let programs = Programs::of(postgres).ok()?;
-    let refused = try_login(&programs, postgres, &config.routes, node).await.err()?;
+    // A server offers TLS only from its adoption on.
+    let before = PostgresConfig { tls_dir: None, ..postgres.clone() };
+    let refused = try_login(&programs, &before, &config.routes, node).await.err()?;
     Some(format!(
         "the server on {node} rejects this node's login as {}: {refused}; agents need it to \
          stream, clone and rewind; hint: fix pg_hba.conf there, or the password file here \

@@ -4,8 +4,10 @@ use super::Case;
 use crate::engine::evidence::{certificates, disk_space};
 use crate::engine::status::without_plane::chores;
 use crate::health::answers::{Answers, Evidence, Fresh, Missing};
+use crate::model::encryption::Encryption;
 use crate::model::error::ServerError;
 use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::observation::NodeReport;
 use crate::model::observation::{Certificate, ResourceFacts, ResourceState, Room};
 use crate::model::readiness::Serving;
 use crate::model::reason::{Amiss, Chore, NodeReason};
@@ -142,6 +144,26 @@ pub(super) fn slots(case: &Case<'_>, answers: &mut Answers) {
     by_chores(case, answers, Part::Slots);
 }
 
+fn encryption(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
+    let id = &report.member.node;
+    let nodes = || case.view.nodes.iter().map(|node| &node.node);
+    let mut senders = report.resource.serving.iter().flat_map(|it| it.senders.iter().flatten());
+    let has_plain_stream = senders.any(|sender| sender.is_plain_between(nodes()));
+    let has_replica = report.resource.redis().is_some_and(|redis| !redis.standbys.is_empty());
+    match report.encryption.as_ref()? {
+        Encryption::Blocked(why) => {
+            Some(Code::EncryptionBlocked.about(id).because(why).detailed(format!("{id}: {why}")))
+        }
+        Encryption::Undecided { has_plain_redis } => (has_plain_stream
+            || *has_plain_redis && has_replica)
+            .then(|| Code::ReplicationPlain.about(id)),
+        Encryption::Required => has_plain_stream.then(|| {
+            let remedy = "wait until each standby and linked cluster has tested its peers";
+            Code::ReplicationPlain.about(id).remedied(remedy)
+        }),
+    }
+}
+
 pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
     by_chores(case, answers, Part::Configuration);
     let settings = |node: &NodeView| Some(node.report.as_ref()?.maintenance.as_ref()?.version);
@@ -172,7 +194,8 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             let password = report.secret_problems.first().map(|why| {
                 Code::PasswordStale.about(id).because(why).detailed(format!("{id}: {why}"))
             });
-            [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules, password]
+            let tls = encryption(case, report);
+            [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules, password, tls]
                 .into_iter()
                 .flatten()
         });

@@ -235,6 +235,10 @@ codes! {
         warning("{} could not serve as primary", "remove the obstacle on {}").weakens().engine(),
     AccessRulesStale "access_rules_stale" Configuration =>
         warning("pg_hba.conf on {} does not follow cluster.yaml", "remove the cause on {}; its agent tries again").weakens(),
+    EncryptionBlocked "encryption_blocked" Configuration =>
+        warning("TLS between {} and the other servers is not ready", "remove the cause on {}; its agent tries again").after(10),
+    ReplicationPlain "replication_plain" Configuration =>
+        warning("replication from {} is not encrypted", "set replication_tls: true in cluster.yaml, and run quorate config apply"),
     PasswordStale "password_stale" Configuration =>
         warning("a password on {} may be out of date", "check its source; {} uses the last value meanwhile"),
     SecretUnreadable "secret_unreadable" Store =>

@@ -131,7 +131,7 @@ pub fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
     entries(&text).filter(|(found, _)| found.eq_ignore_ascii_case(name)).last().map(|(_, v)| v)
 }
 
-/// The last value of `name` in a configuration file and those that it includes.
+/// The last value of `name` in a configuration file and those that it includes, except the agent's for TLS.
 pub(crate) fn configured_value(file: &Path, name: &str) -> Option<String> {
     /// PostgreSQL's own limit.
     const NESTING_MAX: usize = 10;
@@ -140,6 +140,7 @@ pub(crate) fn configured_value(file: &Path, name: &str) -> Option<String> {
         let values = entries(&text).filter_map(|(key, value)| {
             let place = file.with_file_name(".").join(&value);
             match key.to_lowercase().as_str() {
+                _ if crate::agent::encryption::postgres::is_agents(&place) => None,
                 "include" | "include_if_exists" => find(&place, name, depth + 1),
                 "include_dir" => {
                     let inside = place.read_dir().ok()?.flatten().map(|entry| entry.path());

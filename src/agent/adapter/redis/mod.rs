@@ -45,6 +45,7 @@ use crate::config::redis::RedisConfig;
 use crate::config::secret::Secret;
 use crate::lease::Terms;
 use crate::model::observation::{Found, ResourceFacts, ResourceState, Setback, StopEvidence};
+use crate::model::topology::Node;
 use crate::model::{DatabaseKind, NodeId, Span, Timestamp};
 use crate::os;
 use crate::wire::redis::{ClientTls, Connection, Error, Info, Login};
@@ -69,6 +70,7 @@ struct Peer {
     route: String,
     /// The host and port by which a primary lists it.
     announced: (String, u16),
+    node: Node,
 }
 
 /// What the adapter needs to run one server.
@@ -77,8 +79,7 @@ pub struct Setup {
     config: RedisConfig,
     program: PathBuf,
     login: Login,
-    /// This node's name in `cluster.yaml`.
-    host: String,
+    node: Node,
     peers: BTreeMap<NodeId, Peer>,
     /// The key that write checks set.
     marker: String,
@@ -114,10 +115,10 @@ impl Setup {
         config: &RedisConfig,
         server: ManagedServer,
     ) -> Result<Self, String> {
-        let peer = |node: &crate::model::topology::Node| {
+        let peer = |node: &Node| {
             let route = agent.routes.get(&node.node_id)?.redis.clone();
             let announced = (node.hostname.clone(), node.redis_port?);
-            Some((node.node_id.clone(), Peer { route, announced }))
+            Some((node.node_id.clone(), Peer { route, announced, node: node.clone() }))
         };
         if server.missing_volume().is_none() {
             server::create_data_dir(&config.data_dir)
@@ -136,7 +137,7 @@ impl Setup {
             program: find_program(config.program.as_deref())?,
             login,
             demoter,
-            host: agent.node.hostname.clone(),
+            node: agent.node.clone(),
             peers: agent.cluster.data_nodes().filter_map(peer).collect(),
             marker: format!("quorate:{}", agent.cluster.cluster_id),
             lease: agent.cluster.lease,
@@ -213,6 +214,8 @@ struct Connections {
 /// The node that the server was last pointed at.
 struct Following {
     node: NodeId,
+    /// `None` at its plain port.
+    tls_port: Option<u16>,
     since: Timestamp,
     /// The link to it has been up.
     was_linked: bool,
@@ -410,7 +413,11 @@ impl Driver {
                 Err(Error::Unreachable(_)) if os::now() < until => {
                     tokio::time::sleep(POLL_SOON).await
                 }
-                _ => return Ok(()),
+                _ => {
+                    // The replicas need the port after a promotion. A replica's own attempt reports a failure.
+                    let _ = self.required_tls().await;
+                    return Ok(());
+                }
             }
         }
         self.kill("found dead")?;

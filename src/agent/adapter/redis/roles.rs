@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Done, Driver, Following, NOWHERE, POLL_SOON, PROMOTE, Progress, exited, is_detached};
+use super::{
+    Done, Driver, Following, NOWHERE, POLL_SOON, PROMOTE, Peer, Progress, exited, is_detached,
+};
 use crate::agent::adapter::Seen;
+use crate::agent::encryption::redis::{self as encryption, Offered};
 use crate::agent::fencing::demotion;
 use crate::agent::machine::Upstream;
 use crate::lease::Terms;
@@ -172,16 +175,22 @@ impl Driver {
 
     async fn follow(&mut self, upstream: &Upstream, mut info: Info) -> Done<()> {
         let node = &upstream.node;
-        let route = self.setup.peers.get(node).map(|peer| peer.route.clone());
-        let route = route.ok_or_else(|| format!("{node} is not a data node in cluster.yaml"))?;
+        let peer = self.setup.peers.get(node).cloned();
+        let peer = peer.ok_or_else(|| format!("{node} is not a data node in cluster.yaml"))?;
+        let route = &peer.route;
         let (host, port) =
-            host_and_port(&route).ok_or_else(|| format!("{route:?} is not host:port"))?;
-        let is_pointed = info.upstream() == Some((host, port));
-        if let Some(following) = self.following.as_mut().filter(|f| f.node == *node && is_pointed) {
+            host_and_port(route).ok_or_else(|| format!("{route:?} is not host:port"))?;
+        let has_tls = self.requires_tls();
+        let is_current = |following: &&mut Following| {
+            following.node == *node
+                && following.tls_port.is_some() == has_tls
+                && info.upstream() == Some((host, following.tls_port.unwrap_or(port)))
+        };
+        if let Some(following) = self.following.as_mut().filter(is_current) {
             following.was_linked |= info.is_linked();
             if info.is_linked() {
                 self.full_syncs.note_linked(os::now());
-                return self.catch_up(upstream, &route, &info).await;
+                return self.catch_up(upstream, &peer, &info).await;
             }
             if info.is_syncing() {
                 self.full_syncs.note_syncing();
@@ -212,7 +221,7 @@ impl Driver {
             ));
         }
         // An unreachable or empty primary must not cost this node its data.
-        let primary = self.peer(&route).await?.info().await?;
+        let primary = self.peer(&peer).await?.info().await?;
         if !primary.is_primary() {
             return Err(format!("the server at {route} is not a primary"));
         }
@@ -229,21 +238,29 @@ impl Driver {
             lineage.bind(id);
         })?;
         (self.resource.deaf, self.resource.demoted) = (false, None);
-        self.call::<()>(&["REPLICAOF", host, &port.to_string()]).await?;
+        let tls_port = self.required_tls().await?.map(|tls| tls.port_of(&peer.node));
+        let has_tls = tls_port.is_some();
+        if self.setup.config.tls.is_none() {
+            let mode = if has_tls { "yes" } else { "no" };
+            let set = self.call::<()>(&["CONFIG", "SET", "tls-replication", mode]).await;
+            // A build without TLS has no such setting.
+            set.or_else(|error| if has_tls { Err(error) } else { Ok(()) })?;
+        }
+        self.call::<()>(&["REPLICAOF", host, &tls_port.unwrap_or(port).to_string()]).await?;
         self.following =
-            Some(Following { node: node.clone(), since: os::now(), was_linked: false });
+            Some(Following { node: node.clone(), tls_port, since: os::now(), was_linked: false });
         Ok(())
     }
 
     /// Learns a replication ID that changed, and notes when a restarted replica has caught up.
-    async fn catch_up(&mut self, upstream: &Upstream, route: &str, info: &Info) -> Done<()> {
+    async fn catch_up(&mut self, upstream: &Upstream, peer: &Peer, info: &Info) -> Done<()> {
         if self.lineage.find(info.replid()).is_none() {
             let id = self.ask(upstream).await?;
             self.update_lineage(|lineage| lineage.bind(id))?;
             self.poll().await?;
         }
         if self.resource.restarted && self.resource.has_data {
-            let end = self.peer(route).await?.info().await?;
+            let end = self.peer(peer).await?.info().await?;
             tokio::time::sleep(POLL_SOON).await;
             let info = self.poll().await?;
             if info.replid() == end.replid() && info.offset() >= end.offset() {
@@ -254,7 +271,30 @@ impl Driver {
         Ok(())
     }
 
-    async fn peer(&self, route: &str) -> Done<Connection> {
+    fn requires_tls(&self) -> bool {
+        self.setup.config.tls.is_none() && encryption::is_required(&self.setup.state_dir)
+    }
+
+    /// Opens the server's TLS port, if replication has to use it.
+    pub(super) async fn required_tls(&mut self) -> Done<Option<Offered>> {
+        if !self.requires_tls() {
+            return Ok(None);
+        }
+        let mut server = match self.connections.control.clone() {
+            Some(kept) => kept,
+            None => Connection::unix(&self.setup.config.socket, &self.setup.login).await?,
+        };
+        match encryption::offer(&mut server, (&self.setup.node, &self.setup.state_dir), false).await
+        {
+            Err(_) if !self.requires_tls() => Ok(None),
+            offered => offered.map(Some),
+        }
+    }
+
+    async fn peer(&mut self, Peer { route, node, .. }: &Peer) -> Done<Connection> {
+        if let Some(tls) = self.required_tls().await? {
+            return tls.connect((node, route), &self.setup.login).await;
+        }
         let connection = Connection::tcp(route, &self.setup.login).await;
         connection.map_err(|error| format!("cannot connect to Redis at {route}: {error}"))
     }
@@ -304,7 +344,7 @@ impl Driver {
         }
         self.refuse_if_supervised()?;
         let peer = self.setup.peers.get(successor).ok_or("the successor is not a data node")?;
-        let mut replica = self.peer(&peer.route).await?;
+        let mut replica = self.peer(&peer.clone()).await?;
         self.paused = true;
         self.call::<()>(&["CLIENT", "PAUSE", PAUSE_MS, "WRITE"]).await?;
         // The successor's own offset counts: a paused primary does not ask for acknowledgements.
@@ -321,14 +361,16 @@ impl Driver {
     /// Makes the primary a detached replica, and gives the successor, or else all its replicas, time
     /// to receive its last writes.
     async fn demote(&mut self, successor: Option<Connection>) -> Done<Info> {
-        let streaming = self.resource.followers.clone();
+        let streaming =
+            self.resource.followers.iter().filter_map(|node| self.setup.peers.get(node));
+        let streaming = Vec::from_iter(streaming.cloned());
         let end = self.detach().await?;
         let flushed = async {
             if let Some(mut successor) = successor {
                 return drop(reaches(&mut successor, &end).await);
             }
-            for peer in streaming.iter().filter_map(|node| self.setup.peers.get(node)) {
-                if let Ok(mut replica) = self.peer(&peer.route).await {
+            for peer in &streaming {
+                if let Ok(mut replica) = self.peer(peer).await {
                     let _ = reaches(&mut replica, &end).await;
                 }
             }

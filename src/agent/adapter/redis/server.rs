@@ -91,7 +91,7 @@ fn included(pattern: &Path) -> Vec<PathBuf> {
 
 /// The defaults that the owner's file does not set, and the settings that the agent manages.
 fn overrides(setup: &Setup, owners: &BTreeSet<String>) -> Result<String, std::fmt::Error> {
-    let Setup { config, login, host, .. } = setup;
+    let Setup { config, login, node, .. } = setup;
     let password = login.password.as_ref().map(|password| quoted(password.expose_secret()));
     let mut text = String::from(
         "# Written by the quorate agent at every start. Edit redis.config_file instead.\n",
@@ -110,7 +110,7 @@ fn overrides(setup: &Setup, owners: &BTreeSet<String>) -> Result<String, std::fm
         "replicaof {} {}\nreplica-read-only yes\nrepl-backlog-ttl 0",
         NOWHERE.0, NOWHERE.1
     )?;
-    writeln!(text, "replica-announce-ip {}\nreplica-announce-port {port}", quoted(host))?;
+    writeln!(text, "replica-announce-ip {}\nreplica-announce-port {port}", quoted(&node.hostname))?;
     writeln!(text, "masteruser {}", quoted(login.user.as_deref().unwrap_or_default()))?;
     writeln!(text, "masterauth {}", password.unwrap_or_else(|| quoted("")))?;
     match &config.tls {

@@ -171,6 +171,13 @@ impl PlainRedis {
     ) -> Result<Vec<String>, String> {
         let mut connection = Connection::unix(&self.config.socket, &login(&self.config)?).await?;
         let mut role = String::new();
+        let directory = crate::agent::encryption::directory(&agent.state_dir);
+        let directory = directory.to_string_lossy();
+        if self.config.tls.is_none() {
+            // A build without TLS has no such setting.
+            let _ = connection.call::<()>(&["CONFIG", "SET", "tls-replication", "no"]).await;
+            crate::agent::encryption::redis::stop_requiring(&agent.state_dir)?;
+        }
         if let Some(node) = upstream {
             let route = agent.routes.get(node).and_then(|route| host_and_port(&route.redis));
             let (host, port) =
@@ -185,7 +192,7 @@ impl PlainRedis {
         for file in self.config.config_file.iter().chain([&self.generated]) {
             // `CONFIG REWRITE` also records the agent's socket, which the unit may not create.
             let socket = self.config.socket.to_string_lossy();
-            let is_agents = |line: &&str| match &*line
+            let is_agents = |line: &&str, text: &str| match &*line
                 .split_whitespace()
                 .next()
                 .unwrap_or_default()
@@ -193,12 +200,16 @@ impl PlainRedis {
             {
                 "replicaof" | "slaveof" => true,
                 "unixsocket" => *file != self.generated && is_private && line.contains(&*socket),
+                "tls-replication" => self.config.tls.is_none(),
+                "tls-port" | "tls-cert-file" | "tls-key-file" | "tls-ca-cert-file" => {
+                    text.contains(&format!("{directory}/"))
+                }
                 _ => false,
             };
             let written = std::fs::read_to_string(file).and_then(|text| {
                 let kept: String = text
                     .lines()
-                    .filter(|line| !is_agents(line))
+                    .filter(|line| !is_agents(line, &text))
                     .flat_map(|line| [line, "\n"])
                     .collect();
                 // In place, because the directory may belong to root.

@@ -18,7 +18,7 @@ pub(super) mod programs;
 pub(super) mod promotion;
 pub mod release;
 pub(super) mod resetwal;
-pub(super) mod standby;
+pub(in crate::agent) mod standby;
 pub(in crate::agent) mod start;
 pub(super) mod stop;
 mod unlogged;

@@ -42,6 +42,7 @@ pub async fn give_back(
 ) -> Result<Vec<String>, String> {
     let mut done = vec![];
     let files_say = |e: std::io::Error| format!("{}: {e}", postgres.data_dir.display());
+    crate::agent::encryption::postgres::stop_requiring(postgres)?;
     files::uncover_user_values(&postgres.data_dir).map_err(files_say)?;
     done.push("restore_command is taken from your configuration files again".to_owned());
     // An empty `primary_slot_name` was masking the user's value.

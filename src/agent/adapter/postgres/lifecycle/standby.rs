@@ -489,11 +489,12 @@ pub(crate) fn conninfo(
     let major = files::data_major(&config.data_dir).unwrap_or_default();
     let logins = session::newer_options(major);
     Some(format!(
-        "{host} port={port} user={} application_name={name} options='{SENDER}{logins}'{}{} \
+        "{host} port={port} user={} application_name={name} options='{SENDER}{logins}'{}{}{} \
             connect_timeout=2 \
             tcp_user_timeout=4000 keepalives_idle=1 keepalives_interval=1 keepalives_count=3",
         quoted(config.peer_user()),
         passfile.unwrap_or_default(),
+        crate::agent::encryption::postgres::peer_options(config),
         options.unwrap_or_default()
     ))
 }

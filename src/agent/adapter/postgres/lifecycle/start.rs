@@ -148,6 +148,8 @@ impl Driver {
         self.kill_previous_server().await?;
         self.setup.programs.end_leftovers().await.map_err(Failed)?;
         debian::follow(&config, self.setup.programs.major);
+        // The agent reports a failure once the server runs.
+        let _ = crate::agent::encryption::postgres::offer(&config).await;
         partial_wal::clear(data_dir)?;
         files::remove_loose_placeholders(data_dir)?;
         files::signal_standby(data_dir)?;

@@ -7,6 +7,7 @@ pub(in crate::agent) mod monitor;
 mod objects;
 mod tables;
 
+pub(in crate::agent) use objects::link_conninfo;
 use serde::de::DeserializeOwned;
 
 use super::files;

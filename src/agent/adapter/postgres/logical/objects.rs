@@ -5,6 +5,8 @@ use super::{LinkSession, Result, is_true, literals};
 use crate::agent::adapter::postgres::Programs;
 use crate::agent::adapter::postgres::lifecycle::standby::quoted;
 use crate::agent::adapter::postgres::session::PSQL_SEARCH_PATH;
+use crate::agent::encryption;
+use crate::config::agent::PostgresConfig;
 use crate::model::Span;
 use crate::model::link::schema::End;
 use crate::model::link::sql::{literal, qualified};
@@ -13,6 +15,28 @@ use crate::model::words::joined;
 use crate::os;
 
 const DRAIN_MAX: Span = Span::secs(30);
+
+/// It finds the peer's primary, and never offers the server's own passwords. A sender with a short
+/// timeout would drop a slow subscriber, and one with a long timeout does not answer within the enforced
+/// `wal_receiver_timeout` while it decodes a large transaction. So it has none.
+pub(in crate::agent) fn link_conninfo(link: &Link, postgres: &PostgresConfig) -> String {
+    let Link { hosts, user, database, passfile, ca, .. } = link;
+    let path = |file: &std::path::PathBuf| quoted(&file.display().to_string());
+    format!(
+        "host={} port={} dbname={} user={} password='' passfile={}{} target_session_attrs=read-write \
+         options='-c wal_sender_timeout=0 -c tcp_user_timeout=60s -c row_security=off' \
+         connect_timeout=2 tcp_user_timeout=4000 \
+         keepalives_idle=1 keepalives_interval=1 load_balance_hosts=random",
+        joined(hosts.iter().map(|(host, _)| host), ","),
+        joined(hosts.iter().map(|(_, port)| port), ","),
+        quoted(database),
+        quoted(user),
+        passfile.as_ref().map_or("/nonexistent".into(), path),
+        ca.as_ref()
+            .map(|ca| format!(" sslmode=verify-full sslrootcert={}", path(ca)))
+            .unwrap_or_else(|| encryption::postgres::options(postgres, passfile.is_some())),
+    )
+}
 
 /// Waits, on a publisher, until the slot's consumer has confirmed a new WAL record.
 fn drain_statement(slot: &str, limit: Span) -> String {
@@ -117,26 +141,8 @@ impl LinkSession {
         self.link.third.is_none()
     }
 
-    /// It finds the peer's primary, and never offers the server's own passwords. A sender with a short
-    /// timeout would drop a slow subscriber, and one with a long timeout does not answer within the enforced
-    /// `wal_receiver_timeout` while it decodes a large transaction. So it has none.
     pub(super) fn conninfo(&self) -> String {
-        let Link { hosts, user, database, passfile, ca, .. } = &self.link;
-        let path = |file: &std::path::PathBuf| quoted(&file.display().to_string());
-        format!(
-            "host={} port={} dbname={} user={} password='' passfile={}{} target_session_attrs=read-write \
-             options='-c wal_sender_timeout=0 -c tcp_user_timeout=60s -c row_security=off' \
-             connect_timeout=2 tcp_user_timeout=4000 \
-             keepalives_idle=1 keepalives_interval=1 load_balance_hosts=random",
-            joined(hosts.iter().map(|(host, _)| host), ","),
-            joined(hosts.iter().map(|(_, port)| port), ","),
-            quoted(database),
-            quoted(user),
-            passfile.as_ref().map_or("/nonexistent".into(), path),
-            ca.as_ref()
-                .map(|ca| format!(" sslmode=verify-full sslrootcert={}", path(ca)))
-                .unwrap_or_default(),
-        )
+        link_conninfo(&self.link, &self.postgres)
     }
 
     fn ask_peer(&self, options: &str, sql: &str) -> impl Future<Output = Result> + use<> {

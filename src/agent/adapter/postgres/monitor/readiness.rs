@@ -17,6 +17,7 @@ use crate::agent::adapter::postgres::rebuild::diverged_wal;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::settings::pending;
 use crate::agent::adapter::postgres::{Driver, Setup, rebuild, settings, sql};
+use crate::agent::encryption::postgres::{is_agents, is_required};
 use crate::agent::machine::Goal;
 use crate::model::backoff::Backoff;
 use crate::model::observation::Certificate;
@@ -275,6 +276,9 @@ impl Driver {
         // Also check often while writes are disabled, so that re-enabling them shows up promptly.
         let soon = self.downstream.slots.misses_a_receiver(&self.setup, &self.report)
             || self.has_new_logical_slot()
+            || self.downstream.senders.iter().flatten().any(|sender| {
+                sender.is_plain_between(&self.setup.default_sync) && is_required(&self.setup.config)
+            })
             || !self.settings.monitor.read_only.is_empty();
         let rests = self.downstream.slots.checked.is_some_and(|at| self.rest.is_on_since(at));
         let usual = if rests { SLOTS_IDLE_INTERVAL } else { SLOTS_INTERVAL };
@@ -420,7 +424,11 @@ fn certificates_of(setup: &Setup, server: &str) -> Vec<Certificate> {
         let path = setup.config.data_dir.join(file.trim_matches('\''));
         certificate_in(&path, what, os::wall()).ok()
     };
-    both.into_iter().filter(|(_, file)| !file.is_empty()).filter_map(read).collect()
+    // The node's own certificate is reported already.
+    both.into_iter()
+        .filter(|(_, file)| !file.is_empty() && !is_agents(file.as_ref()))
+        .filter_map(read)
+        .collect()
 }
 
 /// Connects as a WAL receiver or a rebuild would. Only `replication=true` matches the `replication`

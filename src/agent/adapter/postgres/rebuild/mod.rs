@@ -30,7 +30,7 @@ use crate::os;
 
 /// The `application_name` of the rebuild tools. It must not be a node's name, or the upstream would
 /// count them as a synchronous standby.
-pub(super) const TOOL: &str = crate::model::readiness::Sender::REBUILDING;
+pub(in crate::agent) const TOOL: &str = crate::model::readiness::Sender::REBUILDING;
 
 impl Driver {
     /// Creates an empty database with `initdb`.

@@ -205,6 +205,9 @@ impl Driver {
         if self.upstream.stall.streams(now) {
             (self.upstream.stall.since, self.upstream.stall.given) = (None, None);
             self.rebuilds.note_streaming();
+            if let Err(failure) = self.follow_encryption(upstream) {
+                self.report.note(format!("primary_conninfo could not be updated: {}", failure.0));
+            }
             if self.archiving.archive.accepts.is_some() {
                 self.leave_archive();
             }

@@ -180,6 +180,19 @@ impl Driver {
             .map_or(Ok(()), |new| self.settings.managed.reload(&self.setup, &self.server, new))
     }
 
+    /// Has a standby that streams connect again, once TLS is required or no longer is.
+    pub(crate) fn follow_encryption(&mut self, upstream: &Upstream) -> Done {
+        use crate::agent::encryption::postgres::{is_strict, peer_options};
+        let config = &self.setup.config;
+        let is_current = self.settings.managed.written().is_none_or(|written| {
+            is_strict(config, &written.conninfo) != peer_options(config).is_empty()
+        });
+        if is_current || config.own_sslmode().is_some() {
+            return Ok(());
+        }
+        self.refresh_conninfo(upstream)
+    }
+
     /// Has the server fetch the WAL of `history` from the archive.
     pub(crate) fn open_archive(&mut self, history: &crate::model::TimelineHistory) -> Done {
         self.archiving.archive.open(&self.setup, history)?;

@@ -1,0 +1,238 @@
+//! PostgreSQL's side of `replication_tls`.
+//!
+//! A server without a certificate of its owner's gets the node's, through `include_if_exists`. So TLS begins with a
+//! reload, and a backup that is restored elsewhere still starts.
+//!
+//! A peer is authenticated by SCRAM's channel binding, which proves that the other end of the TLS connection
+//! knows the role's verifier. That works with any certificate, and needs neither its name nor its authority.
+
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::{AUTHORITY, PAIR, failed, is_set, remove, write};
+use crate::agent::adapter::postgres::lifecycle::standby::{self, quoted};
+use crate::agent::adapter::postgres::logical::link_conninfo;
+use crate::agent::adapter::postgres::{
+    ProgramError, Programs, files, rebuild, settings, users_value,
+};
+use crate::config::agent::{PostgresConfig, TLS_DIRECTORY};
+use crate::config::{AgentConfig, hba};
+use crate::model::conf::{bytes_of, text_of};
+use crate::os;
+
+pub(super) const REQUIRED: &str = "postgres-required";
+const SETTINGS: &str = "postgresql.conf";
+const TEST_MAX: Duration = Duration::from_secs(4);
+/// What the agent's file sets. The owner's values were unused, and may name files that do not exist.
+const NAMES: [&str; 6] =
+    ["ssl", "ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file"];
+
+/// Whether a path is in the TLS directory of some node.
+pub(crate) fn is_agents(file: &Path) -> bool {
+    file.parent().is_some_and(|directory| directory.ends_with(TLS_DIRECTORY))
+}
+
+fn file(postgres: &PostgresConfig, name: &str) -> Option<PathBuf> {
+    Some(postgres.tls_dir.as_ref()?.join(name))
+}
+
+pub(crate) fn is_required(postgres: &PostgresConfig) -> bool {
+    file(postgres, REQUIRED).is_some_and(|marker| is_set(&marker))
+}
+
+/// The libpq options that require TLS and authenticate the server. Without a password, only the cluster's
+/// authority can do that.
+fn strict(postgres: &PostgresConfig, has_password: bool) -> String {
+    match file(postgres, AUTHORITY).filter(|_| !has_password) {
+        Some(ca) => format!(" sslmode=verify-ca sslrootcert={}", quoted(&ca.to_string_lossy())),
+        // With a root.crt in the home directory, libpq would verify the certificate too.
+        None => " sslmode=require sslrootcert=/dev/null/none channel_binding=require".into(),
+    }
+}
+
+/// Those options once they are required, and otherwise nothing.
+pub(crate) fn options(postgres: &PostgresConfig, has_password: bool) -> String {
+    if is_required(postgres) { strict(postgres, has_password) } else { String::new() }
+}
+
+/// The same for the other nodes, unless the owner has chosen an `sslmode` for them.
+pub(crate) fn peer_options(postgres: &PostgresConfig) -> String {
+    match postgres.own_sslmode() {
+        Some(_) => String::new(),
+        None => options(postgres, postgres.replication_passfile.is_some()),
+    }
+}
+
+/// Whether a connection string was written while TLS was required.
+pub(crate) fn is_strict(postgres: &PostgresConfig, conninfo: &str) -> bool {
+    conninfo.contains(&strict(postgres, postgres.replication_passfile.is_some()))
+}
+
+/// The setting with which `ALTER SYSTEM` would override the agent's file.
+pub(crate) fn overriding(postgres: &PostgresConfig) -> Option<String> {
+    let name = NAMES.into_iter().find(|name| files::auto_value(&postgres.data_dir, name).is_some());
+    let name = name.filter(|_| !files::is_on_at_start(postgres, "ssl"))?;
+    Some(format!(
+        "postgresql.auto.conf sets {name}, so TLS cannot be turned on. Hint: ALTER SYSTEM RESET {name}"
+    ))
+}
+
+/// The main file with one line that includes `own`, after every line that could override it.
+fn with_include(text: &str, own: &Path) -> String {
+    let line = format!(
+        "include_if_exists = '{}' # quorate: TLS, unless you set ssl = on\n",
+        settings::quoted(&own.to_string_lossy())
+    );
+    let overrides = |(name, _): (String, String)| {
+        ["ssl", "include"].iter().any(|start| name.to_lowercase().starts_with(start))
+    };
+    if text.split_once(&line).is_some_and(|(_, later)| !files::entries(later).any(overrides)) {
+        return text.into();
+    }
+    let is_earlier = |line: &&str| files::entries(line).any(|(_, value)| is_agents(value.as_ref()));
+    let mut kept = String::from_iter(text.split_inclusive('\n').filter(|it| !is_earlier(it)));
+    kept.extend((!kept.is_empty() && !kept.ends_with('\n')).then_some('\n'));
+    kept + &line
+}
+
+/// Channel binding needs the hash of the certificate's signature, so libpq could not log in with a password.
+fn is_signed_with_ed25519(pair: &Path) -> bool {
+    let chain = crate::wire::credentials::certificates(pair).unwrap_or_default();
+    let first = chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    first.is_some_and(|(_, own)| {
+        own.signature_algorithm.algorithm == x509_parser::oid_registry::OID_SIG_ED25519
+    })
+}
+
+async fn has_library(postgres: &PostgresConfig) -> Result<bool, ProgramError> {
+    Ok(!users_value(&Programs::of(postgres)?, postgres, "ssl_library").await?.is_empty())
+}
+
+/// Has the server's files turn TLS on, once the node's certificate is ready. Returns whether they have changed.
+pub(crate) async fn offer(postgres: &PostgresConfig) -> Result<bool, String> {
+    let both = file(postgres, PAIR).filter(|pair| pair.exists()).zip(file(postgres, SETTINGS));
+    let Some((pair, own)) = both else { return Ok(false) };
+    let is_written = own.metadata().is_ok_and(|found| found.len() > 0);
+    if files::is_on_at_start(postgres, "ssl") {
+        return if is_written { write(&own, b"") } else { Ok(false) };
+    }
+    let obstacle = if is_signed_with_ed25519(&pair) {
+        Some("PostgreSQL's clients cannot use a certificate that is signed with Ed25519. Hint: give the server one of your own".into())
+    } else if !is_written && !has_library(postgres).await.map_err(|error| error.to_string())? {
+        Some("PostgreSQL was built without TLS".into())
+    } else {
+        overriding(postgres)
+    };
+    if let Some(why) = obstacle {
+        write(&own, b"")?;
+        return Err(why);
+    }
+    let pair = settings::quoted(&pair.to_string_lossy());
+    let values = ["on", &pair, &pair, "", "", ""];
+    let lines = NAMES.iter().zip(values).map(|(name, value)| format!("{name} = '{value}'\n"));
+    let has_changed = write(&own, String::from_iter(lines).as_bytes())?;
+    // A start and the agent's thread both come here.
+    static EDITING: Mutex<()> = Mutex::new(());
+    let _editing = EDITING.lock();
+    let main = postgres.main_file();
+    let old = text_of(&std::fs::read(&main).map_err(failed(&main))?);
+    let new = with_include(&old, &own);
+    if new != old {
+        crate::setup::files::replace(&main, &bytes_of(&new)).map_err(|why| {
+            format!("{why}. Hint: end it with {}", new.lines().last().unwrap_or_default())
+        })?;
+    }
+    Ok(has_changed || new != old)
+}
+
+/// Tries each peer and each link as they will be connected to.
+async fn test(config: &AgentConfig, postgres: &PostgresConfig) -> Result<(), String> {
+    let programs = Programs::of(postgres).map_err(|error| error.to_string())?;
+    let mut tests = vec![];
+    for node in config.cluster.data_nodes().filter(|node| node.node_id != config.node.node_id) {
+        let mut conninfo =
+            standby::conninfo(postgres, &config.routes, &node.node_id, rebuild::TOOL)
+                .ok_or_else(|| format!("{} has no address", node.node_id))?;
+        if postgres.own_sslmode().is_none() {
+            conninfo += &strict(postgres, postgres.replication_passfile.is_some());
+        }
+        let name = node.node_id.to_string();
+        tests.push((name.clone(), format!("{conninfo} replication=true")));
+        tests.push((name, standby::in_database(&conninfo, &postgres.database)));
+    }
+    for link in config.cluster.links.iter().filter(|link| link.subscribes && link.ca.is_none()) {
+        let conninfo = link_conninfo(link, postgres) + &strict(postgres, link.passfile.is_some());
+        tests.push((link.peer.to_string(), conninfo));
+    }
+    for (peer, conninfo) in tests {
+        let login = programs.run("psql", |psql| _ = psql.args(["-Xw", "-c", "", "-d", &conninfo]));
+        let why = match tokio::time::timeout(TEST_MAX, login).await {
+            Ok(Ok(_)) => continue,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it does not answer".into(),
+        };
+        return Err(format!("the test of {peer} has failed: {why}"));
+    }
+    Ok(())
+}
+
+pub(super) async fn advance(
+    config: &AgentConfig,
+    postgres: &PostgresConfig,
+    needs_reload: &mut bool,
+) -> Result<(), String> {
+    if !file(postgres, PAIR).is_some_and(|pair| pair.exists()) {
+        return Ok(());
+    }
+    // A rewind or a clone may be replacing the files of a stopped server, and its start offers TLS itself.
+    if let Some(server) = os::postmaster(&postgres.data_dir) {
+        let has_changed = offer(postgres).await?;
+        if std::mem::take(needs_reload) || has_changed {
+            os::signal(server, rustix::process::Signal::HUP);
+        }
+    }
+    if config.cluster.replication_tls == Some(true) && !is_required(postgres) {
+        test(config, postgres).await?;
+        file(postgres, REQUIRED).map(|marker| write(&marker, b"")).transpose()?;
+        tracing::info!("PostgreSQL's peers have passed their tests, so TLS is required");
+    }
+    Ok(())
+}
+
+/// A released server keeps offering TLS, and its standbys use that. They no longer depend on it, because
+/// the owner may remove the agent's files.
+pub(crate) fn stop_requiring(postgres: &PostgresConfig) -> Result<(), String> {
+    let Some(marker) = file(postgres, REQUIRED).filter(|marker| is_set(marker)) else {
+        return Ok(());
+    };
+    if postgres.manage_pg_hba && postgres.own_sslmode().is_none() {
+        let rules = crate::agent::runtime::hba::file(postgres);
+        let text = text_of(&std::fs::read(&rules).map_err(failed(&rules))?);
+        crate::setup::files::replace(&rules, &bytes_of(&hba::without_required_tls(&text)))
+            .map_err(|error| error.to_string())?;
+    }
+    remove(&marker)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_include_is_this_nodes_and_follows_whatever_could_override_it() {
+        let [first, second] =
+            ["/a", "/b"].map(|top| Path::new(top).join(TLS_DIRECTORY).join(SETTINGS));
+        let once = with_include("ssl = off", &first);
+        let line = once.strip_prefix("ssl = off\n").unwrap();
+        assert_eq!(
+            with_include(&format!("{once}work_mem = 1MB"), &first),
+            once.clone() + "work_mem = 1MB"
+        );
+        assert_eq!(
+            with_include(&format!("{line}SSL = off\r\n"), &first),
+            format!("SSL = off\r\n{line}")
+        );
+        assert_eq!(with_include(&once, &second), once.replace("/a/", "/b/"));
+    }
+}

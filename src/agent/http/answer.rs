@@ -196,11 +196,12 @@ fn judge(
         }
         "/async" | "/asynchronous" => s.standby(now, &asked()?).and_then(|()| confirms(false)),
         "/health" => s.runs(now),
-        "/liveness" if now.since(s.at) <= s.turns_within => Ok(()),
-        "/liveness" => Err("the agent's main loop is stalled".into()),
+        "/voter" if !s.votes => Err("this node is not a voter".into()),
+        "/liveness" | "/voter" if now.since(s.at) <= s.turns_within => Ok(()),
+        "/liveness" | "/voter" => Err("the agent's main loop is stalled".into()),
         _ => {
             let known = "no such path: /primary, /read-write, /leader, /replica, /read-only, \
-                /sync, /async, /health, /liveness, /readiness, /metrics";
+                /sync, /async, /health, /liveness, /readiness, /voter, /metrics";
             return Err((StatusCode::NOT_FOUND, known.into()));
         }
     })
@@ -264,7 +265,9 @@ mod tests {
         assert!(PRIMARY_PATHS.iter().all(|path| code(&node, path, NOW) == 503));
         // A writable server without a lease passes only `/health`.
         assert_eq!(code(&node, "/health", NOW), 200);
-        for path in ["/replica", "/read-only", "/readiness", "/sync", "/async", "/standby-leader"] {
+        for path in
+            ["/replica", "/read-only", "/readiness", "/sync", "/async", "/standby-leader", "/voter"]
+        {
             assert_eq!(code(&node, path, NOW), 503, "{path}");
         }
     }

@@ -28,6 +28,8 @@ pub struct RouterFacts {
     pub held_until: Option<Timestamp>,
     /// The agent has restarted beside a primary, and has not confirmed its lease and its server yet.
     pub is_resuming: bool,
+    /// The node counts towards the majority.
+    pub votes: bool,
     /// The database was writable at the last health check.
     pub writable: bool,
     /// The database refuses every write, by a setting or for a cause on this host.
@@ -102,6 +104,7 @@ impl RouterFacts {
         let record = machine.record();
         self.at = now;
         self.epoch = record.epoch;
+        self.votes = machine.votes();
         // Stop routing clients here as soon as the server is told to stop.
         let may_write = matches!(machine.goal(), Goal::Primary { .. });
         let held = machine.tenure().held(now).filter(|_| may_write);

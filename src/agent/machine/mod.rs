@@ -725,6 +725,11 @@ impl Machine {
         })
     }
 
+    /// Whether this node is in the voter set, and can save its votes.
+    pub(crate) fn votes(&self) -> bool {
+        self.saves && self.record().voters.as_ref().is_some_and(|all| all.contains(&self.setup.me))
+    }
+
     /// The voter's state, for reports.
     pub fn vote_facts(&self, now: Timestamp) -> VoteFacts {
         let record = self.voter.record();
@@ -741,7 +746,7 @@ impl Machine {
             lease_left: self.voter.lease_left(now),
             voters_version: record.voters.as_ref().map_or(0, |v| v.version),
             voters: record.voters.as_ref().map_or(0, |v| v.members.len()),
-            votes: self.saves && record.voters.as_ref().is_some_and(|v| v.contains(&self.setup.me)),
+            votes: self.votes(),
             members: record.voters.as_ref().map_or(vec![], |v| v.members.iter().cloned().collect()),
             writes: record.writes,
             taken: record.taken,

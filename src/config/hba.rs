@@ -3,16 +3,19 @@
 //! The block is first in the file, and the nodes' lines are first in the block. No other rule can
 //! therefore lock out replication. Rules for the Unix socket, which the agent uses, are refused.
 //!
-//! The lines for PgBouncer's clients are in a second block at the end, so that the owner's rules apply first.
+//! A PgBouncer that applies the server's rules itself is admitted in that block too. The lines for any other are
+//! in a second block at the end, so that the owner's rules apply first.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use super::Problem;
 use super::agent::PostgresConfig;
 use super::problem::Spanned;
-use crate::model::route::{Method, Route};
+use super::{Problem, owners_rules};
+use crate::model::route::{AccessRules, Route};
 use crate::model::topology::{Cluster, Node, Role};
+use crate::model::words::joined;
 use crate::setup::bundle::PEER_USER;
 
 /// The role that `quorate install` creates for the test writes of routes.
@@ -28,7 +31,7 @@ const RULES_MAX: usize = 500;
 const TOKEN_BYTES_MAX: usize = 255;
 
 /// Splits at each separator that is outside double quotes.
-fn split(text: &str, separators: &[char]) -> Vec<String> {
+pub(super) fn split(text: &str, separators: &[char]) -> Vec<String> {
     let mut is_quoted = false;
     let parts = text.split(|letter| {
         is_quoted ^= letter == '"';
@@ -197,18 +200,44 @@ pub(crate) fn lines(
     // A connection to the virtual IP comes from that address.
     lines.extend(route("samehost"));
     let mut last = vec![];
+    let owners =
+        format!("{}\n{}", cluster.pg_hba.join("\n"), owners_part(file).unwrap_or_default());
+    let owners = owners_rules::parse(&owners);
+    let mut pooled = vec![];
     for node in &cluster.nodes {
-        let own = cluster.routes.iter().filter(|route| route.nodes.contains(&node.node_id));
-        let names = own.flat_map(looked_up_databases).map(|name| format!("\"{name}\""));
-        let names = Vec::from_iter(names.filter(|name| is_name(name))).join(",");
-        if !names.is_empty() {
-            let lookup =
-                |address: &str| vec![format!("host {names} {POOLER_USER} {address} scram-sha-256")];
-            lines.extend(for_node(node, "lookups from", &lookup));
-            let clients = |address: &str| vec![format!("host {names} all {address} md5")];
-            last.extend(for_node(node, "PgBouncer on", &clients));
+        let names = |enforces: Option<bool>| {
+            let own = cluster.routes.iter().filter(|route| {
+                let rules = route.pooler().and_then(|pooler| pooler.access_rules);
+                route.nodes.contains(&node.node_id)
+                    && enforces.is_none_or(|wanted| wanted == (rules == Some(AccessRules::PgHba)))
+            });
+            let names = own.flat_map(looked_up_databases);
+            Vec::from_iter(names.filter(|name| is_name(&format!("\"{name}\""))))
+        };
+        let line = |names: &[&str], users: &str, address: &str, method: &str| {
+            let names = joined(names.iter().map(|name| format!("\"{name}\"")), ",");
+            (!names.is_empty() && !users.is_empty())
+                .then(|| format!("host {names} {users} {address} {method}"))
+        };
+        lines.extend(for_node(node, "lookups from", &|address| {
+            Vec::from_iter(line(&names(None), POOLER_USER, address, "scram-sha-256"))
+        }));
+        last.extend(for_node(node, "PgBouncer on", &|address| {
+            Vec::from_iter(line(&names(Some(false)), "all", address, "md5"))
+        }));
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for name in names(Some(true)) {
+            groups.entry(owners_rules::pooled_users(&owners, name)).or_default().push(name);
         }
+        pooled.extend(for_node(node, "clients of PgBouncer on", &|address| {
+            let both = groups.iter().flat_map(|(users, names)| {
+                [(&users.rejected, "reject"), (&users.admitted, "md5")]
+                    .map(|(users, method)| line(names, &joined(users, ","), address, method))
+            });
+            both.flatten().collect()
+        }));
     }
+    lines.append(&mut pooled);
     lines.extend(cluster.pg_hba.iter().cloned());
     Blocks { first: lines, last }
 }
@@ -224,25 +253,25 @@ pub(crate) fn without_required_tls(file: &str) -> String {
     file.split_inclusive('\n').filter_map(relaxed).collect()
 }
 
-/// The databases in which a route's PgBouncer looks up passwords as [`POOLER_USER`].
-pub(crate) fn looked_up_databases(route: &Route) -> Vec<&str> {
-    let Method::Pgbouncer(pooler) = &route.method else { return vec![] };
-    let found = pooler.databases.iter().filter_map(|(name, settings)| {
-        let value = |key| settings.split_whitespace().find_map(|word| word.strip_prefix(key));
-        (value("auth_user=")? == POOLER_USER).then(|| value("dbname=").unwrap_or(name))
-    });
-    found.collect()
+fn setting<'a>(settings: &'a str, key: &str) -> Option<&'a str> {
+    settings.split_whitespace().find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
 }
 
-/// The file with these blocks. Everything else is kept byte for byte.
-pub(crate) fn with_blocks(file: &str, Blocks { first, last }: &Blocks) -> Result<String, String> {
-    let block = |lines: &[String]| {
-        format!(
-            "{BEGIN}: the agent rewrites this block; see pg_hba in cluster.yaml\n{}\n{END}\n",
-            lines.join("\n")
-        )
-    };
-    let mut text = block(first);
+/// The name on the server of a pooler's database with these settings.
+pub(crate) fn on_server<'a>(name: &'a str, settings: &'a str) -> &'a str {
+    setting(settings, "dbname").map_or(name, |own| own.trim_matches('\''))
+}
+
+/// The databases in which a route's PgBouncer looks up passwords as [`POOLER_USER`].
+pub(crate) fn looked_up_databases(route: &Route) -> Vec<&str> {
+    let all = route.pooler().into_iter().flat_map(|pooler| &pooler.databases);
+    let own = all.filter(|(_, settings)| setting(settings, "auth_user") == Some(POOLER_USER));
+    own.map(|(name, settings)| on_server(name, settings)).collect()
+}
+
+/// The file without the agent's blocks.
+pub(crate) fn owners_part(file: &str) -> Result<String, String> {
+    let mut text = String::new();
     let mut open = None;
     for (number, line) in (1..).zip(file.split_inclusive('\n')) {
         match (open, line.starts_with(BEGIN), line.starts_with(END)) {
@@ -253,11 +282,23 @@ pub(crate) fn with_blocks(file: &str, Blocks { first, last }: &Blocks) -> Result
             (Some(_), _, is_end) => open = open.filter(|_| !is_end),
         }
     }
+    open.map_or(Ok(text), |number| Err(format!("line {number} has no {END:?} after it")))
+}
+
+/// The file with these blocks. Everything else is kept byte for byte.
+pub(crate) fn with_blocks(file: &str, Blocks { first, last }: &Blocks) -> Result<String, String> {
+    let block = |lines: &[String]| {
+        format!(
+            "{BEGIN}: the agent rewrites this block; see pg_hba in cluster.yaml\n{}\n{END}\n",
+            lines.join("\n")
+        )
+    };
+    let mut text = block(first) + &owners_part(file)?;
     if !last.is_empty() {
         text.extend((!text.ends_with('\n')).then_some('\n'));
         text += &block(last);
     }
-    open.map_or(Ok(text), |number| Err(format!("line {number} has no {END:?} after it")))
+    Ok(text)
 }
 
 #[cfg(test)]

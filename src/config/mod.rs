@@ -28,6 +28,7 @@ pub(crate) mod member;
 mod names;
 pub mod notifications;
 mod number;
+pub(crate) mod owners_rules;
 pub mod passwords;
 pub mod pins;
 pub mod plane;

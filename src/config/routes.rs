@@ -76,6 +76,9 @@ struct PoolerEntry {
     /// Other databases in PgBouncer that lead to a standby on purpose, and need no warning. Default: none.
     #[serde(default)]
     read_only: Vec<String>,
+    /// `pg_hba` says that PgBouncer [applies the server's rules](../start/applications.md#the-poolers-access-rules), so
+    /// the servers admit it ahead of them. `own` accepts that it admits clients in its own way. Default: neither.
+    access_rules: Option<crate::model::route::AccessRules>,
     /// One of PgBouncer's `admin_users`, who connects to the client's address. Default: the client's user.
     admin_user: Option<String>,
     /// A file with that user's password. Default: the client's, unless there is `admin_user`.
@@ -312,6 +315,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
         file: relative_to(path, &entry.file),
         databases,
         read_only: entry.read_only.clone(),
+        access_rules: entry.access_rules,
         pause_budget: Span::millis(within(
             path,
             ("pause_budget_ms", &entry.pause_budget_ms),

@@ -257,6 +257,7 @@ pub(crate) fn report(node: &str) -> NodeReport {
         beside: String::new(),
         other_manager: None,
         hba_problem: None,
+        broken_lookups: Default::default(),
         encryption: None,
         secret_problems: vec![],
         maintenance: None,

@@ -52,6 +52,7 @@ pub mod notification;
 pub mod observation;
 pub mod outlook;
 pub mod plan;
+pub mod pooler_access;
 pub mod position;
 pub mod probe;
 pub mod protection;

@@ -58,6 +58,9 @@ pub struct NodeReport {
     /// Why `pg_hba.conf` lacks lines that `cluster.yaml` asks for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hba_problem: Option<String>,
+    /// On the primary: the pooled databases in which PgBouncer cannot look up passwords, and why.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub broken_lookups: std::collections::BTreeMap<String, String>,
     /// Whether its replication is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<super::encryption::Encryption>,

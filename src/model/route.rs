@@ -72,10 +72,41 @@ pub struct Pooler {
     /// Other databases, which lead to a standby on purpose.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only: Vec<String>,
+    /// Whose rules admit its clients; `None` in a route that does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_rules: Option<AccessRules>,
     /// How long a switchover waits for open transactions.
     pub pause_budget: Span,
     /// How long it may stay paused after that.
     pub pause_limit: Span,
+}
+
+/// Whose rules admit a pooler's clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum AccessRules {
+    /// The pooler applies the server's rules to each client's own address.
+    PgHba,
+    /// The owner's settings of the pooler.
+    Own,
+}
+
+impl Pooler {
+    /// The access rules that the agent writes for it.
+    pub(crate) fn hba_file(&self) -> PathBuf {
+        self.file.with_extension("hba")
+    }
+
+    /// The settings that the agent writes for it.
+    pub(crate) fn settings_file(&self) -> PathBuf {
+        self.file.with_extension("settings")
+    }
+
+    /// The certificate and key with which it offers TLS.
+    pub(crate) fn pair_file(&self) -> PathBuf {
+        self.file.with_extension("pem")
+    }
 }
 
 /// An HAProxy backend whose servers are named after the nodes.
@@ -167,6 +198,9 @@ pub struct RouteReport {
     /// What keeps some clients from the primary although the test write works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// How its pooler differs from `pg_hba.conf`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gap: Option<super::pooler_access::Gap>,
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfit: Option<String>,

@@ -540,7 +540,28 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
     }
     let mut agent = AgentConfig::read(&path("nodes/db1/agent.yaml")).unwrap();
     agent.cluster.pg_hba = vec!["host shop intern all reject".into()];
-    let postgres = agent.postgres.unwrap();
+    let own =
+        "host all blocked all reject\nhostssl all web 10.9.0.0/16 md5\nhost all all all reject";
+    let postgres = agent.postgres.clone().unwrap();
+    let enforced = crate::config::hba::lines(&agent.cluster, (&postgres, true), own, |node| {
+        Vec::from_iter(node.hostname.parse())
+    });
+    let of_db1 = enforced.first.iter().filter_map(|line| line.split_once(" 10.0.0.1/32 "));
+    let of_db1 = of_db1.map(|(start, rest)| format!("{start} {}", rest.split(' ').next().unwrap()));
+    let expected = [
+        "hostssl all,replication \"postgres\" md5",
+        "host all quorate_route scram-sha-256",
+        "host \"shop\" quorate_pooler scram-sha-256",
+        "host \"shop\" blocked,intern reject",
+        "host \"shop\" web md5",
+    ];
+    assert_eq!(
+        (Vec::from_iter(of_db1), enforced.last),
+        (expected.map(String::from).into(), vec![])
+    );
+    if let crate::model::route::Method::Pgbouncer(pooler) = &mut agent.cluster.routes[0].method {
+        pooler.access_rules = None;
+    }
     let lines = |file: &str, is_resolved: bool| {
         crate::config::hba::lines(&agent.cluster, (&postgres, false), file, |node| {
             node.hostname.parse().into_iter().filter(|_| is_resolved).collect()
@@ -549,7 +570,7 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
     let first = lines("", true);
     let with_blocks = |file: &str| crate::config::hba::with_blocks(file, &first).unwrap();
     let file = with_blocks("host all blocked all reject");
-    // A declared rule and the owner's apply to PgBouncer's clients, but not to its lookups.
+    // A declared rule and the owner's apply to the clients of a PgBouncer without rules, but not to its lookups.
     let users = file.lines().filter_map(|line| line.split(' ').nth(2));
     let mut users = Vec::from_iter(
         users.filter(|user| ["quorate_pooler", "intern", "blocked", "all"].contains(user)),

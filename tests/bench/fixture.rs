@@ -117,6 +117,8 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         beside: String::new(),
         other_manager: None,
         hba_problem: None,
+        broken_lookups: Default::default(),
+        encryption: None,
         secret_problems: vec![],
         logical: None,
         maintenance: None,

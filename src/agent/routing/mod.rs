@@ -6,13 +6,14 @@
 //! workers run outside the main thread, so a route that hangs cannot delay the lease.
 //!
 //! `pgbouncer`, `haproxy`, `dns` and `virtual_ip` make the updates. `pause_guard` is the process that
-//! resumes a paused PgBouncer if the agent cannot. A service has no primary: `weights` runs its routes.
+//! resumes a paused PgBouncer if the agent cannot, and `pooler_files` writes its access rules. A service has no primary: `weights` runs its routes.
 
 pub mod dns;
 pub mod haproxy;
 pub mod pause_guard;
 mod peer;
 pub mod pgbouncer;
+pub(crate) mod pooler_files;
 mod test_write;
 pub mod virtual_ip;
 mod weights;
@@ -125,8 +126,7 @@ impl Routing {
                 }
                 _ => Box::pin(
                     worker::Worker::new(
-                        Arc::clone(&cluster),
-                        me.clone(),
+                        Arc::new(config.clone()),
                         route,
                         (facts, pause.subscribe()),
                         reported,

@@ -54,9 +54,9 @@ async fn lock(pooler: &Pooler) -> Result<File, String> {
 }
 
 /// The fallback entry, from which PgBouncer makes a database for any other name.
-const FALLBACK: &str = "*";
+pub(super) const FALLBACK: &str = "*";
 
-fn text(row: &SimpleQueryRow, column: &str) -> String {
+pub(super) fn text(row: &SimpleQueryRow, column: &str) -> String {
     row.try_get(column).ok().flatten().unwrap_or_default().to_owned()
 }
 
@@ -141,17 +141,17 @@ async fn is_all_paused(admin: &Postgres) -> bool {
 
 /// A pause of all of PgBouncer is looked for only if the route `has_failed`, because PgBouncer logs that.
 pub(super) async fn inspect(
+    admin: &Postgres,
     pooler: &Pooler,
     standbys: &[&Node],
     has_failed: bool,
 ) -> Result<Inspection, String> {
-    let admin = Postgres::connect(&pooler.admin).await?;
-    must_be_alone(&admin, pooler).await?;
-    if has_failed && is_all_paused(&admin).await {
+    must_be_alone(admin, pooler).await?;
+    if has_failed && is_all_paused(admin).await {
         return Ok(Inspection::Paused(None));
     }
     let mut is_rogue = vec![];
-    for (name, database) in databases(&admin).await? {
+    for (name, database) in databases(admin).await? {
         if database.is_paused && pooler.databases.contains_key(&name) {
             return Ok(Inspection::Paused(Some(name)));
         }

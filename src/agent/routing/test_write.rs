@@ -1,7 +1,7 @@
 //! A real write through a route, as a client would send it.
 
-use crate::config::hba::looked_up_databases;
 use crate::model::DatabaseKind;
+use crate::model::pooler_access::ServerRule;
 use crate::model::route::{Route, Written};
 use crate::wire::outbound::{self, Postgres};
 use crate::wire::redis::{self, ClientTls};
@@ -17,9 +17,6 @@ const DEFAULTS: &str = "SELECT setdatabase, setrole, setting \
     FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) setting \
     WHERE pg_catalog.starts_with(setting, 'default_transaction_read_only='::pg_catalog.text)";
 
-const LOOKUP: &str = "SELECT 1 FROM pg_catalog.pg_namespace \
-    WHERE nspname OPERATOR(pg_catalog.=) 'quorate_pooler'::pg_catalog.name";
-
 /// What earlier tests and updates have shown of a pooler.
 #[derive(Default)]
 pub(super) struct PoolHistory {
@@ -27,8 +24,8 @@ pub(super) struct PoolHistory {
     pub(super) has_resumed: bool,
     /// The roles' and databases' `default_transaction_read_only` at the last test. A session keeps it.
     defaults: Vec<String>,
-    /// Why it cannot look up passwords. The test's own user needs no lookup.
-    pub(super) lookup_problem: Option<String>,
+    /// The primary's access rules, if the last test has asked for them.
+    pub(super) rules: Option<Result<Vec<ServerRule>, String>>,
 }
 
 pub(super) async fn run(
@@ -62,15 +59,7 @@ pub(super) async fn run(
             super::pgbouncer::reconnect(pooler).await?;
         }
         pool.defaults = defaults;
-        let looked_up = looked_up_databases(route);
-        if let Some(name) = client.database.as_deref().filter(|name| looked_up.contains(name)) {
-            pool.lookup_problem = session.rows(LOOKUP).await?.is_empty().then(|| {
-                format!(
-                    "PgBouncer cannot look up passwords in {name} (hint: run `quorate install \
-                     /etc/quorate` on the primary's host)"
-                )
-            });
-        }
+        pool.rules = super::pooler_files::server_rules(route, &session).await;
     }
     if session.is_read_only() {
         return Err("the route tells clients that the server is read-only".into());

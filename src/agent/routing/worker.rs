@@ -8,18 +8,22 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::peer::{self, PeerPrimary};
 use super::pgbouncer::Inspection;
+use super::pooler_files::PoolerFiles;
 use super::{
     Awaited, PauseRequest, Reports, Target, dns, haproxy, pgbouncer, program, test_write,
     virtual_ip,
 };
 use crate::agent::http::RouterFacts;
+use crate::config::AgentConfig;
 use crate::model::backoff::{Attempts, Backoff};
 use crate::model::error::{ErrorKind, ServerError};
 use crate::model::link::Link;
+use crate::model::pooler_access::Gap;
 use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
 use crate::model::topology::{Cluster, Role};
 use crate::model::{ClusterId, DatabaseKind, Digest, Epoch, NodeId, Span, WallTime};
 use crate::os;
+use crate::wire::outbound::Postgres;
 
 const BACKOFF: Backoff = Backoff::steep(Span::millis(40), Span::secs(2));
 /// A route that works is read back, and tested with a write, this often.
@@ -33,6 +37,8 @@ const CUT_OFF: &str = "its agent gets no lease renewals from the primary, so it 
     test the route. Hint: check the network between the two hosts";
 
 pub(super) struct Worker {
+    /// As it was when the worker started.
+    config: Arc<AgentConfig>,
     cluster: Arc<Cluster>,
     me: NodeId,
     route: Route,
@@ -43,6 +49,7 @@ pub(super) struct Worker {
     /// The last target that the route was updated to, and when a test write last went through it.
     updated: Option<(Target, Option<Instant>)>,
     pool: test_write::PoolHistory,
+    files: PoolerFiles,
     takeover_checked: Option<Instant>,
     last_success: Option<WallTime>,
     peer: Option<PeerPrimary>,
@@ -52,15 +59,16 @@ pub(super) struct Worker {
 
 impl Worker {
     pub(super) fn new(
-        cluster: Arc<Cluster>,
-        me: NodeId,
+        config: Arc<AgentConfig>,
         route: Route,
         (facts, pause): (watch::Receiver<RouterFacts>, watch::Receiver<PauseRequest>),
         reports: watch::Sender<Reports>,
     ) -> Self {
         Self {
-            cluster,
-            me,
+            cluster: Arc::new(config.cluster.clone()),
+            me: config.node.node_id.clone(),
+            config,
+            files: PoolerFiles::default(),
             route,
             facts,
             pause,
@@ -278,16 +286,16 @@ impl Worker {
             return Ok(None);
         }
         self.updated = Some((target.clone(), None));
+        let mut admin = None;
         if let Some(pooler) = self.route.pooler() {
+            let admin = admin.insert(Postgres::connect(&pooler.admin).await?);
             let standbys = self
                 .cluster
                 .data_nodes()
                 .filter(|node| node.node_id != target.node && peer.is_none());
             let has_failed = matches!(self.report.result, Some(Err(_)));
-            match pgbouncer::inspect(pooler, &Vec::from_iter(standbys), has_failed).await? {
-                Inspection::Running { warning } => {
-                    self.report.warning = warning.or(self.pool.lookup_problem.clone())
-                }
+            match pgbouncer::inspect(admin, pooler, &Vec::from_iter(standbys), has_failed).await? {
+                Inspection::Running { warning } => self.report.warning = warning,
                 Inspection::Paused(None) => {
                     self.error =
                         Some(ServerError::new(ErrorKind::Paused, "all databases are paused"));
@@ -310,6 +318,12 @@ impl Worker {
             },
             _ => write.await,
         };
+        if let Some((pooler, admin)) = self.route.pooler().zip(admin) {
+            let rules = self.pool.rules.take();
+            let gap = self.files.follow(&self.config, (&self.route, pooler), &admin, rules).await;
+            self.report.gap = gap.unwrap_or_else(|why| Some(Gap::Stale(why)));
+            self.publish();
+        }
         let written = written.map_err(|why| format!("the test write failed: {why}"))?;
         if peer.is_some_and(|peer| peer.identity != written) {
             return Err(format!(

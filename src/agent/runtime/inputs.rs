@@ -249,6 +249,7 @@ impl Agent {
                 .is_some_and(|server| server.facts().has_active_manager),
             secret_problems: self.secret_problems.borrow().clone(),
             encryption: self.encryption.borrow().clone(),
+            broken_lookups: self.broken_lookups.borrow().clone(),
             hba_problem: self.hba_problem.borrow().clone(),
             revision: self.reloader.revision_state(),
             maintenance: self.maintainer.report.borrow().clone(),

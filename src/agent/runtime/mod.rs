@@ -18,6 +18,7 @@ pub mod host_checks;
 mod inputs;
 mod inspection;
 mod logical;
+mod lookups;
 mod maintenance;
 mod node_list;
 mod passwords;
@@ -138,6 +139,7 @@ struct Agent {
     has_new_nodes: watch::Receiver<bool>,
     secret_problems: watch::Receiver<Vec<String>>,
     hba_problem: watch::Receiver<Option<String>>,
+    broken_lookups: watch::Receiver<BTreeMap<String, String>>,
     encryption: watch::Receiver<Option<crate::model::encryption::Encryption>>,
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
@@ -314,6 +316,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         has_new_nodes: node_list::watch(reloader.running()),
         secret_problems: passwords::watch(&reloader.config()),
         encryption: encryption::start(reloader.running())
+            .map_err(|e| other("cannot start the agent's threads", e))?,
+        broken_lookups: lookups::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,
         hba_problem: hba::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,

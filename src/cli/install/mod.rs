@@ -10,6 +10,7 @@ mod finish;
 pub(super) mod needs;
 mod node;
 mod password;
+mod pgbouncer;
 mod plan;
 mod postgres;
 mod redis;

@@ -10,13 +10,18 @@ use super::plan::{Access, Plan};
 use super::roles::Roles;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{Programs, STANDBY_SIGNAL, files, passfile};
+use crate::agent::encryption;
+use crate::agent::routing::pooler_files;
 use crate::cli::adopt::differences;
 use crate::cli::{doctor, host};
 use crate::config::agent::PostgresConfig;
+use crate::config::hba;
+use crate::config::owners_rules::{self, Rule};
 use crate::model::link::sql::literal;
 use crate::model::route::Method;
-use crate::model::text::counted;
+use crate::model::text::{counted, visible};
 use crate::model::topology::Role;
+use crate::model::words::joined;
 use crate::os;
 use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
 
@@ -50,6 +55,9 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     // After the edits: if one fails, the server still starts at the next boot.
     disable_units(node, postgres, plan)?;
     if !is_cloned {
+        if node.stage != Stage::Managed {
+            announce_access(node, postgres, plan)?;
+        }
         announce(node, postgres, plan)?;
     }
     Ok(())
@@ -242,6 +250,48 @@ pub(super) fn has_own_role(node: &Node, postgres: &PostgresConfig) -> bool {
 pub(super) fn roles<'a>(node: &'a Node, postgres: &'a PostgresConfig) -> Roles<'a> {
     let has_peer = node.is_founder() && has_own_role(node, postgres);
     Roles { cluster: &node.declared, postgres, has_peer }
+}
+
+/// Says which of the owner's rules will admit other clients than before, and refuses one that asks for no password.
+fn announce_access(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {
+    let file = crate::agent::runtime::hba::file(postgres);
+    let text = hba::owners_part(&super::plan::read(&file)?.unwrap_or_default()).unwrap_or_default();
+    let (rules, _) = owners_rules::parse(&text);
+    let list = |heading: &str, is_listed: &dyn Fn(&Rule) -> bool| {
+        let lines =
+            joined(rules.iter().filter(|it| is_listed(it)).map(|it| visible(&it.text)), "\n");
+        (!lines.is_empty()).then(|| format!("{heading}:\n{lines}"))
+    };
+    if node.declared.replication_tls == Some(true) && !files::is_on_at_start(postgres, "ssl") {
+        plan.obstacles.extend(encryption::postgres::overriding(postgres));
+        let main = postgres.main_file();
+        plan.announced.push(format!(
+            "offer TLS with the node's certificate, by a line in {}",
+            main.display()
+        ));
+        plan.announced
+            .extend(list("WARNING: TLS changes whom these rules match", &Rule::depends_on_tls));
+    }
+    let listed = files::value_at_start(postgres, "listen_addresses").unwrap_or_default();
+    if !pooler_files::is_reached_by_other_hosts(&listed) {
+        let heading = "WARNING: other hosts can then reach the server, and these rules admit them";
+        plan.announced.extend(list(heading, &Rule::admits_other_hosts));
+        let trusting = rules.iter().filter(|rule| rule.admits_other_hosts() && rule.is_trust());
+        plan.obstacles.extend(trusting.map(|rule| {
+            format!(
+                "the server has to listen on the network, where \"{}\" would admit clients without a password. \
+                 Hint: remove that rule from {}, or set listen_addresses yourself",
+                rule.text,
+                file.display()
+            )
+        }));
+    }
+    let pooled = Vec::from_iter(node.declared.routes.iter().flat_map(hba::looked_up_databases));
+    plan.announced.extend(list(
+        "WARNING: PgBouncer checks only passwords, so it refuses the clients of these rules",
+        &|rule| pooled.iter().any(|database| rule.is_beyond_pooler(database)),
+    ));
+    Ok(())
 }
 
 fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {

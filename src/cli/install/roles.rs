@@ -7,36 +7,24 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use secrecy::ExposeSecret as _;
 
-use crate::agent::adapter::postgres::passfile;
 use crate::agent::adapter::postgres::session::Session;
+use crate::agent::adapter::postgres::{lookups, passfile};
 use crate::cli::host::ETC;
 use crate::cli::output::say;
 use crate::config::agent::PostgresConfig;
 use crate::config::hba::{POOLER_USER, ROUTE_USER, looked_up_databases};
-use crate::model::link::sql::{identifier, literal};
+use crate::model::link::sql::literal;
 use crate::model::route::Login;
 use crate::model::topology::Cluster;
 use crate::setup::bundle::{PEER_USER, POOLER_PASSWORD};
 
-/// PgBouncer's `auth_query`.
-pub(super) const LOOKUP: &str = "SELECT * FROM quorate_pooler.login($1)";
-/// It fails if the schema exists, which another user could own.
-const CREATE_LOOKUP: &str = "CREATE SCHEMA quorate_pooler; \
-    CREATE FUNCTION quorate_pooler.login(text) RETURNS TABLE (name text, password text) \
-    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ \
-    SELECT rolname::text, rolpassword FROM pg_authid WHERE rolname = $1 AND rolpassword IS NOT NULL \
-    AND rolcanlogin AND NOT rolsuper AND NOT rolreplication AND coalesce(rolvaliduntil > now(), true) $$; \
-    REVOKE ALL ON FUNCTION quorate_pooler.login FROM PUBLIC; \
-    GRANT USAGE ON SCHEMA quorate_pooler TO quorate_pooler; \
-    GRANT EXECUTE ON FUNCTION quorate_pooler.login TO quorate_pooler";
-const HAS_LOOKUP: &str = "SELECT nspname::text FROM pg_namespace n JOIN pg_roles r ON r.oid = nspowner \
-    WHERE nspname = 'quorate_pooler' AND rolsuper";
-
 /// Something that the primary lacks.
 pub(super) enum Missing {
     Role(&'static str),
-    /// The lookup function in this database.
+    /// The lookup functions in this database, and the right to connect to it.
     Lookup(String),
+    /// Only that right.
+    Connect(String),
     /// A pooled database, which is not created.
     Database(String),
 }
@@ -54,13 +42,15 @@ impl fmt::Display for Missing {
                 write!(f, "create the role {role}, for test writes through the routes")
             }
             Self::Lookup(name) => {
-                write!(f, "create the schema {POOLER_USER} in {name}, for that lookup")
+                write!(
+                    f,
+                    "create the schema pg_quorate in {name} for PgBouncer, and let quorate's roles connect"
+                )
             }
-            Self::Database(name) => write!(
-                f,
-                "WARNING: PgBouncer cannot serve {name} until you create that database, and run this \
-                 command again"
-            ),
+            Self::Connect(name) => write!(f, "let {ROUTE_USER} connect to {name}"),
+            Self::Database(name) => {
+                write!(f, "WARNING: PgBouncer cannot serve {name} until you create that database")
+            }
         }
     }
 }
@@ -110,17 +100,12 @@ impl Roles<'_> {
         let needed = needed.filter(|name| roles.iter().all(|role| role != name));
         let mut missing = Vec::from_iter(needed.map(Missing::Role));
         let databases = session.databases().await?;
-        let pooled = self.cluster.routes.iter().flat_map(looked_up_databases);
-        for name in std::collections::BTreeSet::from_iter(pooled) {
+        for (name, needs) in lookups::needs(self.cluster) {
             if databases.iter().all(|own| own != name) {
-                missing.push(Missing::Database(name.into()));
-            } else if Session::connect_to(self.postgres, name)
-                .await?
-                .values(HAS_LOOKUP)
-                .await?
-                .is_empty()
-            {
-                missing.push(Missing::Lookup(name.into()));
+                missing.extend(needs.has_lookup().then(|| Missing::Database(name.into())));
+            } else if !needs.are_met(self.postgres, name).await? {
+                let kind = if needs.has_lookup() { Missing::Lookup } else { Missing::Connect };
+                missing.push(kind(name.into()));
             }
         }
         Ok(Some(missing))
@@ -135,12 +120,9 @@ impl Roles<'_> {
                     session.execute_unbounded(&self.creation_of(role)?).await?;
                     say!("Created the role {role}.");
                 }
-                Missing::Lookup(name) => {
-                    let grant =
-                        format!("GRANT CONNECT ON DATABASE {} TO {POOLER_USER}", identifier(&name));
-                    let own = Session::connect_to(self.postgres, &name).await?;
-                    own.execute_unbounded(&format!("{CREATE_LOOKUP}; {grant}")).await?;
-                    say!("Created the schema {POOLER_USER} in {name}.");
+                Missing::Lookup(name) | Missing::Connect(name) => {
+                    lookups::needs(self.cluster)[name.as_str()].meet(self.postgres, &name).await?;
+                    say!("Prepared the database {name} for the routes.");
                 }
                 Missing::Database(_) => {}
             }

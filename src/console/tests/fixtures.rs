@@ -177,6 +177,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         beside: String::new(),
         other_manager: None,
         hba_problem: None,
+        broken_lookups: Default::default(),
         encryption: None,
         secret_problems: vec![],
         maintenance: None,

@@ -1,6 +1,8 @@
 //! What applications depend on besides the servers: routes, backups, jobs, links, probes, and the policy's
 //! objectives.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::Case;
 use crate::engine::regions::{after_regional_failover, primary_region};
 use crate::health::answers::{Answers, Fresh, Missing};
@@ -8,6 +10,7 @@ use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::link::{LinkState, LinkStatus};
 use crate::model::notification::Severity;
+use crate::model::pooler_access::Gap;
 use crate::model::probe::ProbeState;
 use crate::model::resilience::first_unsurvived;
 use crate::model::route::{RouteState, RouteStatus};
@@ -78,6 +81,7 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
             failed.map(|failed| during_plan(case, failed)).or(warning)
         });
     }
+    poolers(case, answers);
     if let Some(peer) = &view.diverted_to {
         answers.add(Part::Routes, Code::ClientsDiverted.about(peer));
     } else if let Some(why) = case.engine.and_then(|engine| engine.diversion_refusal()) {
@@ -86,6 +90,53 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
             Part::Routes,
             found.quoting(&format!("the automatic diversion is blocked: {why}")),
         );
+    }
+}
+
+/// Whether the poolers admit the clients that the servers admit, and no others.
+fn poolers(case: &Case<'_>, answers: &mut Answers) {
+    let mut gaps = BTreeMap::<_, Vec<_>>::new();
+    for report in case.view.nodes.iter().filter_map(|node| case.fresh(node)).map(Fresh::get) {
+        for (database, why) in &report.broken_lookups {
+            let detail = format!("PgBouncer cannot look up passwords in {database}: {why}");
+            answers.add(
+                Part::Routes,
+                Code::PoolerLookupBroken.about(database).because(why).detailed(detail),
+            );
+        }
+        for (name, route) in &report.routes {
+            let own = route.gap.clone().map(|gap| (report.member.node.clone(), gap));
+            gaps.entry(name.clone()).or_default().extend(own);
+        }
+    }
+    for (name, gaps) in gaps.iter().filter(|(_, gaps)| !gaps.is_empty()) {
+        let found = Code::PoolerAccessGap.about(name);
+        let (mut hosts, mut clients, mut stale) = (vec![], BTreeSet::new(), None);
+        for (node, gap) in gaps {
+            match gap {
+                Gap::Unenforced { refused } => {
+                    hosts.push(node);
+                    clients.extend(refused.iter().flatten());
+                }
+                Gap::Stale(why) => stale = Some((node, why.as_str())),
+            }
+        }
+        let found = match stale.filter(|_| hosts.is_empty()) {
+            Some((node, why)) => found
+                .because(why)
+                .remedied("remove the cause; the agents try again")
+                .detailed(format!("PgBouncer on {node} keeps its earlier access rules: {why}")),
+            None => {
+                let hosts = joined(hosts, ", ");
+                let refused = (!clients.is_empty())
+                    .then(|| format!(", which would refuse {}", joined(&clients, ", ")));
+                let refused = refused.unwrap_or_default();
+                found
+                    .remedied(format!("run quorate install /etc/quorate on {hosts}"))
+                    .detailed(format!("PgBouncer on {hosts} does not apply pg_hba.conf{refused}"))
+            }
+        };
+        answers.add(Part::Routes, found);
     }
 }
 

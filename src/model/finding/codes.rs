@@ -211,6 +211,8 @@ codes! {
         warning("route {} is not tested", "check route {}, and its agents").unknown().writes(Unknown),
     DiversionBlocked "diversion_blocked" Routes =>
         warning("the automatic diversion is blocked", "if the region is lost, run quorate link divert --no-drain"),
+    PoolerLookupBroken "pooler_lookup_broken" Routes =>
+        warning("PgBouncer cannot log clients in to {}", "run quorate install /etc/quorate on the primary's host").writes(Partly).alerts(WritesFailing),
     RouteWarning "route_warning" Routes => warning("route {} does not work for all clients", "correct route {}").engine(),
 
     LockWaits "lock_waits" Primary =>
@@ -239,6 +241,8 @@ codes! {
         warning("TLS between {} and the other servers is not ready", "remove the cause on {}; its agent tries again").after(10),
     ReplicationPlain "replication_plain" Configuration =>
         warning("replication from {} is not encrypted", "set replication_tls: true in cluster.yaml, and run quorate config apply"),
+    PoolerAccessGap "pooler_access_gap" Routes =>
+        warning("route {} does not follow pg_hba.conf", "run quorate install /etc/quorate on each host of route {}").after(10),
     PasswordStale "password_stale" Configuration =>
         warning("a password on {} may be out of date", "check its source; {} uses the last value meanwhile"),
     SecretUnreadable "secret_unreadable" Store =>

@@ -775,6 +775,7 @@ impl World {
             beside: String::new(),
             other_manager: None,
             hba_problem: None,
+            broken_lookups: Default::default(),
             encryption: None,
             secret_problems: vec![],
             maintenance: None,

@@ -23,6 +23,7 @@ pub(crate) mod files;
 pub(in crate::agent) mod hot_ranges;
 pub mod lifecycle;
 pub(in crate::agent) mod logical;
+pub(crate) mod lookups;
 mod monitor;
 mod parts;
 pub(crate) mod passfile;

@@ -10,10 +10,11 @@ use futures_util::future::join_all;
 use super::{delete, delete_sudoers, disable};
 use crate::cli::host::{self, AGENT, ETC, PLANE};
 use crate::cli::install::node::{AGENT_UNIT, reports, stop_server};
+use crate::cli::install::pgbouncer::PGBOUNCER_INI;
 use crate::cli::install::plan::{self, Plan};
-use crate::cli::install::routes::PGBOUNCER_INI;
 use crate::cli::install::services::{ETCD_UNIT, INSTALLED_FROM, PLANE_UNIT};
 use crate::cli::{release, runtime};
+use crate::config::agent::TLS_DIRECTORY;
 use crate::config::{self, AgentConfig};
 use crate::model::conf::bytes_of;
 use crate::os;
@@ -41,7 +42,10 @@ pub(super) fn plan() -> Result<Plan> {
         let config = AgentConfig::read(AGENT.as_ref())?;
         stop_node(&config, &mut plan)?;
         delete_sudoers(&config.cluster, &mut plan);
-        secrets.extend(["certificates", "passwords"].map(|name| config.state_dir.join(name)));
+        let own = ["certificates", "passwords", TLS_DIRECTORY];
+        secrets.extend(own.map(|name| config.state_dir.join(name)));
+        let poolers = config.cluster.routes.iter().filter_map(|route| route.pooler());
+        secrets.extend(poolers.map(|pooler| pooler.pair_file()));
         for copy in copies_of_directory(&config) {
             secrets
                 .extend(["agent", "plane", bundle::SERVER, BACKUP_CONFIG].map(|it| copy.join(it)));

@@ -1,0 +1,46 @@
+-- pg_dump skips a schema whose name begins with pg_, so the owner's dumps neither gain it nor collide with it.
+SET LOCAL allow_system_table_mods = on;
+CREATE SCHEMA IF NOT EXISTS pg_quorate;
+
+CREATE OR REPLACE FUNCTION pg_quorate.login(text) RETURNS TABLE (name text, password text)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT rolname::text, rolpassword FROM pg_authid
+    WHERE rolname = $1 AND rolpassword IS NOT NULL AND rolcanlogin AND NOT rolsuper AND NOT rolreplication
+        AND coalesce(rolvaliduntil > now(), true)
+$$;
+
+-- The rules of pg_hba.conf for each of these databases, in order, with the roles that groups and patterns stand for.
+-- The result is null while a line is invalid, because the server then keeps its earlier rules.
+CREATE OR REPLACE FUNCTION pg_quorate.access_rules(text[]) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    WITH rules AS MATERIALIZED (
+        SELECT r.*, CASE WHEN 'all' <> ALL (r.user_name) THEN ARRAY(
+            SELECT token FROM unnest(r.user_name) token WHERE token !~ '^[+/]'
+            UNION
+            SELECT member.rolname::text FROM unnest(r.user_name) token
+            JOIN pg_roles role ON '+' || role.rolname = token
+            JOIN pg_roles member ON member.rolcanlogin AND NOT member.rolsuper AND pg_has_role(member.oid, role.oid, 'MEMBER')
+            WHERE starts_with(token, '+')
+            UNION
+            SELECT rolname::text FROM unnest(r.user_name) token
+            JOIN pg_roles ON CASE WHEN starts_with(token, '/') AND current_setting('server_version_num')::int >= 160000
+                THEN rolname ~ substr(token, 2) END
+            WHERE starts_with(token, '/')
+            ORDER BY 1) END AS users
+        FROM pg_hba_file_rules() WITH ORDINALITY r
+    )
+    SELECT CASE WHEN NOT EXISTS (SELECT FROM rules WHERE type IS NULL) THEN coalesce(jsonb_agg(jsonb_build_object(
+        'database', wanted, 'kind', type, 'address', address, 'netmask', netmask, 'method', auth_method,
+        'needs_certificate', EXISTS (SELECT FROM unnest(options) option WHERE starts_with(option, 'clientcert=')),
+        'users', CASE WHEN is_named THEN users ELSE ARRAY(
+            SELECT member.rolname::text FROM pg_roles role JOIN pg_roles member ON member.oid = role.oid
+                OR database && '{samerole,samegroup}' AND NOT member.rolsuper AND pg_has_role(member.oid, role.oid, 'MEMBER')
+            WHERE role.rolname = wanted AND coalesce(member.rolname = ANY (users), true) ORDER BY 1) END
+    ) ORDER BY ordinality, wanted), '[]') END
+    FROM rules, unnest($1) wanted, LATERAL (SELECT EXISTS (
+        SELECT FROM unnest(database) token WHERE token = 'all'
+            OR token = wanted AND token NOT IN ('replication', 'sameuser', 'samerole', 'samegroup')
+            OR CASE WHEN starts_with(token, '/') AND current_setting('server_version_num')::int >= 160000
+                THEN wanted ~ substr(token, 2) END)) named (is_named)
+    WHERE error IS NULL AND (is_named OR database && '{sameuser,samerole,samegroup}')
+$$;

@@ -1,0 +1,279 @@
+//! Keeps PgBouncer's access rules like the primary's, and its TLS like the local server's.
+//!
+//! The agent writes these files for every route that looks up passwords. They take effect once `pgbouncer.ini`
+//! names them, so `quorate install` can show beforehand whom the rules would refuse.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use sha2::{Digest as _, Sha256};
+
+use super::pgbouncer::{FALLBACK, text};
+use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
+use crate::agent::adapter::postgres::lookups::LOOKUP;
+use crate::agent::encryption;
+use crate::config::AgentConfig;
+use crate::config::hba::{POOLER_USER, ROUTE_USER, looked_up_databases, on_server};
+use crate::model::link::sql::literal;
+use crate::model::pooler_access::{Client, Gap, Rules, ServerRule, Surroundings};
+use crate::model::route::{AccessRules, Pooler, Route};
+use crate::model::words::joined;
+use crate::os;
+use crate::setup::files;
+use crate::wire::outbound::{self, Postgres};
+
+/// How many refused clients are reported.
+const REFUSED_MAX: usize = 50;
+const NAME_LOOKUP_MAX: Duration = Duration::from_millis(500);
+/// PgBouncer needs a file descriptor for each, besides those for its servers.
+pub(crate) const CLIENTS_MAX: u64 = 10_000;
+
+/// What the settings of a pooler depend on.
+#[derive(Default)]
+pub(crate) struct Features {
+    /// The primary has the function of [`LOOKUP`].
+    pub(crate) has_lookup: bool,
+    pub(crate) has_prepared_statements: bool,
+    /// The digest of its certificate.
+    pub(crate) certificate: Option<String>,
+    pub(crate) requires_tls: bool,
+}
+
+pub(crate) fn settings(pooler: &Pooler, features: &Features) -> String {
+    let mut text = format!(
+        "; Written by quorate. Lines after the %include in pgbouncer.ini override these.\n\
+         auth_hba_file = {}\nmax_client_conn = {CLIENTS_MAX}\nignore_startup_parameters = extra_float_digits\n\
+         server_tls_sslmode = {}\n",
+        pooler.hba_file().display(),
+        if features.requires_tls { "require" } else { "prefer" }
+    );
+    text.extend(features.has_lookup.then(|| format!("auth_query = {LOOKUP}\n")));
+    text.extend(features.has_prepared_statements.then_some("max_prepared_statements = 200\n"));
+    if let Some(digest) = &features.certificate {
+        let _ = writeln!(
+            text,
+            "; Certificate {digest}\nclient_tls_sslmode = allow\nclient_tls_cert_file = {0}\nclient_tls_key_file = {0}",
+            pooler.pair_file().display()
+        );
+    }
+    text
+}
+
+fn named(pooler: &Pooler) -> Vec<(&str, &str)> {
+    let all = pooler.databases.iter().filter(|(name, _)| *name != FALLBACK);
+    all.map(|(name, settings)| (name.as_str(), on_server(name, settings))).collect()
+}
+
+/// The pooler's rules for those of the server. `names` has the addresses of the host names in them.
+pub(crate) fn rules(
+    route: &Route,
+    pooler: &Pooler,
+    server: &[ServerRule],
+    names: BTreeMap<String, Vec<IpAddr>>,
+) -> Result<Rules, String> {
+    let all = if_addrs::get_if_addrs()
+        .map_err(|why| format!("cannot list this host's addresses: {why}"))?;
+    let network = |own: &if_addrs::Interface| match &own.addr {
+        if_addrs::IfAddr::V4(own) => ipnet::IpNet::new(own.ip.into(), own.prefixlen).ok(),
+        if_addrs::IfAddr::V6(own) => ipnet::IpNet::new(own.ip.into(), own.prefixlen).ok(),
+    };
+    let interfaces = BTreeSet::from_iter(all.iter().filter_map(network)).into_iter().collect();
+    let logins =
+        [&route.client, &pooler.admin].map(|login| login.user.as_deref().unwrap_or("postgres"));
+    let agents = Vec::from_iter(BTreeSet::from(logins));
+    let here = Surroundings { interfaces, names };
+    Ok(Rules::new(server, &named(pooler), (&agents, &[ROUTE_USER, POOLER_USER]), &here))
+}
+
+/// Asks the primary, through the pooler. `None` if the route's database has no function for that.
+pub(super) async fn server_rules(
+    route: &Route,
+    session: &Postgres,
+) -> Option<Result<Vec<ServerRule>, String>> {
+    let pooler = route.pooler()?;
+    let (name, settings) = pooler.databases.get_key_value(route.client.database.as_ref()?)?;
+    looked_up_databases(route).contains(&on_server(name, settings)).then_some(())?;
+    let names = BTreeSet::from_iter(named(pooler).into_iter().map(|(_, name)| literal(name)));
+    let sql = format!(
+        "SELECT pg_quorate.access_rules(ARRAY[{}]::pg_catalog.text[])",
+        joined(names, ", ")
+    );
+    let found = session.rows(&sql).await.and_then(|rows| {
+        let json = rows.first().and_then(|row| row.get(0));
+        let json = json.ok_or("the primary's pg_hba.conf has an invalid line")?;
+        serde_json::from_str(json).map_err(|error| error.to_string())
+    });
+    Some(found)
+}
+
+/// The owner's certificate of the local server, so that clients can verify both alike, or else the node's.
+fn certificate(config: &AgentConfig, pooler: &Pooler) -> Option<Vec<u8>> {
+    let current = || std::fs::read(pooler.pair_file()).ok();
+    let of_node =
+        || std::fs::read(encryption::directory(&config.state_dir).join(encryption::PAIR)).ok();
+    let Some(postgres) = &config.postgres else { return of_node() };
+    // A clone may be replacing the server's files.
+    if os::postmaster(&postgres.data_dir).is_none() {
+        return current().or_else(of_node);
+    } else if !is_on_at_start(postgres, "ssl") {
+        return of_node();
+    }
+    let [cert, key] =
+        [("ssl_cert_file", "server.crt"), ("ssl_key_file", "server.key")].map(|(name, usual)| {
+            postgres.data_dir.join(value_at_start(postgres, name).unwrap_or(usual.into()))
+        });
+    // PgBouncer does not start with an encrypted key, or with half of a renewal.
+    let pair = outbound::tls_as(Some((&cert, &key)), None, false)
+        .and_then(|_| encryption::pair(&cert, &key));
+    pair.ok().or_else(current).or_else(of_node)
+}
+
+/// A client in a line of PgBouncer's log, which also has those that have left.
+fn logged_client(line: &str) -> Option<Client> {
+    let (before, login) = line.split_once(" login attempt: db=")?;
+    let (database, rest) = login.split_once(" user=")?;
+    let (user, tls) = rest.rsplit_once(" tls=")?;
+    let address = before.rsplit_once('@')?.1.rsplit_once(':')?.0.trim_matches(['[', ']']);
+    let has_tls = !tls.starts_with("no");
+    Some(Client {
+        user: user.into(),
+        database: database.into(),
+        address: address.parse().ok(),
+        has_tls,
+    })
+}
+
+async fn clients(admin: &Postgres, log: &str) -> Result<Vec<Client>, String> {
+    let rows = admin.rows("SHOW CLIENTS").await?;
+    let connected = rows.iter().map(|row| Client {
+        user: text(row, "user"),
+        database: text(row, "database"),
+        address: text(row, "addr").parse().ok(),
+        has_tls: !text(row, "tls").is_empty(),
+    });
+    let logged = if log.is_empty() { String::new() } else { os::end_of(log.as_ref(), 0) };
+    Ok(connected.chain(logged.lines().filter_map(logged_client)).collect())
+}
+
+/// Takes the `listen_addr` of PgBouncer, or the `listen_addresses` of PostgreSQL.
+pub(crate) fn is_reached_by_other_hosts(listen_addr: &str) -> bool {
+    listen_addr.split(',').map(str::trim).any(|one| {
+        !["", "localhost"].contains(&one) && !one.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+    })
+}
+
+#[derive(Default)]
+pub(super) struct PoolerFiles {
+    /// PgBouncer has read the files as they are. An earlier agent may have ended before that.
+    is_loaded: bool,
+    rules: Option<Rules>,
+    refused: BTreeSet<Client>,
+}
+
+impl PoolerFiles {
+    fn write(&mut self, path: &Path, contents: &[u8]) -> Result<(), String> {
+        let written = files::update(path, contents, 0o640);
+        self.is_loaded &=
+            !written.map_err(|why| format!("cannot write {}: {why}", path.display()))?;
+        Ok(())
+    }
+
+    async fn write_rules(
+        &mut self,
+        (route, pooler): (&Route, &Pooler),
+        server: &[ServerRule],
+    ) -> Result<(), String> {
+        let mut names = BTreeMap::new();
+        for name in BTreeSet::from_iter(server.iter().filter_map(ServerRule::host_name)) {
+            let address = format!("{name}:0");
+            if let Ok(found) =
+                crate::wire::resolver::system().resolve(&address, NAME_LOOKUP_MAX).await
+            {
+                let found = BTreeSet::from_iter(found.iter().map(std::net::SocketAddr::ip));
+                names.insert(name.to_owned(), Vec::from_iter(found));
+            }
+        }
+        let new = rules(route, pooler, server, names)?;
+        self.write(&pooler.hba_file(), new.text().as_bytes())?;
+        self.rules = Some(new);
+        Ok(())
+    }
+
+    fn write_settings(
+        &mut self,
+        config: &AgentConfig,
+        pooler: &Pooler,
+        has_prepared_statements: bool,
+    ) -> Result<(), String> {
+        let pair = certificate(config, pooler);
+        pair.iter().try_for_each(|pair| self.write(&pooler.pair_file(), pair))?;
+        let old = os::read_text(pooler.settings_file()).unwrap_or_default();
+        let features = Features {
+            has_lookup: self.rules.is_some() || old.contains(LOOKUP),
+            has_prepared_statements,
+            certificate: pair.map(|pair| hex::encode(&Sha256::digest(pair)[..8])),
+            requires_tls: config.postgres.as_ref().is_some_and(encryption::postgres::is_required),
+        };
+        self.write(&pooler.settings_file(), settings(pooler, &features).as_bytes())
+    }
+
+    /// `server` is the result of [`server_rules`], or `None` if the test write has failed before.
+    pub(super) async fn follow(
+        &mut self,
+        config: &AgentConfig,
+        (route, pooler): (&Route, &Pooler),
+        admin: &Postgres,
+        server: Option<Result<Vec<ServerRule>, String>>,
+    ) -> Result<Option<Gap>, String> {
+        let rows = admin.rows("SHOW CONFIG").await?;
+        let found =
+            BTreeMap::from_iter(rows.iter().map(|row| (text(row, "key"), text(row, "value"))));
+        let value = |key: &str| found.get(key).map_or("", String::as_str);
+        let is_included = Path::new(value("auth_hba_file")) == pooler.hba_file();
+        let mut written = match server {
+            Some(Ok(server)) => self.write_rules((route, pooler), &server).await,
+            Some(Err(why)) => Err(why),
+            None => Ok(()),
+        };
+        if !looked_up_databases(route).is_empty() {
+            let has_prepared_statements = found.contains_key("max_prepared_statements");
+            written = self.write_settings(config, pooler, has_prepared_statements).and(written);
+        }
+        if is_included && !self.is_loaded {
+            admin.rows("RELOAD").await?;
+            self.is_loaded = true;
+        }
+        let applies_rules = value("auth_type") == "hba";
+        if applies_rules && !(is_included && pooler.databases.contains_key(FALLBACK)) {
+            return Ok(written.err().filter(|_| is_included).map(Gap::Stale));
+        } else if pooler.access_rules == Some(AccessRules::Own)
+            || !is_reached_by_other_hosts(value("listen_addr"))
+        {
+            return Ok(None);
+        }
+        let Some(rules) = &self.rules else { return Ok(Some(Gap::Unenforced { refused: None })) };
+        self.refused.extend(clients(admin, value("logfile")).await?);
+        self.refused.retain(|client| !rules.admit(client));
+        self.refused = std::mem::take(&mut self.refused).into_iter().take(REFUSED_MAX).collect();
+        Ok(Some(Gap::Unenforced { refused: Some(self.refused.iter().cloned().collect()) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_client_that_has_left_is_found_in_the_log() {
+        let of = |place: &str, tls: &str| {
+            let line = format!(
+                "[7] LOG C-0x1: shop/a@b@{place}:41 login attempt: db=shop user=a@b tls={tls}"
+            );
+            super::logged_client(&line).unwrap().to_string()
+        };
+        assert_eq!(of("10.0.0.9", "no replication=no"), "a@b to shop from 10.0.0.9 without TLS");
+        assert_eq!(of("[fd00::1]", "TLSv1.3/TLS_AES_256_GCM_SHA384"), "a@b to shop from fd00::1");
+        assert_eq!(of("unix(88)", "no"), "a@b to shop at the Unix socket");
+    }
+}

@@ -99,7 +99,7 @@ fn copies_of_directory(config: &AgentConfig) -> BTreeSet<PathBuf> {
         name().as_deref() == Some(config.node.node_id.as_str()) && is_same()
     };
     all.into_iter()
-        .filter(|it| config::real(it) != Path::new(ETC))
+        .filter(|it| os::FolderId::of(it).ok() != os::FolderId::of(ETC.as_ref()).ok())
         .filter(is_of_this_node)
         .collect()
 }

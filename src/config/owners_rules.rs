@@ -86,7 +86,7 @@ pub(crate) fn parse(text: &str) -> (Vec<Rule>, bool) {
 /// The users for whom the servers admit a pooler, as fields of `pg_hba.conf`.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PooledUsers {
-    /// Those whom the rules reject from everywhere, before they admit anyone.
+    /// Those whom the rules reject from everywhere, before they admit anyone from another host.
     pub(super) rejected: BTreeSet<String>,
     /// Those whom some rule admits by password.
     pub(super) admitted: BTreeSet<String>,
@@ -96,13 +96,15 @@ pub(super) fn pooled_users(
     (rules, is_complete): &(Vec<Rule>, bool),
     database: &str,
 ) -> PooledUsers {
-    let mut users = PooledUsers::default();
+    let (mut users, mut has_admitted_others) = (PooledUsers::default(), false);
     for rule in rules.iter().filter(|rule| rule.may_cover(database)) {
         let is_everywhere = rule.kind == "host" && ["all", "0.0.0.0/0"].contains(&&*rule.address);
         if rule.admits_by_password() {
             users.admitted.extend(rule.users.iter().cloned());
+            has_admitted_others |= rule.admits_other_hosts();
         } else if *is_complete
-            && users.admitted.is_empty()
+            && !has_admitted_others
+            && rule.users.iter().all(|user| user != "all")
             && rule.method == "reject"
             && is_everywhere
             && rule.covers(database)
@@ -125,12 +127,13 @@ mod tests {
     fn the_servers_admit_the_pooler_only_for_users_who_have_a_rule() {
         for (text, expected) in [
             ("local all postgres peer\r\nhostssl shop a, +b 10.1.0.0 255.255.0.0 md5 # c", "|+b,a"),
-            ("hostssl shop a all cert\nhost blog b all md5\nhost all all all reject", "all|"),
+            ("hostssl shop a all cert\nhost blog b all md5\nhost all all all reject", "|"),
             (
                 "host all x all reject\nhost all all ::1/128 \\\n trust\nhost all y all reject",
-                "x|all",
+                "x,y|all",
             ),
             ("host all x 10.0.0.0/8 reject\nhost @list \"a #\" all md5", "|\"a #\""),
+            ("host all x 10.0.0.0/8 md5\nhost all x all reject", "|x"),
             ("include more.conf\nhost all x all reject", "|all"),
         ] {
             let PooledUsers { rejected, admitted } = pooled_users(&parse(text), "shop");

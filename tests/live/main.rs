@@ -28,6 +28,7 @@ mod costs;
 mod data;
 mod drills;
 mod duplicate_hosts;
+mod encryption;
 mod evidence;
 mod failback;
 mod failover;

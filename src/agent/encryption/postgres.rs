@@ -158,15 +158,16 @@ async fn test(config: &AgentConfig, postgres: &PostgresConfig) -> Result<(), Str
             conninfo += &strict(postgres, postgres.replication_passfile.is_some());
         }
         let name = node.node_id.to_string();
-        tests.push((name.clone(), format!("{conninfo} replication=true")));
-        tests.push((name, standby::in_database(&conninfo, &postgres.database)));
+        tests.push((name.clone(), format!("{conninfo} replication=true"), "IDENTIFY_SYSTEM"));
+        tests.push((name, standby::in_database(&conninfo, &postgres.database), ""));
     }
     for link in config.cluster.links.iter().filter(|link| link.subscribes && link.ca.is_none()) {
         let conninfo = link_conninfo(link, postgres) + &strict(postgres, link.passfile.is_some());
-        tests.push((link.peer.to_string(), conninfo));
+        tests.push((link.peer.to_string(), conninfo, ""));
     }
-    for (peer, conninfo) in tests {
-        let login = programs.run("psql", |psql| _ = psql.args(["-Xw", "-c", "", "-d", &conninfo]));
+    for (peer, conninfo, command) in tests {
+        let login =
+            programs.run("psql", |psql| _ = psql.args(["-Xw", "-c", command, "-d", &conninfo]));
         let why = match tokio::time::timeout(TEST_MAX, login).await {
             Ok(Ok(_)) => continue,
             Ok(Err(error)) => error.to_string(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Finding, Verdict};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
+use crate::agent::encryption::postgres::peer_options;
 use crate::config::agent::PostgresConfig;
 
 pub(super) async fn check(
@@ -13,7 +14,8 @@ pub(super) async fn check(
     findings: &mut Vec<Finding>,
 ) -> Result<(), LookError> {
     let present = client.values("SHOW primary_conninfo").await?.concat();
-    let dropped = dropped(&present, postgres.replication_options.as_deref().unwrap_or_default());
+    let owners = postgres.replication_options.as_deref().unwrap_or_default();
+    let dropped = dropped(&present, &format!("{owners}{}", peer_options(postgres)));
     if !dropped.is_empty() {
         let advice = "the agent would replicate without these options; hint: add them to \
                       postgres.replication_options in every agent.yaml";

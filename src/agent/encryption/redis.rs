@@ -35,7 +35,8 @@ pub(crate) struct Offered {
     identity: (PathBuf, PathBuf),
 }
 
-fn port_of(node: &Node, owners: Option<u16>) -> u16 {
+/// `owners` is the `tls-port` that the owner has set, if any.
+pub(crate) fn port_of(node: &Node, owners: Option<u16>) -> u16 {
     let plain = node.redis_port.unwrap_or_default();
     let usual = plain.checked_add(PORT_OFFSET).unwrap_or_else(|| plain - PORT_OFFSET);
     node.redis_tls_port.or(owners).unwrap_or(usual)

@@ -18,7 +18,7 @@ const HEADING: &str = "Routes and backups";
 pub(super) struct ProductionArguments {
     /// Serve these databases through a PgBouncer on every data node, at port 6432.
     ///
-    /// It pools by transaction, and admits the databases' users with their passwords, and superusers only if its userlist.txt has them.
+    /// It pools by transaction, offers TLS, and applies the server's pg_hba.conf. It admits a superuser only if its userlist.txt has one.
     #[arg(long, value_name = "DATABASE,...", value_delimiter = ',', help_heading = HEADING, conflicts_with = "add_to")]
     pgbouncer: Vec<String>,
     /// A free address in the nodes' network, which follows the primary.

@@ -94,6 +94,12 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
             listen(redis, copy, plan)?;
         }
     }
+    if node.config.cluster.replication_tls == Some(true) && redis.tls.is_none() {
+        plan.announced.push(format!(
+            "have Redis replicate with TLS, at port {} unless it has a tls-port; the other nodes must reach it",
+            crate::agent::encryption::redis::port_of(&node.config.node, None)
+        ));
+    }
     plan.directory(data_dir, Access::of(&node.user, 0o700));
     Ok(())
 }

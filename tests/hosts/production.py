@@ -161,9 +161,8 @@ def owner(site):
     db1.exports.append("export QUORATE_IDENTITY=~/orders/users/oncall")
     assert not _is_admitted("app", "secret", 6432, db1.address)
     assert [_is_admitted(user, "secret", 6432, db2.address) for user in ("app", "blocked")] == [True, False]
-    db1.sql("DROP SCHEMA quorate_pooler CASCADE", "shop")
-    until("the missing lookup", lambda: "route_warning" in _codes(db1))
-    db1.run(re.search("`(quorate install[^`]*)`", str(db1.status()["findings"]))[1] + " --yes")
+    db1.sql("DROP SCHEMA pg_quorate CASCADE", "shop")
+    until("the repaired lookup", lambda: db1.sql("SELECT to_regproc('pg_quorate.login')", "shop"))
     _make_primary(site, db2)
     db1.run("quorate backup run --type full")
     assert first.exists()

@@ -106,17 +106,9 @@ def _install(site, writer):
     _check_package(db2)
 
 
-def _open_pooler(host):
-    host.run("""sed -i 's/^listen_addr = .*/listen_addr = */' /etc/pgbouncer/pgbouncer.ini
-        echo '"app" "secret"' >>/etc/pgbouncer/userlist.txt
-        systemctl restart pgbouncer""")
-
-
 def _add_routes(site):
     outputs = site.follow("operate/hosts.md", "Adding PgBouncer, a virtual IP and backups")
     assert "needs a restart" not in outputs[-2]
-    for host in site.hosts.values():
-        _open_pooler(host)
     writers, primary = [Writer("10.0.0.100"), Writer("10.0.0.100", 6432)], site.healthy()
     assert UNCHANGED in site.hosts["db2"].run("quorate install shared")
     primary.run("runuser -u postgres -- sudo -n ip address replace 10.0.0.99/32 dev eth0 valid_lft 7 preferred_lft 7", expected=1)
@@ -153,7 +145,6 @@ def _change_nodes(site, writers):
     writers[0].longest_gap()
     [db4] = site.boot(db4=4)
     assert "quorate node add db4" in site.follow("operate/hosts.md", "Adding a node")[-2]
-    _open_pooler(db4)
     site.healthy()
     _gap("adding db4", writers[0], 3)
     assert "db4" in db1.run("quorate reload --dry-run --identity old-identity")
@@ -166,7 +157,6 @@ def _change_nodes(site, writers):
     _await_failure(db1, "db2")
     writers[0].addresses = "10.0.0.1,10.0.0.12,10.0.0.3"
     assert "quorate node readmit db2" in site.follow("operate/hosts.md", "Replacing a host")[-2]
-    _open_pooler(db2)
     _make_primary(site, db2)
     _leader_besides(site, db2)
     db1.run("quorate reload --dry-run --identity old-identity && quorate backup verify")

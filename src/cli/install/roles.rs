@@ -55,9 +55,12 @@ impl fmt::Display for Missing {
     }
 }
 
-/// A route's login as [`POOLER_USER`].
-pub(super) fn pooler_login(client: &Login) -> Login {
-    let password_file = Some(Path::new(ETC).join(POOLER_PASSWORD));
+/// A route's login as [`POOLER_USER`]. A cluster that began without PgBouncer has no password for that role, and
+/// uses the route's, which the same hosts keep in the same `auth_file`.
+pub(super) fn pooler_login(client: &Login, is_present: impl Fn(&Path) -> bool) -> Login {
+    let own = Path::new(ETC).join(POOLER_PASSWORD);
+    let is_routes = client.user.as_deref() == Some(ROUTE_USER) && !is_present(&own);
+    let password_file = if is_routes { client.password_file.clone() } else { Some(own) };
     Login { user: Some(POOLER_USER.into()), password_file, ..client.clone() }
 }
 
@@ -79,7 +82,7 @@ impl Roles<'_> {
         match role {
             POOLER_USER => routes
                 .find(|route| !looked_up_databases(route).is_empty())
-                .map(|route| pooler_login(&route.client)),
+                .map(|route| pooler_login(&route.client, Path::exists)),
             _ => routes
                 .map(|route| route.client.clone())
                 .find(|own| own.user.as_deref() == Some(role)),

@@ -40,8 +40,8 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
         route.nodes.contains(&me.node_id) || route.nodes.is_empty() && can_be_primary
     });
     for route in own {
-        let lookup =
-            (!looked_up_databases(route).is_empty()).then(|| roles::pooler_login(&route.client));
+        let lookup = (!looked_up_databases(route).is_empty())
+            .then(|| roles::pooler_login(&route.client, |file| node.source_of(file).exists()));
         let logins = lookup.iter().chain([&route.client]);
         let mut secrets = Vec::from_iter(logins.filter_map(|login| login.password_file.as_ref()));
         match &route.method {

@@ -156,6 +156,11 @@ impl Standby<'_> {
                         .is_some_and(|(from, reached)| *reached >= from);
                     mark(&files, USABLE, is_usable)?;
                     failure = failure.or(reached.err());
+                    if through.concat().is_empty() {
+                        let why = "the primary keeps no catalog rows for the copy yet (hint: its \
+                                   agent needs 0.17.0 or later)";
+                        failure = failure.or(Some(why.into()));
+                    }
                 }
                 None if files.join(COPY).exists() => {
                     sql::drop_slot(self.session, &copy.name).await?

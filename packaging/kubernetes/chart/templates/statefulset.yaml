@@ -1,4 +1,3 @@
-{{- if not (has .Values.spread (list "required" "preferred")) }}{{ fail "spread must be required or preferred" }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,6 +8,8 @@ spec:
   serviceName: {{ .Release.Name }}-nodes
   # No pod becomes ready without a majority.
   podManagementPolicy: Parallel
+  # A rolling update of such pods would stop a second one while the first is down. The script `update` replaces them.
+  updateStrategy: {type: OnDelete}
   # A standby that streams still has to catch up, and its etcd member to rejoin.
   minReadySeconds: 15
   selector:
@@ -19,18 +20,9 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: database
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
       # The agent takes up to 40 s to hand over and stop the server.
       terminationGracePeriodSeconds: 60
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      securityContext:
-        runAsNonRoot: true
-        fsGroup: 990
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "quorate.pod" . | nindent 6 }}
       affinity:
         podAntiAffinity:
           {{- $term := dict "topologyKey" .Values.topologyKey "labelSelector" (dict "matchLabels" (include "quorate.labels" . | fromYaml)) }}
@@ -45,13 +37,11 @@ spec:
           restartPolicy: Always
           image: {{ .Values.image | quote }}
           command: [quorate-node, plane]
-          env: &name
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+          readinessProbe: {tcpSocket: {port: 7430}, periodSeconds: 2}
           resources: {{ toJson .Values.resources.plane }}
           securityContext: {{- include "quorate.unprivileged" 991 | nindent 12 }}
           volumeMounts:
             - {name: plane, mountPath: /var/lib/quorate}
-            - {name: plane-keys, mountPath: /config, subPathExpr: $(POD), readOnly: true}
             - {name: plane-files, mountPath: /etc/quorate}
             - {name: scratch, mountPath: /tmp, subPath: plane}
         - name: proxy
@@ -64,6 +54,8 @@ spec:
             - {{ $.Release.Name }}-{{ . }}.{{ $.Release.Name }}-nodes.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
             {{- end }}
           ports: [{name: writes, containerPort: 5000}, {name: reads, containerPort: 5001}]
+          # A container has one probe, so this one asks the agent. The disruption budget must not count a pod without a vote.
+          readinessProbe: {httpGet: {path: /voter, port: 7421}, periodSeconds: 1, timeoutSeconds: 2}
           resources: {{ toJson .Values.resources.proxy }}
           securityContext: {{- include "quorate.unprivileged" 65534 | nindent 12 }}
           volumeMounts:
@@ -72,7 +64,6 @@ spec:
         - name: database
           image: {{ .Values.image | quote }}
           command: [quorate-node, agent]
-          env: *name
           # There is no liveness probe: only the agent can tell a hung server from one that recovers or clones.
           # A ready pod stays so for a minute, so that a failover takes no proxy out of the Services.
           readinessProbe:
@@ -85,14 +76,11 @@ spec:
           volumeMounts:
             - {name: state, mountPath: /var/lib/quorate}
             - {name: data, mountPath: /var/lib/postgresql}
-            - {name: agent-keys, mountPath: /config, subPathExpr: $(POD), readOnly: true}
             - {name: agent-files, mountPath: /etc/quorate}
             - {name: shm, mountPath: /dev/shm}
             - {name: scratch, mountPath: /tmp, subPath: database}
             - {name: scratch, mountPath: /run/postgresql, subPath: sockets}
       volumes:
-        - {name: agent-keys, secret: {secretName: {{ .Release.Name }}-agents, defaultMode: 0440}}
-        - {name: plane-keys, secret: {secretName: {{ .Release.Name }}-planes, defaultMode: 0440}}
         - {name: agent-files, emptyDir: {medium: Memory}}
         - {name: plane-files, emptyDir: {medium: Memory}}
         - {name: shm, emptyDir: {medium: Memory}}

@@ -23,7 +23,7 @@ use crate::os;
 use crate::os::mounts::is_left_alone;
 
 /// The files in the state directory that describe the old cluster's votes and data.
-const OLD_STATE: [&str; 12] = [
+const OLD_STATE: [&str; 15] = [
     "agent.sqlite-wal",
     "agent.sqlite-shm",
     "agent.sqlite",
@@ -34,6 +34,10 @@ const OLD_STATE: [&str; 12] = [
     "standing.json",
     "open.json",
     "outside.json",
+    "cancelled.json",
+    "unlogged.json",
+    // The old data keeps using those directories, so a clone must not.
+    "volumes.json",
     "beside",
     "begun",
 ];

@@ -1,7 +1,7 @@
 //! Notices a directory of shared files that is older than the revision in force.
 //!
-//! `config export` and `config apply` leave a marker with the revision that a directory has. A directory without
-//! one, such as a fresh checkout, is taken to have the newest revision whose changes it shows.
+//! `init`, `config export` and `config apply` leave a marker with the revision that a directory has. A directory
+//! without one, such as a fresh checkout, is taken to have the newest revision whose changes it shows.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,6 +12,10 @@ use super::sources::Texts;
 use crate::model::revision::Revision;
 
 pub(crate) const MARKER: &str = ".revision";
+/// The marker of a directory that may lack every revision.
+pub(crate) const FIRST: &str = "0\n";
+/// Begins the path of a value that says which of two access rules comes first.
+const ORDER: &str = "the order of ";
 
 /// The text of the marker for a directory that has this revision.
 pub(crate) fn marker_of(revision: &Revision) -> String {
@@ -40,6 +44,13 @@ fn values(files: &Texts) -> BTreeMap<String, Value> {
     for (name, text) in files {
         let tree = super::parse(Path::new(name), text).unwrap_or_default();
         add(format!("{name}:"), &tree, &mut all);
+        let rules = tree["pg_hba"].as_array().map_or(&[][..], Vec::as_slice);
+        for (at, first) in rules.iter().map(Value::to_string).enumerate() {
+            for later in rules[at + 1..].iter().map(Value::to_string) {
+                let (one, other) = ((&first).min(&later), (&first).max(&later));
+                all.insert(format!("{ORDER}{one} and {other}"), (first < later).into());
+            }
+        }
     }
     all
 }
@@ -58,14 +69,20 @@ pub(crate) fn undone<'a>(files: &Texts, marker: &str, chain: &'a [Revision]) -> 
     let (given, newest) = (values(files), values(&chain.last()?.files));
     for pair in chain[base.unwrap_or(0)..].windows(2).rev() {
         let (before, after) = (values(&pair[0].files), values(&pair[1].files));
-        let changed = before.keys().chain(after.keys()).filter(|path| {
-            before.get(*path) != after.get(*path) && after.get(*path) == newest.get(*path)
-        });
-        let changed = Vec::from_iter(changed);
-        if let Some(path) = changed.iter().find(|path| given.get(**path) == before.get(**path)) {
+        let paths = before.keys().chain(after.keys());
+        let changed = Vec::from_iter(paths.filter(|path| before.get(*path) != after.get(*path)));
+        let is_undone = |path: &&&String| {
+            let own = given.get(**path);
+            own == before.get(**path)
+                && own != newest.get(**path)
+                && (own.is_some() || !path.starts_with(ORDER))
+        };
+        let is_shown = |path: &&String| {
+            given.get(*path) == after.get(*path) && after.get(*path) == newest.get(*path)
+        };
+        if let Some(path) = changed.iter().find(is_undone) {
             return Some(Undone { revision: &pair[1], path: (*path).clone() });
-        } else if base.is_none() && changed.iter().any(|path| given.get(*path) == after.get(*path))
-        {
+        } else if marker.is_empty() && changed.iter().any(is_shown) {
             break;
         }
     }
@@ -104,6 +121,26 @@ mod tests {
             let marker = base.map_or(String::new(), |number: usize| marker_of(&chain[number]));
             let found = undone(&files(given), &marker, &chain).map(|it| it.revision.number);
             assert_eq!(found, expected, "{given:?} from {base:?}");
+        }
+        let edited_in_place = files(("ann leaver", 90));
+        assert_eq!(undone(&edited_in_place, FIRST, &chain).unwrap().revision.number, 1);
+    }
+
+    #[test]
+    fn a_value_that_changed_twice_and_the_order_of_access_rules_are_kept() {
+        let of = |text: &str| Texts::from_iter([("cluster.yaml".into(), text.into())]);
+        for (history, given, expected) in [
+            (&["limit: 90", "limit: 100", "limit: 120"][..], "{limit: 90, other: 1}", Some(1)),
+            (&["limit: 90", "limit: 100", "limit: 90"], "{limit: 90, other: 1}", None),
+            (&["pg_hba: [a, b]", "pg_hba: [b, a]"], "pg_hba: [a, b, c]", Some(1)),
+            (&["pg_hba: [a, b]", "pg_hba: [a, b, c]"], "pg_hba: [b, c]", None),
+        ] {
+            let mut chain = vec![Revision::base("c".into(), of(history[0]))];
+            for next in &history[1..] {
+                chain.push(chain.last().unwrap().child(of(next), WallTime(0)));
+            }
+            let found = undone(&of(given), FIRST, &chain).map(|it| it.revision.number);
+            assert_eq!(found, expected, "{given} after {history:?}");
         }
     }
 }

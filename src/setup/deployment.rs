@@ -486,6 +486,7 @@ impl Deployment {
         for host in hosts.into_iter().chain(self.node_directories()) {
             shared.iter().for_each(|(name, text)| files.add(host.join(name), text));
         }
+        files.add(Path::new("shared").join(config::staleness::MARKER), config::staleness::FIRST);
         if self.has_own_etcd() {
             let cluster = &config::cluster::parse(Path::new(shared[0].0), &shared[0].1)?;
             let authority = planes::new_authority(&mut files, home)?;

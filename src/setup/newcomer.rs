@@ -11,6 +11,7 @@ use super::planes::{self, NodePlane};
 use super::{FileSet, SetupError, bundle, files};
 use crate::config::agent::{PostgresConfig, with_version};
 use crate::config::sources::Texts;
+use crate::config::staleness;
 use crate::config::{self, AgentConfig, read_text};
 use crate::model::revision::FILES;
 use crate::model::topology::{Cluster, Node, Role};
@@ -231,6 +232,13 @@ pub(crate) fn record(
     (name, has_plane): (&str, bool),
     edit: impl Fn(&Path, &str) -> Result<String, SetupError>,
 ) -> Result<(), SetupError> {
+    // Otherwise this edit would make the directory look up to date.
+    let marker = root.join("shared").join(staleness::MARKER);
+    if root.join("shared").exists() && !marker.exists() {
+        let mut first = super::FileSet::default();
+        first.add(staleness::MARKER.into(), staleness::FIRST);
+        first.write(&root.join("shared"))?;
+    }
     for path in FILES.map(|name| root.join("shared").join(name)).iter().filter(|path| path.exists())
     {
         files::replace(path, &edit(path, &read_text(path)?)?)?;

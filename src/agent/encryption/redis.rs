@@ -27,6 +27,20 @@ pub(crate) fn stop_requiring(state_dir: &Path) -> Result<(), String> {
     remove(&directory(state_dir).join(REQUIRED))
 }
 
+/// Closes the agent's TLS port, so that a later `CONFIG REWRITE` names none of the agent's files.
+pub(crate) async fn withdraw(server: &mut Connection, state_dir: &Path) -> Result<(), Error> {
+    let pair = directory(state_dir).join(PAIR).display().to_string();
+    // `CONFIG` may be renamed, and then no port was opened.
+    let found = server.call::<Vec<String>>(&["CONFIG", "GET", "tls-cert-file"]).await;
+    if !found.is_ok_and(|words| words.contains(&pair)) {
+        return Ok(());
+    }
+    server.call::<()>(&["CONFIG", "SET", "tls-port", "0"]).await?;
+    server
+        .call(&["CONFIG", "SET", "tls-cert-file", "", "tls-key-file", "", "tls-ca-cert-file", ""])
+        .await
+}
+
 /// The local server's TLS settings, which its owner or the agent has made.
 pub(crate) struct Offered {
     /// The `tls-port`, if it is the owner's.

@@ -176,6 +176,7 @@ impl PlainRedis {
         if self.config.tls.is_none() {
             // A build without TLS has no such setting.
             let _ = connection.call::<()>(&["CONFIG", "SET", "tls-replication", "no"]).await;
+            crate::agent::encryption::redis::withdraw(&mut connection, &agent.state_dir).await?;
             crate::agent::encryption::redis::stop_requiring(&agent.state_dir)?;
         }
         if let Some(node) = upstream {

@@ -53,9 +53,11 @@ pub(crate) fn settings(pooler: &Pooler, features: &Features) -> String {
     text.extend(features.has_lookup.then(|| format!("auth_query = {LOOKUP}\n")));
     text.extend(features.has_prepared_statements.then_some("max_prepared_statements = 200\n"));
     if let Some(digest) = &features.certificate {
+        // PgBouncer loads some CA file in any case, and does not start on a host that lacks the system's.
         let _ = writeln!(
             text,
-            "; Certificate {digest}\nclient_tls_sslmode = allow\nclient_tls_cert_file = {0}\nclient_tls_key_file = {0}",
+            "; Certificate {digest}\nclient_tls_sslmode = allow\nclient_tls_cert_file = {0}\nclient_tls_key_file = {0}\n\
+             client_tls_ca_file = {0}",
             pooler.pair_file().display()
         );
     }
@@ -67,10 +69,20 @@ fn named(pooler: &Pooler) -> Vec<(&str, &str)> {
     all.map(|(name, settings)| (name.as_str(), on_server(name, settings))).collect()
 }
 
+/// The owner's further entries for the route's databases, with their names on the server.
+async fn aliases(pooler: &Pooler, admin: &Postgres) -> Result<Vec<(String, String)>, String> {
+    let (pooled, rows) = (named(pooler), admin.rows("SHOW DATABASES").await?);
+    let all = rows.iter().map(|row| (text(row, "name"), text(row, "database")));
+    let is_alias = |(name, on_server): &(String, String)| {
+        !pooler.databases.contains_key(name) && pooled.iter().any(|(_, own)| own == on_server)
+    };
+    Ok(all.filter(is_alias).collect())
+}
+
 /// The pooler's rules for those of the server. `names` has the addresses of the host names in them.
 pub(crate) fn rules(
-    route: &Route,
-    pooler: &Pooler,
+    (route, pooler): (&Route, &Pooler),
+    aliases: &[(String, String)],
     server: &[ServerRule],
     names: BTreeMap<String, Vec<IpAddr>>,
 ) -> Result<Rules, String> {
@@ -85,7 +97,18 @@ pub(crate) fn rules(
         [&route.client, &pooler.admin].map(|login| login.user.as_deref().unwrap_or("postgres"));
     let agents = Vec::from_iter(BTreeSet::from(logins));
     let here = Surroundings { interfaces, names };
-    Ok(Rules::new(server, &named(pooler), (&agents, &[ROUTE_USER, POOLER_USER]), &here))
+    let mut databases = named(pooler);
+    databases.extend(aliases.iter().map(|(name, on_server)| (name.as_str(), on_server.as_str())));
+    Ok(Rules::new(server, &databases, (&agents, &[ROUTE_USER, POOLER_USER]), &here))
+}
+
+/// The result of `pg_quorate.access_rules`.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Answer {
+    Rules(Vec<ServerRule>),
+    InvalidLine(u32),
+    NotLoaded,
 }
 
 /// Asks the primary, through the pooler. `None` if the route's database has no function for that.
@@ -103,8 +126,15 @@ pub(super) async fn server_rules(
     );
     let found = session.rows(&sql).await.and_then(|rows| {
         let json = rows.first().and_then(|row| row.get(0));
-        let json = json.ok_or("the primary's pg_hba.conf has an invalid line")?;
-        serde_json::from_str(json).map_err(|error| error.to_string())
+        match serde_json::from_str(json.unwrap_or_default()).map_err(|error| error.to_string())? {
+            Answer::Rules(rules) => Ok(rules),
+            Answer::InvalidLine(line) => {
+                Err(format!("line {line} of the primary's pg_hba.conf is invalid"))
+            }
+            Answer::NotLoaded => Err("the primary has not loaded its changed pg_hba.conf. Hint: \
+                                      SELECT pg_reload_conf()"
+                .into()),
+        }
     });
     Some(found)
 }
@@ -185,6 +215,7 @@ impl PoolerFiles {
         &mut self,
         (route, pooler): (&Route, &Pooler),
         server: &[ServerRule],
+        admin: &Postgres,
     ) -> Result<(), String> {
         let mut names = BTreeMap::new();
         for name in BTreeSet::from_iter(server.iter().filter_map(ServerRule::host_name)) {
@@ -196,7 +227,7 @@ impl PoolerFiles {
                 names.insert(name.to_owned(), Vec::from_iter(found));
             }
         }
-        let new = rules(route, pooler, server, names)?;
+        let new = rules((route, pooler), &aliases(pooler, admin).await?, server, names)?;
         self.write(&pooler.hba_file(), new.text().as_bytes())?;
         self.rules = Some(new);
         Ok(())
@@ -220,6 +251,28 @@ impl PoolerFiles {
         self.write(&pooler.settings_file(), settings(pooler, &features).as_bytes())
     }
 
+    /// PgBouncer does not start, or admits no one, while one of its files is missing.
+    pub(super) fn restore(
+        &mut self,
+        config: &AgentConfig,
+        (route, pooler): (&Route, &Pooler),
+    ) -> Result<(), String> {
+        if looked_up_databases(route).is_empty() {
+            return Ok(());
+        }
+        if !pooler.hba_file().exists() {
+            let only_agent = rules((route, pooler), &[], &[], [].into())?;
+            let text = self.rules.as_ref().unwrap_or(&only_agent).text();
+            self.write(&pooler.hba_file(), text.as_bytes())?;
+        }
+        let pair = pooler.pair_file();
+        let old = os::read_text(pooler.settings_file());
+        if old.is_err() || !pair.exists() && old.is_ok_and(|it| it.contains("tls_cert_file")) {
+            self.write_settings(config, pooler, false)?;
+        }
+        Ok(())
+    }
+
     /// `server` is the result of [`server_rules`], or `None` if the test write has failed before.
     pub(super) async fn follow(
         &mut self,
@@ -234,7 +287,7 @@ impl PoolerFiles {
         let value = |key: &str| found.get(key).map_or("", String::as_str);
         let is_included = Path::new(value("auth_hba_file")) == pooler.hba_file();
         let mut written = match server {
-            Some(Ok(server)) => self.write_rules((route, pooler), &server).await,
+            Some(Ok(server)) => self.write_rules((route, pooler), &server, admin).await,
             Some(Err(why)) => Err(why),
             None => Ok(()),
         };

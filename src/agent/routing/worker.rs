@@ -268,6 +268,8 @@ impl Worker {
             self.updated.as_ref().filter(|(last, _)| last == target).map(|(_, tested)| *tested);
         let changed = match &self.route.method {
             Method::Pgbouncer(pooler) => {
+                // If this fails, so does `follow`, which reports it.
+                let _ = self.files.restore(&self.config, (&self.route, pooler));
                 self.pool.has_resumed |= known.is_none() && pgbouncer::has_resumed(pooler, target);
                 pgbouncer::update(pooler, target).await?
             }

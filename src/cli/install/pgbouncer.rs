@@ -170,8 +170,8 @@ fn has_prepared_statements(program: &Path) -> bool {
 /// Creates the files that the agent keeps up to date, so that PgBouncer can start before that.
 fn first_files(node: &Node, (route, pooler): (&Route, &Pooler), plan: &mut Plan) -> Result<()> {
     let group = Path::new(PGBOUNCER_INI).metadata()?.gid();
-    let rules =
-        pooler_files::rules(route, pooler, &[], [].into()).map_err(color_eyre::Report::msg)?;
+    let rules = pooler_files::rules((route, pooler), &[], &[], [].into())
+        .map_err(color_eyre::Report::msg)?;
     let settings =
         pooler_files::settings(pooler, &Features { has_lookup: true, ..Features::default() });
     for (file, text) in [(pooler.hba_file(), rules.text()), (pooler.settings_file(), settings)] {

@@ -10,7 +10,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- The rules of pg_hba.conf for each of these databases, in order, with the roles that groups and patterns stand for.
--- The result is null while a line is invalid, because the server then keeps its earlier rules.
+-- While the server applies earlier rules than the file has, the result is the reason.
 CREATE OR REPLACE FUNCTION pg_quorate.access_rules(text[]) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WITH rules AS MATERIALIZED (
@@ -29,14 +29,17 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
             ORDER BY 1) END AS users
         FROM pg_hba_file_rules() WITH ORDINALITY r
     )
-    SELECT CASE WHEN NOT EXISTS (SELECT FROM rules WHERE type IS NULL) THEN coalesce(jsonb_agg(jsonb_build_object(
+    SELECT CASE WHEN EXISTS (SELECT FROM rules WHERE type IS NULL)
+        THEN jsonb_build_object('invalid_line', (SELECT min(line_number) FROM rules WHERE type IS NULL))
+    WHEN (pg_stat_file(current_setting('hba_file'))).modification > pg_conf_load_time() THEN '"not_loaded"'
+    ELSE jsonb_build_object('rules', coalesce(jsonb_agg(jsonb_build_object(
         'database', wanted, 'kind', type, 'address', address, 'netmask', netmask, 'method', auth_method,
         'needs_certificate', EXISTS (SELECT FROM unnest(options) option WHERE starts_with(option, 'clientcert=')),
         'users', CASE WHEN is_named THEN users ELSE ARRAY(
             SELECT member.rolname::text FROM pg_roles role JOIN pg_roles member ON member.oid = role.oid
                 OR database && '{samerole,samegroup}' AND NOT member.rolsuper AND pg_has_role(member.oid, role.oid, 'MEMBER')
             WHERE role.rolname = wanted AND coalesce(member.rolname = ANY (users), true) ORDER BY 1) END
-    ) ORDER BY ordinality, wanted), '[]') END
+    ) ORDER BY ordinality, wanted), '[]')) END
     FROM rules, unnest($1) wanted, LATERAL (SELECT EXISTS (
         SELECT FROM unnest(database) token WHERE token = 'all'
             OR token = wanted AND token NOT IN ('replication', 'sameuser', 'samerole', 'samegroup')

@@ -8,6 +8,7 @@ use color_eyre::Result;
 use futures_util::future::join_all;
 
 use super::{delete, delete_sudoers, disable};
+use crate::agent::routing::pooler_files::{self, Features};
 use crate::cli::host::{self, AGENT, ETC, PLANE};
 use crate::cli::install::node::{AGENT_UNIT, reports, stop_server};
 use crate::cli::install::pgbouncer::PGBOUNCER_INI;
@@ -45,7 +46,14 @@ pub(super) fn plan() -> Result<Plan> {
         let own = ["certificates", "passwords", TLS_DIRECTORY];
         secrets.extend(own.map(|name| config.state_dir.join(name)));
         let poolers = config.cluster.routes.iter().filter_map(|route| route.pooler());
-        secrets.extend(poolers.map(|pooler| pooler.pair_file()));
+        for pooler in poolers.filter(|pooler| pooler.pair_file().exists()) {
+            // PgBouncer would not start with the name of a certificate that is gone.
+            let text = pooler_files::settings(pooler, &Features::default());
+            plan.change("", &pooler.settings_file(), move |file| {
+                files::replace(file, text.as_bytes()).map_err(std::io::Error::other)
+            });
+            secrets.push(pooler.pair_file());
+        }
         for copy in copies_of_directory(&config) {
             secrets
                 .extend(["agent", "plane", bundle::SERVER, BACKUP_CONFIG].map(|it| copy.join(it)));

@@ -4,7 +4,6 @@ import json
 import random
 import re
 import select
-import signal
 import ssl
 import threading
 import time
@@ -49,7 +48,7 @@ class Year(ProductionRound):
             return
         primary = self.primary()
         writable = [node for node in self.databases if self.sql(node, "SELECT NOT pg_is_in_recovery()")[0]]
-        streaming = self.sql(primary, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND usename = 'replicator'")
+        streaming = self.sql(primary, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND usename = 'quorate_replication'")
         if (writable, streaming) != ([primary], [len(self.databases) - 1]):
             yield "truthful/health", f"{primary} is shown as a healthy primary, but {writable} are writable and {streaming} stream"
         for node in self.databases:
@@ -145,9 +144,10 @@ class Year(ProductionRound):
         self.applications.wait_for_writes()
         last = max(writer.last() for writer in self.applications.writers)
         printed = self.run("restore", "--to-copy", "--to-time", target, "--output", "table")
-        options = re.search(r"-h \S+/(db\d)/\S+ -p \d+", printed)
+        options = re.search(r"-h (\S+) -p \d+", printed)
+        [host] = [host for host in self.installation.running("postgres") if any(host.path(options[1]).glob(".s.PGSQL.*"))]
         for database, table in TABLES.items():
-            rows = set(map(int, self.hosts[options[1]].run(f"psql {options[0]} -Atc 'SELECT n FROM {table}' {database}").split()))
+            rows = set(map(int, host.run(f"psql {options[0]} -Atc 'SELECT n FROM {table}' {database}").split()))
             assert before[database] <= rows and max(rows) < last, f"the copy of {database} is not from {target}"
         self.run("restore", "--remove-copy")
 
@@ -171,7 +171,6 @@ class Year(ProductionRound):
         for node in self.databases:
             self.installation.issue_server_certificate(self.hosts[node])
             self.sql(node, "SELECT pg_reload_conf()")
-            self.hosts[node].send(signal.SIGHUP, "pgbouncer")
 
     def major_upgrade(self):
         version = self.installation.programs(is_upgraded=True).parent.name
@@ -186,7 +185,7 @@ class Year(ProductionRound):
         for node in self.databases:
             assert self.sql(node, "SHOW server_version")[0].startswith(f"{version}.")
         for node in self.standbys():
-            self.hosts[node].run(f"{self.installation.program} upgrade finish --config agent.yaml --confirm {node}")
+            self.hosts[node].run(f"quorate upgrade finish --confirm {node}")
         self.sql(self.primary(), CREATE_SLOT)
         self.applications.subscribe()
 

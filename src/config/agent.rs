@@ -285,6 +285,11 @@ pub struct AgentConfig {
 /// The directory in `state_dir` for the encryption of replication.
 pub(crate) const TLS_DIRECTORY: &str = "replication-tls";
 
+/// Whether a path is in that directory of some node.
+pub(crate) fn is_tls_file(file: &Path) -> bool {
+    file.parent().is_some_and(|directory| directory.ends_with(TLS_DIRECTORY))
+}
+
 /// Marks a directory of Debian's layout that a major upgrade has moved.
 pub(crate) const MOVED_MARKER: &str = "quorate.moved";
 

@@ -16,8 +16,9 @@ use super::{Problem, owners_rules};
 use crate::model::route::{AccessRules, Route};
 use crate::model::topology::{Cluster, Node, Role};
 use crate::model::words::joined;
-use crate::setup::bundle::PEER_USER;
 
+/// The role for connections between the servers.
+pub(crate) const PEER_USER: &str = "quorate_replication";
 /// The role that `quorate install` creates for the test writes of routes.
 pub(crate) const ROUTE_USER: &str = "quorate_route";
 /// The role with which a PgBouncer from `quorate init` looks up its clients' passwords.

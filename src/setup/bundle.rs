@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::{Deployment, FileSet, SetupError};
-use crate::agent::encryption::postgres::is_agents;
+use crate::config::agent::is_tls_file;
+use crate::config::hba::PEER_USER;
 use crate::model::conf::text_of;
 
-/// The role for connections between the servers.
-pub(crate) const PEER_USER: &str = "quorate_replication";
 pub(crate) const PEER_PASSFILE: &str = "agent/replication.pgpass";
 pub(crate) const ROUTE_PASSWORD: &str = "agent/route.password";
 pub(crate) const POOLER_PASSWORD: &str = "agent/pooler.password";
@@ -100,7 +99,7 @@ pub(crate) fn server_files(
     let fits =
         |name: &&Path| name.iter().count() <= DEPTH_MAX && name.iter().all(|part| part != "..");
     while let Some(file) = pending.pop() {
-        if !file.is_file() || is_agents(&file) || !seen.insert(file.clone()) {
+        if !file.is_file() || is_tls_file(&file) || !seen.insert(file.clone()) {
             continue;
         }
         let Some(name) = file.strip_prefix(directory).ok().filter(fits) else {

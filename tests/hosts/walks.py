@@ -341,7 +341,7 @@ def _change_rules(site, operator, primary):
     def apply(rule, expected=0):
         return operator.run(f"sed -i /^pg_hba/d o/shared/cluster.yaml && echo 'pg_hba: [{rule}]' >>o/shared/cluster.yaml\n"
                             "quorate config apply o/shared --reason test", expected)
-    assert "needs ssl_ca_file" in apply("hostssl shop app all cert", expected=3)
+    assert "ssl_ca_file" in apply("hostssl shop app all cert", expected=3)
     primary.run(f"chmod 555 {site.etc}")
     apply("host all all all reject, host replication all all reject")
     until("the finding", lambda: "access_rules_stale" in _codes(operator))

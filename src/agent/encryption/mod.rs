@@ -16,9 +16,9 @@ use tokio::sync::watch;
 use super::fencing::managed_server::has_ever_run;
 use crate::config::AgentConfig;
 use crate::config::agent::TLS_DIRECTORY;
+use crate::config::hba::PEER_USER;
 use crate::model::encryption::Encryption;
 use crate::os;
-use crate::setup::bundle::PEER_USER;
 use crate::setup::files;
 
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ use crate::agent::adapter::postgres::logical::link_conninfo;
 use crate::agent::adapter::postgres::{
     ProgramError, Programs, files, rebuild, settings, users_value,
 };
-use crate::config::agent::{PostgresConfig, TLS_DIRECTORY};
+use crate::config::agent::{PostgresConfig, is_tls_file};
 use crate::config::{AgentConfig, hba};
 use crate::model::conf::{bytes_of, text_of};
 use crate::os;
@@ -27,11 +27,6 @@ const TEST_MAX: Duration = Duration::from_secs(4);
 /// What the agent's file sets. The owner's values were unused, and may name files that do not exist.
 const NAMES: [&str; 6] =
     ["ssl", "ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file"];
-
-/// Whether a path is in the TLS directory of some node.
-pub(crate) fn is_agents(file: &Path) -> bool {
-    file.parent().is_some_and(|directory| directory.ends_with(TLS_DIRECTORY))
-}
 
 fn file(postgres: &PostgresConfig, name: &str) -> Option<PathBuf> {
     Some(postgres.tls_dir.as_ref()?.join(name))
@@ -90,7 +85,8 @@ fn with_include(text: &str, own: &Path) -> String {
     if text.split_once(&line).is_some_and(|(_, later)| !files::entries(later).any(overrides)) {
         return text.into();
     }
-    let is_earlier = |line: &&str| files::entries(line).any(|(_, value)| is_agents(value.as_ref()));
+    let is_earlier =
+        |line: &&str| files::entries(line).any(|(_, value)| is_tls_file(value.as_ref()));
     let mut kept = String::from_iter(text.split_inclusive('\n').filter(|it| !is_earlier(it)));
     kept.extend((!kept.is_empty() && !kept.ends_with('\n')).then_some('\n'));
     kept + &line
@@ -219,6 +215,7 @@ pub(crate) fn stop_requiring(postgres: &PostgresConfig) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::agent::TLS_DIRECTORY;
 
     #[test]
     fn the_include_is_this_nodes_and_follows_whatever_could_override_it() {

@@ -148,7 +148,7 @@ fn lock_host() -> Result<Result<std::fs::File, &'static str>> {
 fn create_roles() -> Result<Outcome> {
     let config = config::AgentConfig::read(Path::new(host::AGENT))?;
     if let Some(postgres) = &config.postgres {
-        let has_peer = postgres.peer_user() == crate::setup::bundle::PEER_USER;
+        let has_peer = postgres.peer_user() == crate::config::hba::PEER_USER;
         let roles = roles::Roles { cluster: &config.cluster, postgres, has_peer };
         super::runtime()?.block_on(roles.create())?;
     }

@@ -16,6 +16,7 @@ use crate::cli::adopt::differences;
 use crate::cli::{doctor, host};
 use crate::config::agent::PostgresConfig;
 use crate::config::hba;
+use crate::config::hba::PEER_USER;
 use crate::config::owners_rules::{self, Rule};
 use crate::model::link::sql::literal;
 use crate::model::route::Method;
@@ -23,7 +24,7 @@ use crate::model::text::{counted, visible};
 use crate::model::topology::Role;
 use crate::model::words::joined;
 use crate::os;
-use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
+use crate::setup::bundle::{self, PEER_PASSFILE};
 
 pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     let Some(postgres) = &node.config.postgres else { return Ok(()) };

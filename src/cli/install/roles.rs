@@ -12,11 +12,11 @@ use crate::agent::adapter::postgres::{lookups, passfile};
 use crate::cli::host::ETC;
 use crate::cli::output::say;
 use crate::config::agent::PostgresConfig;
-use crate::config::hba::{POOLER_USER, ROUTE_USER, looked_up_databases};
+use crate::config::hba::{PEER_USER, POOLER_USER, ROUTE_USER, looked_up_databases};
 use crate::model::link::sql::literal;
 use crate::model::route::Login;
 use crate::model::topology::Cluster;
-use crate::setup::bundle::{PEER_USER, POOLER_PASSWORD};
+use crate::setup::bundle::POOLER_PASSWORD;
 
 /// Something that the primary lacks.
 pub(super) enum Missing {

@@ -9,7 +9,8 @@ use crate::cli::host;
 use crate::cli::init::next_steps::word;
 use crate::cli::output::say;
 use crate::config;
-use crate::setup::bundle::{self, PEER_PASSFILE, PEER_USER};
+use crate::config::hba::PEER_USER;
+use crate::setup::bundle::{self, PEER_PASSFILE};
 use crate::setup::files;
 
 pub(super) fn renew(root: &Path) -> Result<()> {

@@ -140,7 +140,7 @@ pub(crate) fn configured_value(file: &Path, name: &str) -> Option<String> {
         let values = entries(&text).filter_map(|(key, value)| {
             let place = file.with_file_name(".").join(&value);
             match key.to_lowercase().as_str() {
-                _ if crate::agent::encryption::postgres::is_agents(&place) => None,
+                _ if crate::config::agent::is_tls_file(&place) => None,
                 "include" | "include_if_exists" => find(&place, name, depth + 1),
                 "include_dir" => {
                     let inside = place.read_dir().ok()?.flatten().map(|entry| entry.path());

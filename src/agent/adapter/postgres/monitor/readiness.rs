@@ -17,8 +17,9 @@ use crate::agent::adapter::postgres::rebuild::diverged_wal;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::settings::pending;
 use crate::agent::adapter::postgres::{Driver, Setup, rebuild, settings, sql};
-use crate::agent::encryption::postgres::{is_agents, is_required};
+use crate::agent::encryption::postgres::is_required;
 use crate::agent::machine::Goal;
+use crate::config::agent::is_tls_file;
 use crate::model::backoff::Backoff;
 use crate::model::observation::Certificate;
 use crate::model::readiness::{ArchiveFails, Reach, Sender, Serving};
@@ -426,7 +427,7 @@ fn certificates_of(setup: &Setup, server: &str) -> Vec<Certificate> {
     };
     // The node's own certificate is reported already.
     both.into_iter()
-        .filter(|(_, file)| !file.is_empty() && !is_agents(file.as_ref()))
+        .filter(|(_, file)| !file.is_empty() && !is_tls_file(file.as_ref()))
         .filter_map(read)
         .collect()
 }

@@ -133,16 +133,15 @@ fn a_logical_slot_goes_along_with_the_role() {
     };
     carried(&cluster, &standby, &before);
     carried(&cluster, &standby, &other);
-    // The PostgreSQL manual asks for this setting on some nodes only.
+    // The PostgreSQL manual asks for this setting on some nodes only. The agent would revert it.
+    cluster.lab().kill(&other, quorate::lab::What::Agent).unwrap();
     cluster.ok(&other, "ALTER SYSTEM SET sync_replication_slots = off");
     cluster.ok(&other, "SELECT pg_reload_conf()");
     comes_true("doctor to warn", 30, || {
         let (output, _) = cluster.on_host(&other, "doctor", &[]);
         output.contains("logical slots will not survive a failover")
     });
-    // It also suggests waiting for the user's own slots, which no managed standby uses. Kill the
-    // agent, which would revert the setting.
-    cluster.lab().kill(&other, quorate::lab::What::Agent).unwrap();
+    // It also suggests waiting for the user's own slots, which no managed standby uses.
     cluster.ok(&other, "SELECT pg_create_physical_replication_slot('owners')::text");
     cluster.ok(&other, "ALTER SYSTEM SET synchronized_standby_slots = 'owners'");
     cluster.ok(&other, "SELECT pg_reload_conf()");

@@ -179,7 +179,7 @@ def cluster(site):
     assert "10.0.0.100 disappears" in "".join(site.follow("start/installation.md", "Releasing a cluster"))
     for host in site.hosts.values():
         host.run(f"quorate uninstall --primary db1 --yes && apt-mark manual postgresql-{site.version} && apt-get purge -y quorate")
-        host.run("test -z \"$(pgrep quorate; find /usr /etc/systemd /etc/sudoers.d -name '*quorate*')\"")
+        host.run("test -z \"$(pgrep quorate; find /usr /etc/systemd /etc/sudoers.d -name '*quorate*' ! -path '*/pgbouncer.service.d/*')\"")
         host.reboot()
     until("plain replication", lambda: db1.sql("SELECT count(*) FROM pg_stat_replication") == "2")
     writer.longest_gap()

@@ -340,6 +340,27 @@ fn a_clean_step_down_triggers_an_immediate_automatic_failover() {
     assert!((3..=5).contains(&world.orders().len()), "{:?}", world.orders());
 }
 
+/// On a frozen disk, killed processes do not exit, so the agent cannot release its lease.
+#[test]
+fn a_primary_that_cannot_be_killed_is_failed_over_once_its_lease_is_over() {
+    for (lease_left, orders) in [(Span::secs(1), &[][..]), (Span::ZERO, &["arm"])] {
+        let mut world = World::steady(Strategy::Automatic);
+        for _ in 0..100 {
+            let mut reports = ["n1", "n2", "n3"].map(report);
+            reports[0].holding = None;
+            reports[0].resource.state = ResourceState::Hung;
+            for mut report in reports {
+                report.vote.lease_left = lease_left;
+                world.receive(report);
+            }
+            world.pass(100);
+        }
+        let mut sent = world.orders();
+        sent.dedup();
+        assert_eq!(sent, orders, "{}", world.engine.refusal());
+    }
+}
+
 #[test]
 fn a_proof_outlasts_a_late_step_and_a_restart_of_the_winners_agent() {
     let mut world = World::steady(Strategy::Automatic);

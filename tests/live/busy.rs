@@ -181,6 +181,7 @@ fn a_frozen_data_volume_is_failed_over_but_not_for_a_snapshot() {
     });
     let disk = Disk(cluster.lab().dir().join("node-1/data"));
     cluster.steady_at("node-1");
+    cluster.sql("node-1", &["CREATE ROLE app LOGIN"]).unwrap();
     let server = cluster.server("node-1");
     let load = cluster.load();
     load.reach(10);
@@ -196,6 +197,11 @@ fn a_frozen_data_volume_is_failed_over_but_not_for_a_snapshot() {
     assert!(server.still_runs());
 
     disk.freeze();
+    // A session that waits for the volume outlives SIGKILL.
+    let port = cluster.port("node-1").to_string();
+    let mut psql = Command::new("psql");
+    psql.args(["-h", "127.0.0.1", "-p", &port, "-U", "app", "postgres"]);
+    let _waiting = Killed(psql.args(["-c", "CREATE TEMP TABLE frozen ()"]).spawn().unwrap());
     cluster.until("a failover", 70, |view| {
         view.primary.as_ref().is_some_and(|new| new.as_str() != "node-1")
     });

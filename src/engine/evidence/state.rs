@@ -232,6 +232,15 @@ impl Assessor<'_> {
             };
             let (mut verdict, mut why) =
                 self.nodes[&node].conclude(now, started, is_primary && released, needed, votes);
+            // On a frozen disk, killed processes do not exit, so their agent never releases the lease.
+            let report = self.nodes[&node].report.as_ref();
+            if is_primary
+                && matches!(why, NodeReason::Hangs { .. })
+                && report.is_some_and(|report| report.holding.is_none())
+                && self.evidence().lease_is_over()
+            {
+                verdict = Verdict::Failed;
+            }
             // A primary that cannot write loses its lease. A node with a traffic share is failed
             // after the same time.
             let stuck = self.nodes[&node]

@@ -96,6 +96,7 @@ const TABLE: &[Row] = &[
     causes(&[NodeUnreachable, Partitioned, ServerHung, NotStreaming], Scope::Standby, &[CommitsSlow]),
     causes(&[Overloaded, ServerBusy], Scope::Primary, COMMITS_WAIT),
     causes(NODE_OUT, Scope::Other, LESS_PROTECTED),
+    causes(&[NotVoting], Scope::Other, LESS_PROTECTED),
     causes(&[ReplayBlocked, ReplayStalled, StandbyLagging, SuccessorUnfit, CannotVote], Scope::Standby, LESS_PROTECTED),
 
     // From the primary to the clients.

@@ -129,6 +129,7 @@ impl Finding {
             | Action::FinishPrepared { .. }
             | Action::Rebuild { .. } => Some(Privilege::GeneratePlan),
             Action::Reload => Some(Privilege::ConfigurePolicy),
+            Action::Readmit { .. } => Some(Privilege::ManageCluster),
             Action::RestartServer { .. }
             | Action::ResumeReplay { .. }
             | Action::TerminateSession { .. }

@@ -280,6 +280,7 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
         // There is no other operator to wait for.
         _ if view.is_attached() => true,
         Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
+        Action::Readmit { .. } => user.may.has(Permission::Manage),
         Action::DropSlot { .. }
         | Action::Rebuild { .. }
         | Action::FinishPrepared { .. }
@@ -330,6 +331,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         Action::Rebuild { node } => Target::Repair(Repair { node, task: Task::Rebuild }),
         Action::RestartServer { node } => Target::Restart(node),
         Action::Undrain { node } => Target::Undrain(node),
+        Action::Readmit { node } => Target::Readmit(node),
         Action::ResumeReplay { node } => Target::ResumeReplay(node),
         Action::Evacuate { region } => Target::Region(region),
         Action::SwitchOver => Target::Promote { to: None, accepts_loss: false },

@@ -3,6 +3,7 @@
 use super::{Case, own_reason, upstream};
 use crate::health::answers::{Answers, Fresh, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::notification::Severity;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::reason::NodeReason;
 use crate::model::text::{counted, shortened};
@@ -208,21 +209,17 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
                 _ => Ok(report),
             });
         answers.judge((Part::Nodes, Some(id.as_str())), evidence, |report| {
-            let is_stranger = !node.non_voting
-                && !report.vote.votes
-                && report.shares.is_none()
-                && report.vote.voters > 0;
-            let stranger = (is_stranger && !report.cannot_save())
-                .then(|| Code::NotVoting.about(id).by(Action::Recover));
+            let not_voting = not_voting(case, node, report);
             let server = super::resources::full_sync_loop(case, node, report)
-                .or_else(|| server(case, node, report));
+                .or_else(|| server(case, node, report))
+                .filter(|_| !not_voting.as_ref().is_some_and(Finding::degrades));
             let is_failing =
                 |one: &&Finding| one.is(Code::FullSyncLoop) || one.is(Code::RecoveryFailing);
             let outdated = server.as_ref().filter(is_failing);
             let outdated =
                 outdated.and_then(|one| upstream::of_version(case, one, &report.resource));
             let server = outdated.or(server);
-            server.into_iter().chain(stranger).chain(defects(case, report))
+            server.into_iter().chain(not_voting).chain(defects(case, report))
         });
         if let Some(drained) = &node.drained {
             let detail = format!("{id} is drained by {}: {}", drained.by, drained.reason);
@@ -230,6 +227,30 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
             answers.add(Part::Nodes, Code::NodeDrained.about(id).detailed(detail).by(action));
         }
     }
+}
+
+/// A node that should vote, and does not. Until it does, an empty one is not cloned.
+fn not_voting(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Finding> {
+    if node.non_voting || report.vote.votes || report.shares.is_some() || report.cannot_save() {
+        return None;
+    }
+    let id = &node.node;
+    let found = Code::NotVoting.about(id);
+    let voters = case.primary().map_or(&[][..], |primary| &primary.get().vote.members);
+    let is_excluded = !voters.is_empty() && !voters.contains(&report.member);
+    if !is_excluded || *own_reason(node) != NodeReason::Empty {
+        return (report.vote.voters > 0).then(|| found.by(Action::Recover));
+    }
+    let found = found.at(Severity::Warning);
+    Some(match voters.iter().any(|voter| voter.node == *id) {
+        true => found
+            .saying(format!("{id} was reinstalled, and has no vote or data"))
+            .remedied(format!("readmit {id}; it is then cloned"))
+            .by(Action::Readmit { node: id.clone() }),
+        false => found
+            .saying(format!("{id} is new, and has no vote or data"))
+            .remedied(format!("run quorate node add {id}; it is then cloned")),
+    })
 }
 
 /// A small copy is complete before the agent next looks for damage.
@@ -367,4 +388,42 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
             .self_explained(!matches!(reason, NodeReason::TurnsAway { .. })),
     };
     Some(finding.detailed(detail(node)))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::tests::{World, report};
+    use crate::model::observation::{ResourceFacts, ResourceState, StopEvidence, VoteFacts};
+    use crate::model::topology::Strategy;
+    use crate::model::{Member, WallTime};
+
+    /// A node follows the primary only as a voter, so an empty one would wait for ever.
+    #[test]
+    fn an_empty_node_without_a_vote_needs_an_operator() {
+        for (voters, command) in [(3, "quorate node readmit n3"), (2, "quorate node add n3")] {
+            let mut world = World::steady(Strategy::Manual);
+            for _ in 0..100 {
+                let mut reports = ["n1", "n2", "n3"].map(report);
+                reports.iter_mut().for_each(|report| report.vote.members.truncate(voters));
+                reports[0].resource.standbys.truncate(1);
+                let state = ResourceState::Stopped(StopEvidence {
+                    at: WallTime(0),
+                    how: StopEvidence::NOTHING.into(),
+                    killed: 0,
+                    remaining: 0,
+                    final_position: None,
+                    looked: String::new(),
+                });
+                reports[2].member = Member::new("n3", "reinstalled");
+                reports[2].vote = VoteFacts::default();
+                reports[2].resource = ResourceFacts { state, ..ResourceFacts::default() };
+                reports.into_iter().for_each(|report| world.receive(report));
+                world.pass(100);
+            }
+            let view = world.engine.view().assessed();
+            let cause = &view.causes()[0].finding;
+            let advice = cause.action.command().unwrap_or_else(|| cause.remedy.clone());
+            assert!(cause.degrades() && advice.contains(command), "{cause:#?}");
+        }
+    }
 }

@@ -179,6 +179,9 @@ pub(crate) enum Action {
     Undrain {
         node: NodeId,
     },
+    Readmit {
+        node: NodeId,
+    },
     Evacuate {
         region: String,
     },
@@ -200,6 +203,7 @@ impl Action {
         Some(match self {
             Self::RestartServer { node } => format!("quorate node restart {node}"),
             Self::Undrain { node } => format!("quorate node undrain {node}"),
+            Self::Readmit { node } => format!("quorate node readmit {node}"),
             Self::Evacuate { region } => {
                 format!("quorate evacuate --leave {}", shell_words::quote(region))
             }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sets the weights in a Cloudflare load balancer pool to a service's shares; see docs/operate/traffic.md.
+# Sets the weights in a Cloudflare load balancer pool to a service's shares; see docs/regions/traffic.md.
 # Checked against the provider's documentation. It has not been run against the service.
 #
 #   command: [/usr/local/bin/cloudflare-shares.sh, ACCOUNT_ID, POOL_ID, /etc/quorate/cloudflare.token]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sets the weights of Amazon Route 53 records to a service's shares; see docs/operate/traffic.md.
+# Sets the weights of Amazon Route 53 records to a service's shares; see docs/regions/traffic.md.
 # Tested against moto. It has not been run against the service.
 #
 #   command: [/usr/local/bin/route53-shares.sh, ZONE_ID, shop.example.com]

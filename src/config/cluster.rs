@@ -28,7 +28,7 @@ pub(super) struct File {
     /// The cluster's display name. Required.
     name: String,
     /// What the nodes run: `postgres`, [`redis`](../start/redis.md),
-    /// [`postgres+redis`](../start/redis.md#postgresql-and-redis-together) or a [`service`](../operate/traffic.md).
+    /// [`postgres+redis`](../start/redis.md#postgresql-and-redis-together) or a [`service`](../regions/traffic.md).
     /// Default: `postgres`.
     #[serde(default)]
     engine: DatabaseKind,
@@ -72,7 +72,7 @@ pub(super) struct File {
     data_classes: Vec<String>,
     /// Which nodes accept writes: `active_passive` (one primary), `active_active` (every data node)
     /// or `hybrid` (several primaries, plus standbys). A database cluster runs only as
-    /// `active_passive` (two can be [linked](../operate/active-active.md)), and a
+    /// `active_passive` (two can be [linked](../regions/active-active.md)), and a
     /// `service` only as one of the others. Default: `active_passive`.
     #[serde(default = "active_passive")]
     pattern: Spanned<Pattern>,
@@ -92,13 +92,13 @@ pub(super) struct File {
     /// refuses a switchover that would lose one. `keep` makes the copies but refuses nothing, and `discard`
     /// makes none. Default: as `required` once there is a slot, but a standby that commits need is not restarted.
     logical_slots: Option<Spanned<SlotPolicy>>,
-    /// At most 8 [links](../operate/links.md) to other clusters of the same plane. Default: none.
+    /// At most 8 [links](../regions/links.md) to other clusters of the same plane. Default: none.
     #[serde(default)]
     links: Vec<LinkEntry>,
     /// The region of each replication client that is not a node, by its `application_name`. Default: none.
     #[serde(default)]
     receivers: std::collections::BTreeMap<String, String>,
-    /// Where the key for the volumes and backups is [kept](sovereignty.md). Default: unknown.
+    /// Where the key for the volumes and backups is [kept](../regions/sovereignty.md). Default: unknown.
     encryption_key_region: Option<String>,
     /// At most 500 [lines for `pg_hba.conf`](../start/applications.md#access-rules), for the hosts that have
     /// `manage_pg_hba`. Default: none.
@@ -466,7 +466,7 @@ pub(super) fn check_single_writer(path: &Path, cluster: &Cluster) -> Result<(), 
             "cluster {} has pattern {}, but {} has a single writer: its replication cannot merge the \
              writes of two primaries, so their data would diverge. The cluster can be planned and \
              simulated with --cluster, but not run. Hint: use pattern: active_passive, two clusters \
-             with a link (docs/operate/active-active.md), or engine: \
+             with a link (docs/regions/active-active.md), or engine: \
              service for servers behind HAProxy",
             cluster.cluster_id,
             cluster.pattern.word(),

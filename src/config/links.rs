@@ -24,12 +24,12 @@ pub(super) struct LinkEntry {
     name: Spanned<String>,
     /// The id of the other cluster, which declares the link too. Required without `peers`.
     peer: Option<Spanned<String>>,
-    /// For [three writing clusters](../operate/active-active.md#three-clusters), the two others. It
+    /// For [three writing clusters](../regions/active-active.md#three-clusters), the two others. It
     /// replaces `peer` and `hosts`. Default: none.
     #[serde(default)]
     peers: Vec<PeerEntry>,
     /// Whether this cluster is to `publish`, `subscribe`, or do `both`
-    /// ([active-active](../operate/active-active.md)). Required.
+    /// ([active-active](../regions/active-active.md)). Required.
     direction: Direction,
     /// The database, which has this name in both clusters. Required.
     database: Spanned<String>,
@@ -62,7 +62,7 @@ pub(super) struct LinkEntry {
     /// The lag, in seconds, above which the link is degraded. Default: 10.
     max_lag_s: Option<Spanned<Seconds>>,
     /// With versioned rows, the seconds without a primary after which this cluster's clients are
-    /// [diverted automatically](../operate/active-active.md#automatic-diversion). At least two leases. Default: never.
+    /// [diverted automatically](../regions/active-active.md#automatic-diversion). At least two leases. Default: never.
     divert_after_s: Option<Spanned<Seconds>>,
 }
 

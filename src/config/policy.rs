@@ -95,7 +95,7 @@ pub(super) struct File {
     /// Settings that apply only to [Redis](../start/redis.md).
     #[serde(default)]
     redis: RedisPolicy,
-    /// A directory of [layers](../operate/regions.md#policy-layers) that override this file by region and
+    /// A directory of [layers](../regions/evacuation.md#policy-layers) that override this file by region and
     /// environment. Default: none.
     layers: Option<Spanned<String>>,
     /// After how many days [keys and certificates](../operate/keys.md) should be replaced, from 1 to 366. Default: 90.

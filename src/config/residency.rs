@@ -19,7 +19,7 @@ pub(super) struct ResidencyEntry {
     /// Maps each data class to the `regions` and `countries` where it may reside. A class needs at
     /// least one region. Required.
     classes: BTreeMap<String, Spanned<ClassEntry>>,
-    /// Each country's regions, as a list or with [rules](sovereignty.md#country-rules). `germany`, `france`,
+    /// Each country's regions, as a list or with [rules](../regions/sovereignty.md#country-rules). `germany`, `france`,
     /// `china` and `russia` are built in.
     #[serde(default)]
     countries: BTreeMap<String, CountryEntry>,
@@ -137,7 +137,7 @@ struct ClassEntry {
     /// defined in `residency.countries`. Default: none.
     #[serde(default)]
     countries: Vec<String>,
-    /// Makes no [clone or backup](sovereignty.md#refusing-new-copies) in another region. Default: false.
+    /// Makes no [clone or backup](../regions/sovereignty.md#refusing-new-copies) in another region. Default: false.
     #[serde(default)]
     refuse_new_copies: bool,
 }

@@ -44,7 +44,7 @@ pub(super) struct RouteEntry {
     /// Keeps an IPv4 address on the primary's host.
     virtual_ip: Option<VirtualIpEntry>,
     /// A program and its arguments, which is run for each new epoch, or with a service's
-    /// [shares](../operate/traffic.md#weighted-dns). No shell is involved.
+    /// [shares](../regions/traffic.md#weighted-dns). No shell is involved.
     command: Option<Spanned<Vec<String>>>,
 }
 

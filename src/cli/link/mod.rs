@@ -178,7 +178,7 @@ fn directions<'a>(
         Vec::from_iter(view.links.iter().filter(|link| name.is_none_or(|name| link.name == name)));
     match name.filter(|_| found.is_empty()) {
         Some(name) => Err(Refusal(format!(
-            "the cluster.yaml of {} declares no link {name} (docs/operate/links.md)",
+            "the cluster.yaml of {} declares no link {name} (docs/regions/links.md)",
             view.cluster
         ))),
         None => Ok(found),

@@ -23,7 +23,7 @@ impl Noun for Links {
     const OTHERS: &[Action] = &[Action::Divert];
     const COLUMNS: &[&str] = &["LINK", "STATE", "LAG"];
     const WIDTHS: &[usize] = &[34, 12];
-    const NONE: &str = "The cluster has no links (docs/operate/links.md).";
+    const NONE: &str = "The cluster has no links (docs/regions/links.md).";
 
     fn entries<'a>(_: &'a Model, view: &'a ClusterView) -> Result<&'a [LinkStatus], &'a str> {
         of_plane(view, &view.links)

@@ -19,7 +19,7 @@ steps:
       - Disabled: run `quorate link create NAME`.
       - Cannot connect: check hosts, user and passfile in cluster.yaml, and the publisher's pg_hba.conf.
       - A missing column: add it on the subscriber.
-      - A duplicate key: delete the subscriber's row. In an active-active link, that delete would be replicated; follow docs/operate/active-active.md instead.
+      - A duplicate key: delete the subscriber's row. In an active-active link, that delete would be replicated; follow docs/regions/active-active.md instead.
   - id: streams
     title: Wait until the link streams
     check: {that: "links.all(l, l.state == 'streaming' || l.needs_verify)", timeout: 2m}

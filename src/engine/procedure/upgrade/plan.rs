@@ -38,7 +38,7 @@ pub(super) fn obstacles(planner: &Planner<'_>, wanted: &Upgrade) -> Vec<String> 
     }
     let mut found = Vec::from_iter(planner.nodes.keys().filter_map(|node| of_node(planner, node)));
     if !cluster.links.is_empty() {
-        found.push("the cluster has links. Hint: remove them first (docs/operate/links.md)".into());
+        found.push("the cluster has links. Hint: remove them first (docs/regions/links.md)".into());
     }
     if !wanted.has_backup_elsewhere && !has_verified_backup(planner) {
         let hint =

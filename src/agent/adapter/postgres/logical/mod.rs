@@ -90,7 +90,7 @@ impl LinkSession {
             let version = &session.version;
             return Err(format!(
                 "links need PostgreSQL 17 or later, and this is {version} (hint: upgrade the \
-                 cluster; docs/operate/links.md says where to get 17)"
+                 cluster; docs/regions/links.md says where to get 17)"
             )
             .into());
         }

@@ -12,7 +12,7 @@ use super::Outcome;
 use super::output::{self, Format, say};
 use super::simulate::dealt;
 use crate::config;
-use crate::engine::journal::{self, Entry};
+use crate::engine::journal::{self, Entry, Replayed};
 use crate::model::Span;
 use crate::model::loss::LossAccount;
 use crate::model::plan::Plan;
@@ -22,6 +22,7 @@ use crate::model::view::ClusterView;
 use crate::sim::forecast::{self, Sample};
 use crate::sim::{self, whatif};
 use crate::store::{Sqlite, Store as _};
+use crate::wire;
 
 #[derive(Debug, Args)]
 pub(super) struct ReplayArguments {
@@ -58,6 +59,8 @@ pub(super) struct BacktestArguments {
 
 /// The size limit of an exported journal, which is read into memory whole.
 const JOURNAL_BYTES_MAX: u64 = 2 << 30;
+/// Audit records that are read at a time.
+const RECORDS_PAGE: usize = 1_000;
 
 fn read(path: &Path, plane: Option<&Path>) -> Result<Vec<Entry>> {
     let keys = match plane.map(config::plane::PlaneFiles::read).transpose()? {
@@ -66,12 +69,11 @@ fn read(path: &Path, plane: Option<&Path>) -> Result<Vec<Entry>> {
     };
     let mut start = [0; 15];
     let _ = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
-    let text = if start == *b"SQLite format 3" {
-        Sqlite::open_with_keys(path, keys)?.journal()?.join("\n")
+    let entries = if start == *b"SQLite format 3" {
+        stored(path, &Sqlite::open_with_keys(path, keys)?)?
     } else {
-        config::read_limited(path, JOURNAL_BYTES_MAX)?
+        journal::parse(path, &config::read_limited(path, JOURNAL_BYTES_MAX)?)?
     };
-    let entries = journal::parse(path, &text)?;
     if !entries.iter().any(|e| matches!(e, Entry::Checkpoint(_))) {
         return Err(eyre!(
             "{} has no checkpoint to start from (entries: {})",
@@ -82,22 +84,35 @@ fn read(path: &Path, plane: Option<&Path>) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
+/// A store's journal, with the records of every decision.
+fn stored(path: &Path, store: &Sqlite) -> Result<Vec<Entry>> {
+    let mut entries = journal::parse(path, &store.journal()?.join("\n"))?;
+    let mut missing = journal::MissingRecords::of(&mut entries);
+    let count = if missing.is_empty() { 0 } else { store.record_count()? };
+    for first in (1..=count).step_by(RECORDS_PAGE) {
+        store.records(first, RECORDS_PAGE)?.into_iter().for_each(|one| missing.offer(one.record));
+    }
+    Ok(entries)
+}
+
 pub(super) fn replay(arguments: &ReplayArguments) -> Result<Outcome> {
     let entries = read(&arguments.journal, arguments.config.as_deref())?;
     if let Some(path) = &arguments.export {
         let text: String = entries.iter().map(|e| e.line() + "\n").collect();
         output::JOURNAL.write_text(path, &text)?;
     }
-    let replayed = journal::replay(&entries, None);
+    let replayed = journal::replay(&entries, wire::program(), None);
     match Format::or_default(arguments.output) {
-        Format::Json => output::json(&replayed.records),
+        Format::Json => output::json(&replayed.history),
         Format::Table => {
-            for record in &replayed.records {
+            for event in &replayed.history {
+                let record = &event.record;
                 say!(
-                    "{}  {:>3}  {:<10} {}",
+                    "{}  {:>3}  {:<10} {}{}",
                     record.wall.rfc3339(),
                     record.rule,
                     record.kind,
+                    if event.recomputed { "(recomputed) " } else { "" },
                     output::text(&record.text)
                 );
             }
@@ -110,30 +125,29 @@ pub(super) fn replay(arguments: &ReplayArguments) -> Result<Outcome> {
             replayed.skipped
         );
     }
-    match replayed.differs {
-        None if replayed.reworded > 0 => {
-            eprintln!(
-                "quorate: {} inputs, {} decisions: made at the recorded times. {} come from an \
-                 older release with other wording, so their contents were not compared",
-                replayed.inputs, replayed.compared, replayed.reworded
-            );
-            Ok(Outcome::Done)
-        }
-        None => {
-            eprintln!(
-                "quorate: {} inputs, {} decisions: identical to the recorded ones",
-                replayed.inputs, replayed.compared
-            );
-            Ok(Outcome::Done)
-        }
-        Some(at) => {
-            eprintln!(
-                "quorate: the decision at {at:?} differs from the recorded one; was the journal \
-                 written by another version?"
-            );
-            Ok(Outcome::NotDone)
-        }
+    let recomputed = replayed.history.iter().filter(|event| event.recomputed).count();
+    if recomputed > 0 {
+        eprintln!(
+            "quorate: this journal has no records, so {recomputed} were recomputed. The audit log has what was recorded"
+        );
     }
+    if let Some(difference) = difference(&replayed) {
+        eprintln!("quorate: {difference}");
+        return Ok(Outcome::NotDone);
+    }
+    let result = match replayed.reworded {
+        0 => "identical to the recorded ones".to_owned(),
+        count => format!(
+            "made at the recorded times. Another build wrote {count} of them, whose wording was not compared"
+        ),
+    };
+    eprintln!("quorate: {} inputs, {} decisions: {result}", replayed.inputs, replayed.compared);
+    Ok(Outcome::Done)
+}
+
+fn difference(replayed: &Replayed) -> Option<String> {
+    let at = replayed.differs?.rfc3339();
+    Some(format!("this build decides differently from the recording, first at {at}"))
 }
 
 pub(super) fn backtest(arguments: &BacktestArguments) -> Result<Outcome> {
@@ -144,8 +158,11 @@ pub(super) fn backtest(arguments: &BacktestArguments) -> Result<Outcome> {
     });
     let cluster = cluster.ok_or_else(|| eyre!("the journal has no checkpoint"))?;
     let policy = config::policy::read(&arguments.policy, &cluster)?;
-    let (recorded, other) =
-        (journal::replay(&entries, None), journal::replay(&entries, Some(&policy)));
+    let [recorded, other] =
+        [None, Some(&policy)].map(|policy| journal::replay(&entries, wire::program(), policy));
+    if let Some(difference) = difference(&recorded) {
+        eprintln!("quorate: {difference}; the results of both policies are recomputed");
+    }
     let differences = journal::compare(&recorded, &other);
     if Format::or_default(arguments.output) == Format::Json {
         output::json(&differences);
@@ -172,8 +189,9 @@ pub(super) fn backtest(arguments: &BacktestArguments) -> Result<Outcome> {
         .filter_map(|d| [d.recorded, d.other].into_iter().flatten().min())
         .min();
     let begin = recorded.records.iter().chain(&other.records).map(|r| r.at).min();
-    let steady =
-        begin.zip(first).and_then(|(begin, first)| journal::calm_before(&entries, begin + first));
+    let steady = begin
+        .zip(first)
+        .and_then(|(begin, first)| journal::calm_before(&entries, wire::program(), begin + first));
     if let Some(engine) = &steady {
         say!("");
         say!(

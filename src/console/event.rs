@@ -100,7 +100,7 @@ pub enum Reading {
 pub enum Found {
     Summary(History),
     Incident(Incident, Vec<ChainedRecord>),
-    Replay(Incident, Vec<ChainedRecord>, Vec<ClusterView>),
+    Replay(Incident, Vec<ChainedRecord>, crate::engine::journal::Views),
     Node(Inspection),
     Settings(Vec<(NodeId, Result<crate::model::drift::Settings, String>)>),
     Simulation(Box<Recording>),

@@ -241,13 +241,8 @@ impl Controller {
 
     /// From now on, keeps the engine's inputs for [`Controller::take_journal`], beginning with a
     /// checkpoint. Call it again after lines were lost.
-    pub fn restart_journal(&mut self) {
-        self.journal = Some(Writer::default());
-    }
-
-    /// See `Engine::defer_evaluations`.
-    pub(crate) fn defer_evaluations(&mut self) {
-        self.engine.defer_evaluations();
+    pub fn restart_journal(&mut self, build: &str) {
+        self.journal = Some(Writer::new(build));
     }
 
     /// Makes the journal's next input begin with a checkpoint.

@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::command::Command;
-use crate::model::event::EventFacts;
 use crate::model::plan::digest_of;
 use crate::model::record::Record;
 use crate::model::{ClusterId, Digest, Epoch, NodeId, Timestamp, WallTime};
@@ -101,22 +100,11 @@ pub(crate) struct DecisionBuilder {
     decision: Decision,
     /// How many of the effects repeat a command that an earlier decision recorded.
     repeats: usize,
-    /// Whether records carry typed facts. Earlier journals replay without them.
-    has_facts: bool,
 }
 
 impl DecisionBuilder {
-    pub(super) fn new(at: Timestamp, wall: WallTime, cause: &'static str, has_facts: bool) -> Self {
-        Self { wall, decision: Decision::empty(at, cause), repeats: 0, has_facts }
-    }
-
-    /// A record's `data` with its facts.
-    pub(super) fn with_facts(
-        &self,
-        facts: &EventFacts,
-        data: serde_json::Value,
-    ) -> serde_json::Value {
-        if self.has_facts { facts.added_to(data) } else { data }
+    pub(super) fn new(at: Timestamp, wall: WallTime, cause: &'static str) -> Self {
+        Self { wall, decision: Decision::empty(at, cause), repeats: 0 }
     }
 
     #[expect(

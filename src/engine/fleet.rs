@@ -68,7 +68,7 @@ impl Engine {
                 && evidence.detector.silence(now) >= Silence::Suspect;
             // The first vote is the plane's own.
             is_silent && {
-                let votes = observers::votes(&self.plane, &self.cluster, &self.nodes, node, now);
+                let votes = observers::votes(&self.cluster, &self.nodes, node, now);
                 votes.len() == 1 || votes.iter().any(|(_, sees)| *sees)
             }
         };

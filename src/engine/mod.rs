@@ -339,7 +339,7 @@ impl Engine {
         }
         durable.at = now;
         let mut engine = Self::with(cluster, policy, durable, now, wall);
-        let mut builder = DecisionBuilder::new(now, wall, "restart", engine.plane.decides_as_0_16);
+        let mut builder = DecisionBuilder::new(now, wall, "restart");
         let what = engine.durable.run.as_ref().map_or_else(
             || "control plane restarted; no plan was running".to_owned(),
             |run| format!("control plane restarted and continues plan {}", run.digest.short()),
@@ -378,17 +378,7 @@ impl Engine {
             state: ClusterState::Unknown,
             state_why: StateReason::NobodyHeard,
             judge_at: now,
-            plane: PlaneState {
-                started: now,
-                omits_stale_quorum: true,
-                decides_as_0_13: true,
-                decides_as_0_14: true,
-                decides_as_0_15: true,
-                decides_as_0_16: true,
-                doubts_unheard_primary: true,
-                late_observers_abstain: true,
-                ..PlaneState::default()
-            },
+            plane: PlaneState { started: now, ..PlaneState::default() },
             last_primary: PrimaryHistory {
                 last_writable: now,
                 epoch_since: now,
@@ -414,14 +404,15 @@ impl Engine {
         self.now = now;
         self.wall = wall;
         self.view.take();
-        let mut decision =
-            DecisionBuilder::new(now, wall, input.cause(), self.plane.decides_as_0_16);
+        let mut decision = DecisionBuilder::new(now, wall, input.cause());
         // A heartbeat with nothing new waits for the next evaluation, unless a role change is in
         // progress.
         let mut judge = now >= self.judge_at
             || self.durable.run.is_some()
             || self.triggers.gathering_since.is_some();
-        let is_deferred = self.plane.defers_evaluations && matches!(input, Input::Report(_));
+        // A report only makes an evaluation due. The caller can then pass a backlog with the times
+        // of its arrival, and nothing is decided on a part of it.
+        let is_deferred = matches!(input, Input::Report(_));
         match input {
             Input::Report(report) => judge |= self.assessor().receive(*report),
             Input::Reply { node, reply } => {

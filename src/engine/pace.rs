@@ -12,12 +12,6 @@ const UNHURRIED: Span = Span::millis(250);
 const STARTING: Span = Span::secs(5);
 
 impl Engine {
-    /// From now on, a report only makes an evaluation due. The caller can then pass a backlog with the times
-    /// of its arrival, and nothing is decided on a part of it.
-    pub(crate) fn defer_evaluations(&mut self) {
-        self.plane.defers_evaluations = true;
-    }
-
     /// Whether even a report without news makes an evaluation due.
     pub(crate) fn awaits_reports(&self) -> bool {
         self.durable.run.is_some()
@@ -57,8 +51,7 @@ impl Engine {
     /// When to evaluate next. In a steady cluster, that is when the first heartbeat becomes overdue.
     pub(super) fn next_evaluation_at(&self) -> Timestamp {
         let soon = self.now + JUDGE_INTERVAL;
-        // Earlier releases hurried in these cases too, and their journals replay as they were recorded.
-        let later = if self.plane.defers_evaluations { self.now + UNHURRIED } else { soon };
+        let later = self.now + UNHURRIED;
         let is_starting = self.now.since(self.plane.started) < STARTING;
         let latest = match self.durable.phase {
             _ if self.durable.run.is_some() || self.durable.pending.is_some() => return soon,
@@ -82,12 +75,11 @@ impl Engine {
 mod tests {
     use super::*;
     use crate::engine::Input;
-    use crate::engine::tests::{World, fail, report};
+    use crate::engine::tests::{World, report, stepped_down};
     use crate::model::topology::Strategy;
 
     fn world() -> World {
         let mut world = World::steady(Strategy::Automatic);
-        world.engine.defer_evaluations();
         world.rules.clear();
         world
     }
@@ -99,12 +91,12 @@ mod tests {
         for beat in 0..60 {
             world.now = world.now + Span::millis(100);
             let kept = &["n1", "n2", "n3"][usize::from(beat < 50)..];
-            kept.iter().for_each(|node| world.receive(report(node)));
+            kept.iter().for_each(|node| world.receive_queued(report(node)));
         }
         world.input(Input::Wakeup);
         assert!(world.rules.is_empty(), "{:?}", world.rules);
 
-        fail(&mut world);
+        ["n1", "n2", "n3"].into_iter().for_each(|node| world.receive_queued(stepped_down(node)));
         assert!(world.orders().is_empty() && world.engine.next_wakeup().0 <= world.now);
         world.input(Input::Wakeup);
         assert_eq!(world.orders(), ["arm"]);
@@ -115,7 +107,7 @@ mod tests {
         let mut world = world();
         for (ms, is_silent) in [(5_000, true), (300, true), (300, false)] {
             world.now = world.now + Span::millis(ms);
-            ["n1", "n2", "n3"].into_iter().for_each(|node| world.receive(report(node)));
+            ["n1", "n2", "n3"].into_iter().for_each(|node| world.receive_queued(report(node)));
             assert!(world.engine.is_after_stall(world.now));
             assert_eq!(world.engine.has_new_silence(world.now), is_silent);
         }

@@ -40,34 +40,6 @@ pub(super) struct PlaneState {
     pub(super) plane_host: Option<(String, bool)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) peers: Option<crate::model::link::Peers>,
-    /// Whether a diversion's outcome leaves out a stale quorum. It is false only in the checkpoints of
-    /// earlier releases, whose digests cover that quorum.
-    #[serde(default)]
-    pub(super) omits_stale_quorum: bool,
-    /// Whether the decisions that 0.13.0 corrected apply. It is false only in the checkpoints of earlier
-    /// releases, which must replay as they were recorded.
-    #[serde(default)]
-    pub(super) decides_as_0_13: bool,
-    /// The same for 0.14.0.
-    #[serde(default)]
-    pub(super) decides_as_0_14: bool,
-    /// The same for 0.15.0.
-    #[serde(default)]
-    pub(super) decides_as_0_15: bool,
-    /// The same for 0.16.0, whose records also carry typed facts.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) decides_as_0_16: bool,
-    /// Whether a primary that has never reported, but that others see, may be serving. It is false only in
-    /// earlier checkpoints, where that was an outage.
-    #[serde(default)]
-    pub(super) doubts_unheard_primary: bool,
-    /// Whether an observer abstains while its report is late. It is false only in earlier checkpoints, where
-    /// that counted as a vote against the node.
-    #[serde(default)]
-    pub(super) late_observers_abstain: bool,
-    /// See `Engine::defer_evaluations`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) defers_evaluations: bool,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.

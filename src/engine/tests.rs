@@ -99,7 +99,7 @@ impl World {
             reason: String::new(),
             break_glass: false,
         };
-        let mut builder = decision::DecisionBuilder::new(self.now, WallTime(0), "test", true);
+        let mut builder = decision::DecisionBuilder::new(self.now, WallTime(0), "test");
         self.engine.runner().begin(&mut builder, plan, Some((authority, vec![approval])), None);
         let decision = self.engine.finish(builder);
         self.take(decision);
@@ -121,15 +121,30 @@ impl World {
     pub(super) fn now(&self) -> Timestamp {
         self.now
     }
+    /// Handles the input, and then any evaluation that it makes due, as the plane does.
     pub(super) fn input(&mut self, input: Input) {
+        self.deliver(input);
+        if self.engine.next_wakeup().0 <= self.now {
+            self.deliver(Input::Wakeup);
+        }
+    }
+    fn deliver(&mut self, input: Input) {
         self.now = self.now + Span(1);
         let decision = self.engine.handle(self.now, WallTime(0), input);
         self.take(decision);
     }
-    pub(crate) fn receive(&mut self, mut report: NodeReport) {
+    pub(crate) fn receive(&mut self, report: NodeReport) {
+        let input = self.numbered(report);
+        self.input(input);
+    }
+    /// Passes on a report of a backlog, which is evaluated only at the next wakeup.
+    pub(super) fn receive_queued(&mut self, report: NodeReport) {
+        let input = self.numbered(report);
+        self.deliver(input);
+    }
+    fn numbered(&mut self, report: NodeReport) -> Input {
         self.sequence += 1;
-        report.sequence = self.sequence;
-        self.input(Input::Report(Box::new(report)));
+        Input::Report(Box::new(NodeReport { sequence: self.sequence, ..report }))
     }
     pub(crate) fn pass(&mut self, ms: u64) {
         let until = self.now + Span::millis(ms);
@@ -989,7 +1004,7 @@ fn a_switchover_begins_after_the_primarys_checkpoint() {
     let asked = PersonOrder::Propose(what);
     world.input(Input::Person { who: "alice".into(), order: asked });
     let plan = world.engine.view().plan.clone().expect("it waits");
-    let mut builder = DecisionBuilder::new(world.now, WallTime(0), "test", true);
+    let mut builder = DecisionBuilder::new(world.now, WallTime(0), "test");
     world.engine.runner().begin(&mut builder, plan, None, None);
     let decision = world.engine.finish(builder);
     world.take(decision);
@@ -1153,7 +1168,7 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     }
     let plan = world.engine.snapshot().pending.clone().unwrap().plan;
     let begun = world.now;
-    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test", true);
+    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test");
     world.engine.runner().begin(&mut decision, plan.clone(), None, None);
     drop(world.engine.finish(decision));
     world.pass(600);
@@ -1164,7 +1179,7 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     let mut report = report("n2");
     report.holding =
         super::tests::report("n1").holding.map(|h| HoldingFacts { epoch: Epoch(3), ..h });
-    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test", true);
+    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test");
     let decided = world.engine.nodes.get_mut(&"n2".into()).unwrap();
     decided.report = Some(report);
     world.engine.runner().conclude(&mut decision, run);

@@ -108,8 +108,7 @@ impl World {
             sends_messages: self.sends_messages,
             jobs: Arc::clone(&self.jobs),
         };
-        let (mut controller, decision) = Controller::start(setup, here.saved.clone(), now, wall);
-        controller.defer_evaluations();
+        let (controller, decision) = Controller::start(setup, here.saved.clone(), now, wall);
         here.controller = Some(controller);
         self.apply_decision(plane, decision);
         self.schedule_plane(plane);

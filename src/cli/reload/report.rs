@@ -78,7 +78,8 @@ async fn back_test(plane: &Client, policy: &Policy) -> Result<Vec<String>> {
         let id = &incident.id;
         let text = plane.journal(&incident.id).await.unwrap_or_default();
         let entries = journal::parse(Path::new(id), &text).unwrap_or_default();
-        let [old, new] = [&running.policy, policy].map(|p| journal::replay(&entries, Some(p)));
+        let [old, new] = [&running.policy, policy]
+            .map(|p| journal::replay(&entries, crate::wire::program(), Some(p)));
         let differing =
             journal::compare(&old, &new).iter().filter(|d| d.recorded != d.other).count();
         lines.push(match differing {

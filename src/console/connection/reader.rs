@@ -110,7 +110,7 @@ async fn incident(plane: &Client, id: Option<&str>, replays: bool) -> Result<Fou
     let replay = move || {
         let entries = journal::parse(Path::new(&incident.id), &text)?;
         let moments: Vec<_> = records.iter().map(|record| record.record.wall).collect();
-        let views = journal::views(&entries, &moments);
+        let views = journal::views(&entries, crate::wire::program(), &moments);
         Ok(Found::Replay(incident, records, views))
     };
     tokio::task::spawn_blocking(replay).await?

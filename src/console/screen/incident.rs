@@ -162,7 +162,8 @@ pub(crate) fn replay_line(model: &Model, replay: &Replay) -> headline::Line {
             .say(Ink::Text, "now: ")
             .say(headline::state(state).1, state.word());
     }
-    headline::Line::badge(Mark::Running, Ink::Unreal, "REPLAY", sentence)
+    let badge = if replay.is_recomputed() { "RECOMPUTED" } else { "REPLAY" };
+    headline::Line::badge(Mark::Running, Ink::Unreal, badge, sentence)
 }
 
 /// Sends a request about the incident on the screen.

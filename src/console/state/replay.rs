@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::console::input::navigation;
 use crate::console::model::{Model, Screen, Seen};
+use crate::engine::journal::Views;
 use crate::incident::postmortem::is_notable;
 use crate::model::record::ChainedRecord;
 use crate::model::view::ClusterView;
@@ -20,6 +21,8 @@ pub(crate) struct Replay {
     records: Arc<[ChainedRecord]>,
     /// The engine's views, oldest first.
     views: Arc<[ClusterView]>,
+    /// How many of the views the journal confirms.
+    confirmed: usize,
     /// For each step, the index of its last record. A step is one decision.
     steps: Arc<[usize]>,
     at: usize,
@@ -30,7 +33,7 @@ impl Replay {
     pub(crate) fn new(
         incident: String,
         records: Vec<ChainedRecord>,
-        views: Vec<ClusterView>,
+        Views { all: views, confirmed }: Views,
     ) -> Option<Self> {
         let (first, last) = (views.first()?.made, views.last()?.made + Span::secs(2));
         let notable: Vec<usize> = (0..records.len())
@@ -45,6 +48,7 @@ impl Replay {
             incident,
             records: records.into(),
             views: views.into(),
+            confirmed,
             steps,
             at: 0,
         })
@@ -60,16 +64,24 @@ impl Replay {
         &self.records[self.steps[self.at]]
     }
 
+    /// Whether the current view follows a decision that this build does not reproduce.
+    pub(crate) fn is_recomputed(&self) -> bool {
+        self.view_index() >= self.confirmed
+    }
+
+    fn view_index(&self) -> usize {
+        self.views.partition_point(|view| view.made <= self.record().record.wall).saturating_sub(1)
+    }
+
     fn view(&self, live: &ClusterView) -> ClusterView {
         let end = self.steps[self.at] + 1;
         let record = self.record();
-        let after = self.views.partition_point(|view| view.made <= record.record.wall);
         ClusterView {
             records: self.records[end.saturating_sub(RECORDS_SHOWN)..end].to_vec(),
             record_count: record.number,
             chain: live.chain.clone(),
             simulated: live.simulated,
-            ..self.views[after.saturating_sub(1)].assessed().into_owned()
+            ..self.views[self.view_index()].assessed().into_owned()
         }
     }
 }

@@ -144,15 +144,18 @@ fn a_replay_shows_the_past_and_the_present_and_cannot_act() {
     records.iter_mut().zip(at).for_each(|(record, wall)| record.record.wall = wall);
     let then =
         ClusterView { made: at[1], cluster: steady.cluster.clone(), ..fixtures::orders_eu() };
-    let views = vec![ClusterView { made: at[0], ..steady }, then];
+    let all = vec![ClusterView { made: at[0], ..steady }, then];
+    let views = crate::engine::journal::Views { all, confirmed: 1 };
     let asked = press(&mut m, 0, KeyCode::Char('9'));
     answer(&mut m, 10, asked, Found::Replay(incident(), records, views));
     assert!(text(&m).contains("step 1 of 2") && !text(&m).contains("CRITICAL"), "{}", text(&m));
+    assert!(!text(&m).contains("RECOMPUTED"));
     write(&mut m, 100, "]]");
     let shown = text(&m);
     assert!(
         shown.contains("step 2 of 2 · now: HEALTHY")
             && shown.contains("CRITICAL")
+            && shown.contains("RECOMPUTED")
             && shown.contains('╔'),
         "{shown}"
     );

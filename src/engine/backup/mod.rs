@@ -246,7 +246,7 @@ impl BackupTasks<'_> {
                 }
                 Err(_) => EventFacts::BackupFailed { task },
             };
-            let data = decision.with_facts(&facts, json!({"id": id}));
+            let data = facts.added_to(json!({"id": id}));
             self.evidence().note(decision, rule, node.as_str(), "backup", text, data);
         }
     }

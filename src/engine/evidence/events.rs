@@ -20,7 +20,7 @@ impl Assessor<'_> {
         }));
         for (node, found, facts) in news {
             let text = format!("{node}: {}: {}", found.what, found.done);
-            let data = decision.with_facts(&facts, serde_json::json!({ "found": found }));
+            let data = facts.added_to(serde_json::json!({ "found": found }));
             self.evidence().note(decision, rules::FOUND, "plane", "found", text, data);
             let seen = self.durable.found.entry(node).or_insert(found.at);
             *seen = found.at.max(*seen);

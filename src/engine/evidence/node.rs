@@ -87,13 +87,8 @@ impl NodeEvidence {
 
     /// Stores a report, unless a newer one from the same process is known. Returns whether it may
     /// change a decision; new ages and LSNs alone wait for the next evaluation. `now` is `None` if
-    /// the report was queued for an unknown time. Only earlier releases' journals lack `prefers_voter`.
-    pub(crate) fn receive(
-        &mut self,
-        now: Option<Timestamp>,
-        report: NodeReport,
-        prefers_voter: bool,
-    ) -> bool {
+    /// the report was queued for an unknown time.
+    pub(crate) fn receive(&mut self, now: Option<Timestamp>, report: NodeReport) -> bool {
         if let Some(have) = &self.report
             && have.process == report.process
             && have.member == report.member
@@ -104,11 +99,9 @@ impl NodeEvidence {
         if let Some(now) = now {
             self.voices.receive(now, report.process);
             let believes = |have| {
-                is_voter_instead(have, self.age(now), &report)
-                    .filter(|_| prefers_voter)
-                    .unwrap_or_else(|| {
-                        self.voices.accepts_report(now, have, self.age(now), &report)
-                    })
+                is_voter_instead(have, self.age(now), &report).unwrap_or_else(|| {
+                    self.voices.accepts_report(now, have, self.age(now), &report)
+                })
             };
             if !self.report.as_ref().is_none_or(believes) {
                 return false;

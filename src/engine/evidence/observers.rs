@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use super::detector::Silence;
 use super::node::NodeEvidence;
-use crate::engine::parts::PlaneState;
 use crate::model::topology::Cluster;
 use crate::model::{NodeId, Span, Timestamp};
 
@@ -40,7 +39,6 @@ impl crate::engine::handlers::Evidence<'_> {
 /// Whether each observer sees `node`. Observers without a fresh report or a first result are left out,
 /// and so are those that saw it in their last report and are late with the next.
 pub(in crate::engine) fn votes(
-    plane: &PlaneState,
     cluster: &Cluster,
     nodes: &BTreeMap<NodeId, NodeEvidence>,
     node: &NodeId,
@@ -73,7 +71,7 @@ pub(in crate::engine) fn votes(
         let (answers, receives) = signs_after(age);
         let sees = answers || receives;
         // Once its next report is due, the observer's silence says nothing about the node.
-        if plane.late_observers_abstain && !sees && signs_after(age.min(pace)) != (false, false) {
+        if !sees && signs_after(age.min(pace)) != (false, false) {
             continue;
         }
         if receives || !probe.is_some_and(|p| p.is_pending && !p.closed) {

@@ -87,7 +87,7 @@ impl Assessor<'_> {
             )
         };
         let facts = EventFacts::RoleTaken { node: node.clone(), has_resumed: former.node == *node };
-        let data = decision.with_facts(&facts, serde_json::Value::Null);
+        let data = facts.added_to(serde_json::Value::Null);
         self.evidence().note(decision, rules::ROLE_TAKEN, node.as_str(), "role", text, data);
     }
 
@@ -223,7 +223,7 @@ impl Assessor<'_> {
         for node in ids {
             let is_primary = primary.as_ref() == Some(&node);
             let votes = || {
-                let votes = observers::votes(self.plane, self.cluster, self.nodes, &node, now);
+                let votes = observers::votes(self.cluster, self.nodes, &node, now);
                 observers::one_a_host(
                     votes,
                     self.cluster,
@@ -290,12 +290,12 @@ impl Assessor<'_> {
                 why if why.is_empty() => format!("{node}: {} → {}", from.word(), to.word()),
                 why => format!("{node}: {} → {}: {why}", from.word(), to.word()),
             };
-            let votes: Vec<_> = observers::votes(self.plane, self.cluster, self.nodes, &node, now);
+            let votes: Vec<_> = observers::votes(self.cluster, self.nodes, &node, now);
             let phi = self.nodes[&node].phi_milli(now);
             let data = serde_json::json!({"votes": votes, "phi_milli": phi, "reason": why,
                 "node": node, "from": from.word(), "to": to.word()});
             let facts = EventFacts::NodeChanged { node, from, to, reason: why.to_string() };
-            let data = decision.with_facts(&facts, data);
+            let data = facts.added_to(data);
             self.evidence().note(decision, rules::VERDICT, "plane", "verdict", text, data);
         }
     }
@@ -322,7 +322,7 @@ impl Assessor<'_> {
             let data = serde_json::json!({"reason": why, "from": from.word(), "to": state.word()});
             let facts =
                 EventFacts::ClusterChanged { from, to: state, reason: what, remaining: None };
-            let data = decision.with_facts(&facts, data);
+            let data = facts.added_to(data);
             self.evidence().note(decision, rules::CLUSTER_STATE, "plane", "state", text, data);
         }
         (*self.state, *self.state_why) = (state, why);
@@ -367,13 +367,10 @@ impl Assessor<'_> {
         };
         let evidence = &self.nodes[&primary];
         let sees = |of: &NodeId| {
-            observers::votes(self.plane, self.cluster, self.nodes, of, self.now)
-                .iter()
-                .any(|(_, sees)| *sees)
+            observers::votes(self.cluster, self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
         };
         // A plane that started during a partition knows no less than one that lost the primary in it.
-        let is_unheard = self.plane.doubts_unheard_primary
-            && evidence.why == NodeReason::NeverHeard
+        let is_unheard = evidence.why == NodeReason::NeverHeard
             && sees(&primary)
             && self.lease_left() != LastLease::Over;
         let is_suspect = evidence.verdict == Verdict::Suspect || is_unheard;

@@ -79,8 +79,7 @@ impl Runner<'_> {
             })
             .collect();
         let procedure = self.evidence().procedure(&plan);
-        let is_hung = self.plane.decides_as_0_16
-            && plan.demoted().is_some_and(|from| self.redis().hung_redis(from).is_some());
+        let is_hung = plan.demoted().is_some_and(|from| self.redis().hung_redis(from).is_some());
         let outage_from = if plan.kind.is_planned() && !plan.is_automatic_diversion() && !is_hung {
             self.now
         } else {
@@ -462,7 +461,7 @@ impl Runner<'_> {
             slots: parts.and_then(troubled_slots).map(|part| part.2.clone()),
             confidence: parts.map(confidence),
         });
-        let data = decision.with_facts(&facts, data);
+        let data = facts.added_to(data);
         self.evidence().note(decision, ending.rule, "plane", "outcome", text, data);
         procedure.finish(self, decision, &run, &ending);
         let verification = ending.verification.map_or(vec![], |found| found.parts);

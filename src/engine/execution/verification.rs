@@ -63,7 +63,7 @@ impl Verifier<'_> {
         let its_line = won.is_some_and(|epoch| epoch.0 == timeline);
         // An accepted loss stays unknown, but does not fail the run.
         let is_accepted = |loss: &LossAccount| {
-            let is_signed = self.plane.decides_as_0_13 && run.plan.accept_unknown_loss;
+            let is_signed = run.plan.accept_unknown_loss;
             is_signed && matches!(loss, LossAccount::Unknown { .. })
                 || self.evidence().policy_accepts(loss)
         };

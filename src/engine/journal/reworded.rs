@@ -1,4 +1,4 @@
-//! Replaying a journal that was recorded with other wording.
+//! Replaying a journal that another build recorded, perhaps with other wording.
 //!
 //! A plan's digest covers the descriptions of its steps, so the same plan has another digest after
 //! they are reworded. Recorded inputs still name the old digest, and the engine would not recognise
@@ -8,9 +8,6 @@ use std::collections::BTreeMap;
 
 use crate::engine::{Engine, Input, PersonOrder, Snapshot};
 use crate::model::Digest;
-
-/// The first journal version whose plans and audit records use today's wording.
-pub(super) const SINCE: u32 = 3;
 
 /// Recorded plan digests, and the digests that the same plans have in the replay.
 #[derive(Debug, Default)]
@@ -25,18 +22,15 @@ impl PlanDigests {
     }
 
     /// Rewrites the digest that `input` names. A digest seen for the first time stands for the
-    /// engine's current plan, unless that plan is already paired.
+    /// engine's current plan, unless there is none or that plan is already paired.
     pub(super) fn translate(&mut self, input: &mut Input, engine: &Engine) {
         let Some(recorded) = named_plan(input) else { return };
-        if !self.0.contains_key(recorded)
-            && let Some(current) = current(engine.snapshot())
-            && !self.0.values().any(|paired| paired == current)
-        {
-            self.0.insert(recorded.clone(), current.clone());
+        if !self.0.contains_key(recorded) {
+            let is_unpaired = |plan: &&Digest| !self.0.values().any(|paired| paired == *plan);
+            let replayed = current(engine.snapshot()).filter(is_unpaired).unwrap_or(recorded);
+            self.0.insert(recorded.clone(), replayed.clone());
         }
-        if let Some(replayed) = self.0.get(recorded) {
-            recorded.clone_from(replayed);
-        }
+        *recorded = self.0[&*recorded].clone();
     }
 }
 

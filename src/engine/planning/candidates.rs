@@ -88,7 +88,7 @@ impl Ranking<'_> {
             let is_within_limits = self.evidence().database().fetches
                 && loss.within(self.policy.max_loss_bytes)
                 || self.evidence().lag_limits().is_some_and(|limits| limits.accept(&loss));
-            loss.within(0) || self.plane.decides_as_0_13 && is_within_limits
+            loss.within(0) || is_within_limits
         };
         if !furthest.is_some_and(is_behind) || !is_accepted() {
             return furthest;

@@ -20,7 +20,7 @@ pub(super) struct Defects {
 impl Ranking<'_> {
     pub(super) fn defects(&self, from: Option<&NodeId>, node: &NodeId) -> Defects {
         let server = |node| self.evidence().report(node).map(|report| &report.resource);
-        let Some(own) = server(node).filter(|_| self.plane.decides_as_0_13) else {
+        let Some(own) = server(node) else {
             return Defects::default();
         };
         let lacks = from.map_or(0, |from| self.limits().successor_lacks(from, node).len());
@@ -103,7 +103,7 @@ impl Ranking<'_> {
     pub(crate) fn defect_warnings(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
         let mut lines = vec![];
         let standbys = self.cluster.voting_data_nodes().map(|node| &node.node_id);
-        for node in standbys.filter(|node| *node != from && self.plane.decides_as_0_13) {
+        for node in standbys.filter(|node| *node != from) {
             if self.evidence().report(node).is_none() {
                 continue;
             }

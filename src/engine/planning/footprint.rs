@@ -84,7 +84,7 @@ impl<'a> Planner<'a> {
     pub(crate) fn last_copy(&self, footprint: &Footprint) -> Option<String> {
         let node = footprint.discards.first().filter(|_| !footprint.replaces_all())?;
         let is_left = self.sound_copies().iter().any(|node| !footprint.discards.contains(node));
-        (self.plane.decides_as_0_15 && !is_left).then(|| {
+        (!is_left).then(|| {
             format!(
                 "that discards the data of {node}, and no other node is known to have a sound copy"
             )

@@ -4,7 +4,6 @@ use super::plans::PlanRequest;
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::evidence::observers;
 use crate::engine::handlers::{Automation, Evidence};
-use crate::engine::parts::PlaneState;
 use crate::engine::rules;
 use crate::model::topology::Strategy;
 use crate::model::view::Phase;
@@ -15,14 +14,14 @@ const RECOVERY_MAX: Span = Span::secs(20);
 
 impl Evidence<'_> {
     /// Whether the former primary's agent has stepped down, is still reachable, and has its data.
-    fn may_supply_wal(&self, former: &NodeId, plane: &PlaneState) -> bool {
+    fn may_supply_wal(&self, former: &NodeId) -> bool {
         let has_data = self.report(former).is_none_or(|report| {
             Some(&report.member) == self.durable.holder.as_ref()
                 && report.data.system.is_some()
                 && report.data_fault.is_none()
         });
         let is_seen = || {
-            observers::votes(plane, self.cluster, self.nodes, former, self.now)
+            observers::votes(self.cluster, self.nodes, former, self.now)
                 .iter()
                 .any(|(_, sees)| *sees)
         };
@@ -41,13 +40,12 @@ impl Automation<'_> {
         request: &PlanRequest<'_>,
     ) -> bool {
         let accepts_loss = self.evidence().lag_limits().is_some() || self.policy.max_loss_bytes > 0;
-        let is_lossy = self.plane.decides_as_0_13
-            && accepts_loss
+        let is_lossy = accepts_loss
             && self.policy.strategy != Strategy::Manual
             && self.evidence().database().fetches
             && !self.evidence().shares_traffic()
             && self.planner().draft(request).is_ok_and(|plan| !plan.loss.within(0));
-        if !is_lossy || !self.evidence().may_supply_wal(former, self.plane) {
+        if !is_lossy || !self.evidence().may_supply_wal(former) {
             // The time goes on, or each failed attempt to resume would extend the wait.
             return false;
         }

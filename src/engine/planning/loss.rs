@@ -39,9 +39,8 @@ impl Ranking<'_> {
         let source = self.nodes.get(&from.node).and_then(|m| m.report.as_ref());
         let cancelled = source.and_then(|r| r.resource.unsynchronised_sessions);
         // While the primary writes, its report and a standby's are of different moments.
-        let has_failed = self.plane.decides_as_0_13
-            && (source.is_none_or(|report| report.holding.is_none())
-                || self.nodes[&from.node].verdict == Verdict::Failed);
+        let has_failed = source.is_none_or(|report| report.holding.is_none())
+            || self.nodes[&from.node].verdict == Verdict::Failed;
         let reports = self.nodes.values().filter_map(|node| node.report.as_ref());
         let written = reports
             .filter(|report| report.data_fault.is_none())

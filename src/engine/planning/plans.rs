@@ -86,9 +86,6 @@ impl Planner<'_> {
         }
         let accepted = self.ranking().unaccepted_losses(&plan, &[]);
         plan.accepted_losses = accepted.iter().map(AvoidableLoss::kind).collect();
-        if !self.plane.decides_as_0_15 {
-            return Ok(plan);
-        }
         let footprint = procedure.footprint(self, &plan);
         match self
             .obstacle(&footprint)

@@ -6,11 +6,7 @@ use crate::model::NodeId;
 
 impl Ranking<'_> {
     fn redis_release(&self, node: &NodeId) -> Option<(u32, u32)> {
-        self.evidence()
-            .report(node)
-            .filter(|_| self.plane.decides_as_0_14)?
-            .resource
-            .redis_release()
+        self.evidence().report(node)?.resource.redis_release()
     }
 
     /// Whether `node` of a Redis cluster runs a later version than `other`.

@@ -53,7 +53,7 @@ impl Limits<'_> {
 
     /// Clients reach a pooler through an address that follows the primary, if most nodes have that pooler.
     fn missing_pooler(&self, node: &NodeId) -> Option<String> {
-        let routes = || self.cluster.routes.iter().filter(|_| self.plane.decides_as_0_15);
+        let routes = || self.cluster.routes.iter();
         let address =
             routes().find(|route| matches!(route.method, Method::VirtualIp(_) | Method::Dns(_)))?;
         let candidates = Vec::from_iter(self.cluster.voting_data_nodes().map(|it| &it.node_id));

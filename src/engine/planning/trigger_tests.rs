@@ -101,14 +101,13 @@ fn a_primary_with_a_full_disk_is_switched_over_without_a_checkpoint_if_that_is_s
 fn in_a_fleet_a_late_evaluation_starts_no_failover_that_the_plane_has_not_foreseen() {
     use crate::engine::Input;
     let mut world = World::steady(Strategy::Automatic);
-    world.engine.defer_evaluations();
     world.input(Input::Fleet(String::new()));
     // The plane is behind, and passes on 5 s of the standbys' reports at once.
     for _ in 0..50 {
         world.now = world.now + Span::millis(100);
         for mut standby in ["n2", "n3"].map(report) {
             standby.resource.receiving_from = None;
-            world.receive(standby);
+            world.receive_queued(standby);
         }
     }
     assert!(!world.engine.is_about_to_fail_over());

@@ -270,8 +270,7 @@ impl Automation<'_> {
     }
 
     fn cannot_save(&self, primary: &NodeId) -> bool {
-        self.plane.decides_as_0_13
-            && !self.evidence().shares_traffic()
+        !self.evidence().shares_traffic()
             && self.evidence().report(primary).is_some_and(NodeReport::cannot_save)
     }
 
@@ -295,8 +294,7 @@ impl Automation<'_> {
             plan.is_by_policy() && plan.kind == PlanKind::Switchover && expires.is_none()
         };
         let node = &self.nodes[primary];
-        self.plane.decides_as_0_16
-            && !self.evidence().shares_traffic()
+        !self.evidence().shares_traffic()
             && self.durable.pending.as_ref().is_some_and(is_policys)
             && node.verdict == Verdict::Healthy
             && !node.was_busy()
@@ -443,9 +441,8 @@ impl Automation<'_> {
             return;
         }
         // The plane asks the fleet for a place only if it foresees a failover.
-        let is_unforeseen = self.plane.decides_as_0_14
-            && self.plane.fleet_pause.is_some()
-            && !self.evidence().is_about_to_fail_over();
+        let is_unforeseen =
+            self.plane.fleet_pause.is_some() && !self.evidence().is_about_to_fail_over();
         if matches!(self.durable.phase, Phase::Steady | Phase::Suspecting | Phase::Stabilising) {
             let why = self.nodes[primary].why.to_string();
             (self.triggers.gathering_since, self.triggers.failed_at) =

@@ -121,14 +121,10 @@ impl Procedure for NodeRepair {
                 ),
                 "none: a finished transaction cannot be prepared again",
             ),
-            Task::Rebuild
-                if planner.plane.decides_as_0_15 && footprint(planner, &repair).is_in_place =>
-            {
-                (
-                    format!("{node} stops at once, and its data is overwritten from the backups"),
-                    "none: the node has no data until a copy is complete",
-                )
-            }
+            Task::Rebuild if footprint(planner, &repair).is_in_place => (
+                format!("{node} stops at once, and its data is overwritten from the backups"),
+                "none: the node has no data until a copy is complete",
+            ),
             Task::Rebuild => (
                 format!(
                     "the data of {node} is replaced once the copy is complete; its sessions are closed then"

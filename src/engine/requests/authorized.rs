@@ -60,7 +60,7 @@ impl Automation<'_> {
 
 impl Requests<'_> {
     /// Starts the pending plan; the first signature is the executor's. `requested_by` is `None` in
-    /// journals of format version 1, whose record keeps its wording so that they replay.
+    /// journals of format version 1.
     pub(crate) fn execute(
         &mut self,
         decision: &mut DecisionBuilder,
@@ -76,21 +76,18 @@ impl Requests<'_> {
         let Some((executor, approvals)) = signatures.split_first() else { return };
         let Some(pending) = self.durable.pending.take() else { return };
         let (who, reason) = (&executor.by, &executor.reason);
-        let mut text = format!("{who} confirmed plan {}: {reason}", plan.short());
         let mut data = serde_json::to_value(executor).unwrap_or_default();
         let requester = if pending.plan.is_by_policy() { who } else { &pending.plan.requested_by };
         let authority = Authority {
-            requested_by: requested_by.clone().unwrap_or_else(|| requester.clone()),
+            requested_by: requested_by.unwrap_or_else(|| requester.clone()),
             approved_by: approvals.iter().map(|approval| approval.by.clone()).collect(),
             executed_by: who.clone(),
             reason: reason.clone(),
             break_glass: executor.plan != *plan,
         };
-        if requested_by.is_some() {
-            text = format!("{text} ({authority})");
-            data["authority"] = serde_json::json!(authority);
-            data["approvals"] = serde_json::json!(approvals);
-        }
+        let text = format!("{who} confirmed plan {}: {reason} ({authority})", plan.short());
+        data["authority"] = serde_json::json!(authority);
+        data["approvals"] = serde_json::json!(approvals);
         self.evidence().note(decision, rules::EXECUTED, who, "approval", text, data);
         self.runner().begin(
             decision,

@@ -157,8 +157,7 @@ impl Requests<'_> {
             ""
         };
         let text = format!("{who}: {what}{warns}");
-        let data = decision
-            .with_facts(&EventFacts::NodeOrder { node: node.clone() }, serde_json::Value::Null);
+        let data = EventFacts::NodeOrder { node: node.clone() }.added_to(serde_json::Value::Null);
         self.evidence().note(decision, rule, who, node.as_str(), text, data);
     }
 
@@ -176,8 +175,7 @@ impl Requests<'_> {
             return;
         }
         let text = format!("{who} requested a restart of the server on {node}: {reason}");
-        let data = decision
-            .with_facts(&EventFacts::NodeOrder { node: node.clone() }, serde_json::Value::Null);
+        let data = EventFacts::NodeOrder { node: node.clone() }.added_to(serde_json::Value::Null);
         self.evidence().note(decision, rules::RESTARTED, who, "command", text, data);
         let cluster = &self.cluster.cluster_id;
         let epoch = self.durable.epoch;

@@ -99,7 +99,7 @@ impl Assessor<'_> {
         // A report that was queued during a stall does not show that the node is alive now.
         let waited =
             self.plane.stalled && evidence.is_from_backlog(&report, now, self.plane.started);
-        let news = evidence.receive((!waited).then_some(now), report, self.plane.decides_as_0_13);
+        let news = evidence.receive((!waited).then_some(now), report);
         let lag = primary_end
             .filter(|_| is_data)
             .and_then(|end| evidence.report.as_ref()?.resource.lag_behind(end));

@@ -203,7 +203,6 @@ impl Status<'_> {
             phi_milli: evidence.phi_milli(self.now),
             heartbeat_age: evidence.age(self.now),
             votes: crate::engine::evidence::observers::votes(
-                self.plane,
                 self.cluster,
                 self.nodes,
                 &node.node_id,

@@ -115,7 +115,7 @@ impl Assessor<'_> {
             let text =
                 format!("{node}: {from} → {to}{}{why}", if why.is_empty() { "" } else { ": " });
             let data = serde_json::json!({"node": node, "from": from, "to": to});
-            let data = decision.with_facts(&facts, data);
+            let data = facts.added_to(data);
             self.evidence().note(decision, rules::VERDICT, "plane", "verdict", text, data);
         }
     }

@@ -405,8 +405,7 @@ fn begin(
     let saved = Saved::load(|name| Ok(store.document(name)?), unreadable)?;
     let (mut controller, decision) = Controller::start(setup.clone(), saved, now, os::wall());
     controller.commands = config.commands.clone();
-    controller.defer_evaluations();
-    controller.restart_journal();
+    controller.restart_journal(crate::wire::program());
     Ok((controller, decision))
 }
 
@@ -637,7 +636,7 @@ impl Plane {
             Err(error) => {
                 self.store_failed(error);
                 // The journal now has a gap, so start again with a checkpoint.
-                self.controller.restart_journal();
+                self.controller.restart_journal(crate::wire::program());
             }
         }
     }

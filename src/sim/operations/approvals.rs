@@ -262,7 +262,7 @@ fn readers_and_unknown_identities_change_nothing() {
 #[test]
 fn a_journal_with_approvals_replays() {
     let mut site = Site::manual();
-    site.controller().restart_journal();
+    site.controller().restart_journal("test");
     let plan = site.lose_primary();
     site.approve("bob", &plan).unwrap();
     site.execute("ann", &plan).unwrap();
@@ -272,7 +272,7 @@ fn a_journal_with_approvals_replays() {
     let entries = journal::parse(Path::new("journal"), &text).unwrap();
     let is_deadline = |e: &Entry| matches!(e, Entry::Input { input, .. } if matches!(**input, Input::Deadline { .. }));
     assert!(entries.iter().any(is_deadline));
-    let replayed = journal::replay(&entries, None);
+    let replayed = journal::replay(&entries, "test", None);
     assert_eq!(replayed.differs, None);
     assert!(replayed.records.iter().any(|record| record.rule == rules::VERIFIED));
 }

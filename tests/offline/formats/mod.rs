@@ -9,13 +9,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate::config::{AgentConfig, PlaneConfig};
-use quorate::engine::{Snapshot, journal};
+use quorate::engine::Snapshot;
+use quorate::engine::journal::{self, Entry};
 use quorate::lease::VoterRecord;
 use quorate::model::plan::Plan;
 use quorate::model::record::Record;
 use quorate::model::view::ClusterView;
 use quorate::store::{self, Batch, Sqlite, Store as _, StoreError};
 use quorate::wire;
+use serde::Deserialize as _;
 use serde_json::Value;
 
 /// A writable copy of the version 1 files, unpacked.
@@ -49,6 +51,30 @@ fn unpack(directory: &Path, copy: &Path) {
         let mut to = std::fs::File::create(copy.join(name)).unwrap();
         std::io::copy(&mut from, &mut to).unwrap();
     }
+}
+
+/// Every record of the journal's decisions is shown as the audit log has it, whatever this build decides.
+fn assert_shows_its_records(directory: &Path, store: &str) {
+    let shown = replayed(directory, store);
+    let store = Sqlite::open(&directory.join(store)).unwrap();
+    let entries =
+        journal::parse(Path::new("journal"), &store.journal().unwrap().join("\n")).unwrap();
+    let is_decided = |record: &Record| {
+        entries.iter().any(|entry| matches!(entry, Entry::Decided { at, .. } if *at == record.at))
+    };
+    let logged = store.records(1, 10_000).unwrap().into_iter().map(|chained| chained.record);
+    let logged = Vec::from_iter(logged.filter(is_decided).map(|record| (record, false)));
+    assert!(logged.len() > 20 && shown == logged, "{} of {}", shown.len(), logged.len());
+}
+
+/// What `replay` prints, and whether each record is recomputed. Another build's journal may differ.
+fn replayed(directory: &Path, journal: &str) -> Vec<(Record, bool)> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output = command.args(["replay", journal]).current_dir(directory).output().unwrap();
+    assert!(matches!(output.status.code(), Some(0 | 5)), "{output:?}");
+    let events: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    let read = |event: &Value| (Record::deserialize(event).unwrap(), event["recomputed"] == true);
+    events.iter().map(read).collect()
 }
 
 /// Runs the program in `directory`, expects success, and returns all that it printed.
@@ -91,8 +117,7 @@ fn assert_round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(text: &s
 fn a_version_1_plane_store_verifies_replays_and_takes_new_records() {
     let files = version_1();
     let path = files.path().join("plane.sqlite");
-    let replayed = quorate(files.path(), &["replay", "plane.sqlite"]);
-    assert!(replayed.contains("made at the recorded times"), "{replayed}");
+    assert_shows_its_records(files.path(), "plane.sqlite");
     assert_eq!(user_version(&path), 0, "reading does not migrate");
 
     let mut store = Sqlite::open(&path).unwrap();
@@ -109,20 +134,6 @@ fn a_version_1_plane_store_verifies_replays_and_takes_new_records() {
 }
 
 #[test]
-fn a_version_1_journal_reaches_the_rules_and_epochs_of_its_audit_log() {
-    let files = version_1();
-    let store = Sqlite::open(&files.path().join("plane.sqlite")).unwrap();
-    let entries = journal::parse(Path::new("journal"), &store.journal().unwrap().join("\n"));
-    let replayed = journal::replay(&entries.unwrap(), None);
-    let key = |r: &Record| (r.at, r.rule, r.kind.clone(), r.epoch);
-    let logged: Vec<_> = store.records(1, 100).unwrap().iter().map(|r| key(&r.record)).collect();
-    let made: Vec<_> = replayed.records.iter().map(key).collect();
-    assert!(made.iter().any(|(_, _, kind, _)| kind == "step"), "the sample has a role change");
-    let unlogged: Vec<_> = made.iter().filter(|record| !logged.contains(record)).collect();
-    assert!(unlogged.is_empty() && made.len() > 50, "{} replayed; {unlogged:?}", made.len());
-}
-
-#[test]
 fn a_version_0_journal_is_read_also_after_an_upgrade() {
     let (old, new) = (unpacked("tests/formats/v0"), version_1());
     let lines = |files: &tempfile::TempDir| {
@@ -131,8 +142,9 @@ fn a_version_0_journal_is_read_also_after_an_upgrade() {
     let upgraded = [lines(&old), lines(&new)].concat();
     let entries = journal::parse(Path::new("journal"), &upgraded.join("\n")).unwrap();
     assert_eq!(entries.len(), upgraded.len());
-    let replayed = journal::replay(&entries[..lines(&old).len()], None);
+    let replayed = journal::replay(&entries[..lines(&old).len()], "today", None);
     assert!(replayed.inputs > 100 && replayed.differs.is_some(), "it decides differently now");
+    assert_shows_its_records(old.path(), "plane.sqlite");
     let policy = new.path().join("policy.yaml");
     let arguments = ["backtest", "plane.sqlite", "--runs", "1", "--output", "table", "--policy"];
     quorate(old.path(), &[&arguments[..], &[policy.to_str().unwrap()]].concat());
@@ -229,53 +241,4 @@ fn data_of_a_later_release_is_refused_with_its_version() {
     assert!(matches!(Sqlite::open(&path), Err(StoreError::TooNew { found: 99, .. })));
     let refused = journal::parse(Path::new("journal"), "\n{\"format\":99}\n").unwrap_err();
     assert!(refused.to_string().starts_with("journal:2:1: the journal has format version 99"));
-}
-
-/// Modules have moved since version 1, and their old paths still compile.
-#[expect(unused_imports, reason = "importing them is the check")]
-mod earlier_paths {
-    use quorate::agent::adapter::postgres::foreign as _;
-    use quorate::agent::adapter::postgres::forks as _;
-    use quorate::agent::adapter::postgres::own as _;
-    use quorate::agent::adapter::postgres::release as _;
-    use quorate::agent::adapter::postgres::slots as _;
-    use quorate::agent::beside as _;
-    use quorate::agent::copies as _;
-    use quorate::agent::fence as _;
-    use quorate::agent::guard as _;
-    use quorate::agent::host as _;
-    use quorate::agent::keeper as _;
-    use quorate::agent::ours as _;
-    use quorate::agent::peers as _;
-    use quorate::agent::record as _;
-    use quorate::agent::rooms as _;
-    use quorate::agent::server as _;
-    use quorate::console::command as _;
-    use quorate::console::confirm as _;
-    use quorate::console::contrast as _;
-    use quorate::console::export as _;
-    use quorate::console::keymap as _;
-    use quorate::console::sure as _;
-    use quorate::console::terminal as _;
-    use quorate::engine::candidates as _;
-    use quorate::engine::certificates as _;
-    use quorate::engine::detector as _;
-    use quorate::engine::hold as _;
-    use quorate::engine::picture as _;
-    use quorate::engine::plans as _;
-    use quorate::engine::rooms as _;
-    use quorate::lease::account as _;
-    use quorate::model::planted as _;
-    use quorate::model::serving as _;
-    use quorate::model::testimony as _;
-    use quorate::model::way as _;
-    use quorate::picture as _;
-    use quorate::picture::band as _;
-    use quorate::picture::ground as _;
-    use quorate::picture::rail as _;
-    use quorate::picture::ways as _;
-    use quorate::sim::needs as _;
-    use quorate::sim::sharing_day as _;
-    use quorate::sim::unattended as _;
-    use quorate::wire::changing as _;
 }

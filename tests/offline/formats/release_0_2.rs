@@ -21,9 +21,10 @@ fn the_stores_and_journals_open_whole() {
     let saved =
         Saved::load(|name| Ok(store.document(name).unwrap()), |name, e| format!("{name}: {e}"));
     assert!(saved.unwrap().is_some());
-    for journal in ["plane.sqlite", "inc-1.journal"] {
-        quorate(files.path(), &["replay", journal]);
-    }
+    assert_shows_its_records(files.path(), "plane.sqlite");
+    assert!(
+        replayed(files.path(), "inc-1.journal").iter().any(|(record, _)| record.kind == "step")
+    );
     let record = store.records(100, 1).unwrap().remove(0).record;
     store.append(&Batch { records: &[record], ..Batch::default() }).unwrap();
     assert_eq!(store::verify(&store).unwrap(), Ok(101));

@@ -24,7 +24,7 @@ fn the_planes_store_opens_whole_and_its_journal_replays() {
             Saved::load(|name| Ok(store.document(name).unwrap()), |name, e| format!("{name}: {e}"));
         assert!(saved.unwrap().is_some());
         assert_round_trip::<Revision>(&store.document("revision").unwrap().unwrap());
-        quorate(files.path(), &["replay", "plane/state/plane.sqlite"]);
+        assert_shows_its_records(files.path(), "plane/state/plane.sqlite");
         let record = store.records(records, 1).unwrap().remove(0).record;
         store.append(&Batch { records: &[record], ..Batch::default() }).unwrap();
         assert_eq!(store::verify(&store).unwrap(), Ok(records + 1));
@@ -83,7 +83,7 @@ fn an_export_is_verified_only_against_an_authority() {
 #[test]
 fn an_incidents_recording_replays() {
     for files in ["tests/formats/2f1a715b", "tests/formats/b702ae28"].map(unpacked) {
-        quorate(files.path(), &["replay", "plane/state/incidents/inc-1.journal"]);
+        assert!(!replayed(files.path(), "plane/state/incidents/inc-1.journal").is_empty());
     }
 }
 

@@ -171,10 +171,7 @@ impl Procedure for ClientDiversion {
             *held && matches!(name, PartName::Quorum | PartName::Freshness)
         });
         // A quorum from the last report of a lost primary proves nothing.
-        let is_journalled = !planner.plane.omits_stale_quorum
-            && !run.plan.is_automatic_diversion()
-            && planner.cluster.active_active().all(|link| link.third.is_none());
-        if !is_journalled && parts.iter().all(|(name, ..)| *name != PartName::Freshness) {
+        if parts.iter().all(|(name, ..)| *name != PartName::Freshness) {
             parts.clear();
         }
         for step in run

@@ -26,7 +26,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         (Some(to), _) if peers.contains(&to) => Ok(to),
         _ => Err(format!("name a peer with --to: {}", joined(&peers, " or "))),
     };
-    let is_operators = planner.plane.decides_as_0_13 && !is_policy(request.requested_by);
+    let is_operators = !is_policy(request.requested_by);
     let (from, to) = match (&now.to, divert.back, peer) {
         (Some(peer), true, _) => (peer, own),
         (None, true, _) => return Err(refused("the clients are not diverted")),

@@ -109,18 +109,11 @@ fn the_forecast_needs_a_surviving_pooler_and_a_fit_peer() {
 }
 
 #[test]
-fn only_the_replay_of_an_earlier_release_claims_a_lost_primarys_quorum() {
-    let claims_quorum = |mut world: World| {
-        world.engine.policy.strategy = Strategy::Manual;
-        only(&mut world, &[survivor(true)], 25);
-        let divert = Some(Divert { back: false, skips_drain: true });
-        world.begin(Proposal { divert, ..Proposal::default() });
-        routed(&mut world).verification.iter().any(|part| part.0 == PartName::Quorum)
-    };
-    assert!(!claims_quorum(world()));
-    let mut earlier = world();
-    let mut checkpoint = serde_json::to_value(&earlier.engine.plane).unwrap();
-    checkpoint.as_object_mut().unwrap().remove("omits_stale_quorum").unwrap();
-    earlier.engine.plane = serde_json::from_value(checkpoint).unwrap();
-    assert!(claims_quorum(earlier));
+fn a_diversion_does_not_claim_a_lost_primarys_quorum() {
+    let mut world = world();
+    world.engine.policy.strategy = Strategy::Manual;
+    only(&mut world, &[survivor(true)], 25);
+    let divert = Some(Divert { back: false, skips_drain: true });
+    world.begin(Proposal { divert, ..Proposal::default() });
+    assert!(routed(&mut world).verification.iter().all(|part| part.0 != PartName::Quorum));
 }

@@ -84,7 +84,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     }
     let mut blast_radius = blast_radius(planner, kind, &from.node, &chosen);
     let lowered = what.maintenance.iter().flat_map(|wanted| wanted.lowered());
-    if planner.plane.decides_as_0_15 && lowered.into_iter().any(|name| name == "max_connections") {
+    if lowered.into_iter().any(|name| name == "max_connections") {
         blast_radius[0] = format!(
             "client sessions on {} are closed; {chosen} admits as many as the new limit allows",
             from.node
@@ -157,10 +157,7 @@ pub(crate) fn commits_would_wait(
     from: &NodeId,
     to: &NodeId,
 ) -> Option<String> {
-    planner
-        .evidence()
-        .report(from)
-        .filter(|report| planner.plane.decides_as_0_13 && report.cannot_save())?;
+    planner.evidence().report(from).filter(|report| report.cannot_save())?;
     let acknowledges = |node: &&NodeId| {
         ![from, to].contains(node)
             && planner.nodes[*node].verdict == Verdict::Healthy

@@ -121,19 +121,13 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
                     .collect();
                 // The new primary may have started in fallback.
                 let own = r.holding.as_ref().filter(|_| planner.cluster.protection.falls_back());
-                let mut needed = own.map_or(planner.cluster.synchronous_standbys, |own| own.sync.k);
-                if planner.plane.decides_as_0_13 {
-                    // Standbys that an override has removed never follow.
-                    let is_standby =
-                        |node: &&NodeId| *node != to && planner.evidence().is_data(node);
-                    needed = needed.min(
-                        r.vote.members.iter().map(|voter| &voter.node).filter(is_standby).count(),
-                    );
-                }
+                let needed = own.map_or(planner.cluster.synchronous_standbys, |own| own.sync.k);
+                // Standbys that an override has removed never follow.
+                let is_standby = |node: &&NodeId| *node != to && planner.evidence().is_data(node);
+                let needed = needed
+                    .min(r.vote.members.iter().map(|voter| &voter.node).filter(is_standby).count());
                 // A logical consumer streams too, but acknowledges no commit.
-                // Runs in earlier journals have no slots, and must replay as they were decided.
-                let counts =
-                    |name: &&NodeId| run.slots.is_none() || planner.nodes.contains_key(*name);
+                let counts = |name: &&NodeId| planner.nodes.contains_key(*name);
                 if streaming.iter().filter(counts).count() >= needed {
                     StepStatus::Done(Progress::Stream { nodes: streaming })
                 } else {

@@ -128,8 +128,7 @@ pub(super) fn steps(
     // A resume has no other node to fence.
     steps.retain(|s| kind != PlanKind::Resume || s.kind != StepKind::Fence);
     // A checkpoint on a full disk crashes the server, before a candidate is prepared.
-    let is_full = planner.plane.decides_as_0_13
-        && planner.evidence().report(from).is_some_and(disk_space::is_database_full);
+    let is_full = planner.evidence().report(from).is_some_and(disk_space::is_database_full);
     steps.retain(|s| kind.is_planned() && !is_full || s.kind != StepKind::Checkpoint);
     steps.retain(|s| planner.evidence().database().has_companion || s.kind != StepKind::Redis);
     if planner.evidence().database().has_companion

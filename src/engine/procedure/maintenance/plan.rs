@@ -7,7 +7,7 @@ use crate::engine::planning::footprint::{Destination, Footprint};
 use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
 use crate::engine::procedure::Procedure as _;
 use crate::engine::procedure::lease_change::LeaseChange;
-use crate::model::maintenance::{Maintenance, STANDBY_LIMITS, check_changes, describe};
+use crate::model::maintenance::{Maintenance, check_changes, describe};
 use crate::model::observation::ResourceState;
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
 use crate::model::words::{Refusal, joined};
@@ -52,13 +52,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     }
     plan.steps.push(step(StepKind::Commit, &plan.to.node, &wanted));
     let change = |(name, value): (&String, &Option<String>)| {
-        let old = wanted.running.get(name);
-        // An earlier release's request keeps its words, so that its journal replays.
-        let is_final = wanted.lowers.is_none()
-            && STANDBY_LIMITS.contains(&name.as_str())
-            && value.as_ref().zip(old).is_some_and(|(new, old)| new != old);
-        describe(name, value.as_ref(), old)
-            + if is_final { "; `quorate settings` cannot lower it again" } else { "" }
+        describe(name, value.as_ref(), wanted.running.get(name))
     };
     let mut impact = Vec::from_iter(wanted.changes.iter().map(change));
     impact.extend((!standbys.is_empty()).then(|| {

@@ -52,9 +52,7 @@ pub(super) fn obstacles(planner: &Planner<'_>, wanted: &Upgrade) -> Vec<String> 
     if let Err(none) = successor(planner, primary) {
         found.push(format!("an abort needs a standby that can take over: {}", none.why));
     }
-    if planner.plane.decides_as_0_15 {
-        found.extend(planner.obstacle(&footprint(planner, &primary.member.node)));
-    }
+    found.extend(planner.obstacle(&footprint(planner, &primary.member.node)));
     if let Some(why) = primary.holding.as_ref().and_then(|lease| lease.doubt.why.as_ref()) {
         found.push(format!("the primary has a durability warning: {why}"));
     }

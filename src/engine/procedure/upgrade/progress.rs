@@ -79,7 +79,7 @@ pub(super) fn interruption(
             Some(new) => {
                 let streaming = new.resource.standbys.iter().filter(|standby| standby.streams());
                 let needed = new.holding.as_ref().map_or(0, |lease| lease.sync.k);
-                let wait = match planner.plane.decides_as_0_15 && streaming.count() < needed {
+                let wait = match streaming.count() < needed {
                     true => ", but commits wait until a standby streams",
                     false => "",
                 };

@@ -137,7 +137,7 @@ fn print_help() -> Result<Outcome> {
 #[derive(Debug, Args)]
 struct Common {
     /// User to log in as.
-    #[arg(long, short = 'U', alias = "username")]
+    #[arg(long, short = 'U', visible_alias = "username")]
     user: Option<String>,
     /// File with that user's password.
     #[arg(long, value_name = "FILE")]

@@ -128,27 +128,6 @@ mod tests {
     }
 
     #[test]
-    fn an_old_spelling_means_the_same_as_the_new_one() {
-        for (line, old, new) in [
-            ("fork prune a", "fork", "diverged-wal"),
-            ("acknowledge --reason r", "acknowledge", "reset-limits"),
-            ("node history --with f", "history", "accept-data"),
-            ("audit export --file f", "--file", "--out"),
-            ("audit pack --file f", "--file", "--out"),
-            ("incident export --dir d", "--dir", "--out"),
-            ("man --dir d", "--dir", "--out"),
-            ("replay j --export f", "--export", "--out"),
-            ("simulate --days 1", "days", "seeds"),
-            ("simulate --sharing-days 1", "days", "seeds"),
-            ("simulate --region-days 1", "days", "seeds"),
-            ("simulate --unattended-days 1", "days", "seeds"),
-            ("simulate --async-days 1", "days", "seeds"),
-        ] {
-            assert_eq!(parsed(line), parsed(&line.replace(old, new)));
-        }
-    }
-
-    #[test]
     fn the_names_that_patroni_uses_are_aliases() {
         for (line, name) in [
             ("list", "status"),

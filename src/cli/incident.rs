@@ -81,7 +81,7 @@ enum Command {
         /// The incident, such as `inc-3`; default: the newest.
         id: Option<String>,
         /// The directory to create; default: the incident's id.
-        #[arg(long = "out", alias = "dir")]
+        #[arg(long = "out")]
         dir: Option<PathBuf>,
     },
 }

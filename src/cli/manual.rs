@@ -13,7 +13,7 @@ use super::output::say;
 #[derive(Debug, Args)]
 pub(super) struct ManArguments {
     /// Directory for `quorate.1` and one page for each subcommand.
-    #[arg(long = "out", alias = "dir")]
+    #[arg(long = "out")]
     dir: PathBuf,
 }
 

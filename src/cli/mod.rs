@@ -293,14 +293,12 @@ enum Command {
     ///
     /// Before a rewind or a clone, the agent saves the WAL that would be erased. Run this command on
     /// the node's host.
-    #[command(alias = "fork")]
     DivergedWal(diverged_wal::Arguments),
     /// Verify the cluster with a test write that is read back.
     Verify(why::VerifyArguments),
     /// Reset the failover cooldown, rate limit and crash-loop counters.
     ///
     /// This also ends the finding about logical slots that a role change has lost.
-    #[command(alias = "acknowledge")]
     ResetLimits(why::AcknowledgeArguments),
     /// Suspend automatic failover for a limited time.
     ///

@@ -74,7 +74,6 @@ enum What {
     /// Use this if every node's data is older than what it once acknowledged, or has a different
     /// system identifier. Needs two operators: the first writes a signed request (--sign), and the
     /// second signs and executes it (--with).
-    #[command(alias = "history")]
     AcceptData(History),
     /// Let the primary commit without a standby until one has caught up.
     ///

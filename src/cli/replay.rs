@@ -32,7 +32,7 @@ pub(super) struct ReplayArguments {
     #[arg(long)]
     config: Option<PathBuf>,
     /// Export the journal to this file as JSON lines.
-    #[arg(long = "out", alias = "export", value_name = "FILE")]
+    #[arg(long = "out", value_name = "FILE")]
     export: Option<PathBuf>,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]

@@ -47,21 +47,21 @@ pub(super) struct Arguments {
     ///
     /// `0-1000` runs seeds 0 to 999 and reports the violated invariants. A single seed, such as
     /// `17`, prints the events of that run.
-    #[arg(long, alias = "days", value_name = "FROM-TO", conflicts_with_all = ["runs", "output", "out", "cluster", "policy", "print"])]
+    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["runs", "output", "out", "cluster", "policy", "print"])]
     seeds: Option<String>,
     /// Like --seeds, on clusters with several writers.
-    #[arg(long, alias = "sharing-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "runs", "output", "out", "cluster", "policy", "print"])]
+    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["seeds", "runs", "output", "out", "cluster", "policy", "print"])]
     sharing_seeds: Option<String>,
     /// Like --seeds, on clusters with synchronous fallback whose regions fail too.
-    #[arg(long, alias = "region-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "unattended_seeds", "runs", "output", "out", "cluster", "policy", "print"])]
+    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "unattended_seeds", "runs", "output", "out", "cluster", "policy", "print"])]
     region_seeds: Option<String>,
     /// Like --seeds, under a manual policy with no operator present.
     ///
     /// After each run, a simulated operator follows the recovery options until clients can write.
-    #[arg(long, alias = "unattended-days", value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "runs", "output", "out", "cluster", "policy", "print"])]
+    #[arg(long, value_name = "FROM-TO", conflicts_with_all = ["seeds", "sharing_seeds", "runs", "output", "out", "cluster", "policy", "print"])]
     unattended_seeds: Option<String>,
     /// Like --region-seeds, on asynchronous clusters with `accept_estimated_loss`.
-    #[arg(long, alias = "async-days", value_name = "FROM-TO", exclusive = true)]
+    #[arg(long, value_name = "FROM-TO", exclusive = true)]
     async_seeds: Option<String>,
 }
 

@@ -62,7 +62,7 @@ fn timed(what: &str, mut command: Command) {
 
 fn export(identity: &Path) -> Command {
     let _ = std::fs::remove_file(identity.join("again.jsonl"));
-    audit(identity, &["export", "--file", "again.jsonl"])
+    audit(identity, &["export", "--out", "again.jsonl"])
 }
 
 fn median(what: &str, mut millis: Vec<f64>) -> f64 {
@@ -106,7 +106,7 @@ fn rounds(lab: &mut Lab, runtime: &tokio::runtime::Runtime) {
     median("a page of 1,000 records", (0..100).map(page).collect());
     let auditor = lab.identity("auditor");
     for file in ["all.jsonl", "all.csv"] {
-        timed(&format!("export to {file}"), audit(&auditor, &["export", "--file", file]));
+        timed(&format!("export to {file}"), audit(&auditor, &["export", "--out", file]));
         let verify = audit(&auditor, &["verify", "--file", file, "--ca", "ca.pem"]);
         timed(&format!("verification of {file}"), verify);
         println!("{file}: {} MB", auditor.join(file).metadata().unwrap().len() / 1_000_000);

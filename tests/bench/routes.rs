@@ -162,7 +162,7 @@ async fn host() {
     for _ in 0..RUNS {
         let (primary, stop) = (site.primary("").await, Arc::<AtomicBool>::default());
         let writes = tokio::spawn(write(site.lab.pgbouncer_port().unwrap(), Arc::clone(&stop)));
-        site.run(&["acknowledge"]);
+        site.run(&["reset-limits"]);
         site.lab.kill(&primary, What::Host).unwrap();
         let is_over = |view: &ClusterView| {
             view.run

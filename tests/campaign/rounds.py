@@ -180,7 +180,7 @@ class Round:
         """Returns whether the recovery option is a command that one operator can run."""
         match option:
             case "acknowledge":
-                self.quorate("acknowledge", "--reason", "campaign")
+                self.quorate("reset-limits", "--reason", "campaign")
             case {"readmit": {"node": node}}:
                 self.quorate("node", "readmit", node)
             case {"execute": {"plan": plan, "demoted": demoted}}:

@@ -130,7 +130,7 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     for (id, code) in [("lab-2", 0), ("lab-3", 3)] {
         assert_eq!(
             cluster
-                .quorate_as("auditor", &["acknowledge", "--cluster", id, "--reason", "r\nforged"])
+                .quorate_as("auditor", &["reset-limits", "--cluster", id, "--reason", "r\nforged"])
                 .0,
             code
         );

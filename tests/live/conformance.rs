@@ -27,7 +27,7 @@ fn conforms(options: Options) {
     let mut cluster = start(options);
     for event in [Event::Switchover, Event::Kill, Event::Host, Event::Cut] {
         let before = cluster.steady();
-        cluster.runs(&["acknowledge", "--reason", "the next event"]);
+        cluster.runs(&["reset-limits", "--reason", "the next event"]);
         // The client waits for a replica, so nothing that it counts may be lost. The exception is a Redis
         // beside PostgreSQL whose host is gone; its loss is reported as unknown, which is checked below.
         let mut report = cluster.once(event);

@@ -13,13 +13,13 @@ impl Cluster {
     /// Two operators declare that node's data authoritative.
     pub fn sign_history(&mut self, node: &str, attest: &str) {
         let order = self.directory.path().join("history.json").display().to_string();
-        self.runs(&["node", "history", node, "--attest", attest, "--sign", &order]);
-        let (code, _, output) = self.quorate(&["node", "history", "--with", &order]);
+        self.runs(&["node", "accept-data", node, "--attest", attest, "--sign", &order]);
+        let (code, _, output) = self.quorate(&["node", "accept-data", "--with", &order]);
         assert_eq!(code, 3, "two operators are required: {output}");
         // The request is refused while a lease may be valid, and can be retried afterwards.
         let until = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while let (code @ 1.., _, output) =
-            self.quorate_as("second", &["node", "history", "--with", &order])
+            self.quorate_as("second", &["node", "accept-data", "--with", &order])
         {
             assert!(
                 code == 3 && output.contains("a lease is valid for another"),
@@ -440,23 +440,23 @@ fn what_was_given_up_can_be_looked_up(cluster: &Cluster, node: &str) {
         assert_eq!(code, Some(0), "{output}");
         serde_json::from_str(&output).unwrap()
     };
-    let forks = json("fork list", &[]);
+    let forks = json("diverged-wal list", &[]);
     let names: Vec<&str> =
         forks.as_array().unwrap().iter().map(|f| f["name"].as_str().unwrap()).collect();
     // Saved WAL that starts at the end of WAL has no records, so its contents are unknown (exit 4).
     let commits = |name: &&&str| {
-        let (output, code) = cluster.on_host(node, "fork show", &[**name, "--output", "json"]);
+        let (output, code) = cluster.on_host(node, "diverged-wal show", &[**name, "--output", "json"]);
         let found: serde_json::Value = serde_json::from_str(&output).unwrap_or_default();
         code == Some(0) && found["commits"].as_array().is_some_and(|commits| !commits.is_empty())
     };
     let written = names.iter().find(commits).unwrap();
-    let (output, code) = cluster.on_host(node, "fork show", &[written, "--output", "table"]);
+    let (output, code) = cluster.on_host(node, "diverged-wal show", &[written, "--output", "table"]);
     assert!(code == Some(0) && output.contains("committed transactions missing"), "{output}");
-    let (output, _) = cluster.on_host(node, "fork prune", &["--older-than-days", "1"]);
+    let (output, _) = cluster.on_host(node, "diverged-wal prune", &["--older-than-days", "1"]);
     assert!(output.contains("nothing to remove"), "{output}");
-    let (output, code) = cluster.on_host(node, "fork prune", &[written]);
+    let (output, code) = cluster.on_host(node, "diverged-wal prune", &[written]);
     assert!(code == Some(0) && output.contains("removed"), "{output}");
-    assert_eq!(json("fork list", &[]).as_array().unwrap().len(), names.len() - 1);
+    assert_eq!(json("diverged-wal list", &[]).as_array().unwrap().len(), names.len() - 1);
 }
 
 #[test]

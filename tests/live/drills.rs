@@ -112,8 +112,8 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
         (&"first-failover".into(), &"none".into())
     );
     place.ok("incident export inc-1");
-    assert!(place.ok("audit pack --from 1d --file pack.tar.gz").contains("1 incident, 1 drill"));
-    place.ok("audit export --file all.csv");
+    assert!(place.ok("audit pack --from 1d --out pack.tar.gz").contains("1 incident, 1 drill"));
+    place.ok("audit export --out all.csv");
     let csv = std::fs::read_to_string(place.0.path().join("all.csv")).unwrap();
     let row = csv.lines().find(|row| {
         row.contains(r#",failover,lab,operator,"approver, operator",node-1,node-2,"#)
@@ -125,7 +125,7 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
     std::fs::copy(place.lab().join("auditor/ca.pem"), place.0.path().join("ca.pem")).unwrap();
     assert!(
         place
-            .ok("audit export --file f.csv --kind failover --actor operator")
+            .ok("audit export --out f.csv --kind failover --actor operator")
             .contains("of 1 records")
     );
     assert!(place.ok("drill end --dir lab").contains("nothing of it is left"));

@@ -17,7 +17,7 @@ fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
     let path = cluster.lab().dir().join("plane/state/plane.sqlite");
     for (rechain, words) in [(false, "truncated"), (true, "rewritten")] {
         for _ in 0..12 {
-            cluster.runs(&["acknowledge", "--reason", "an embarrassing record"]);
+            cluster.runs(&["reset-limits", "--reason", "an embarrassing record"]);
         }
         cluster.steady();
         cluster.until("three witnesses", 60, is_witnessed);
@@ -52,13 +52,13 @@ fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
         }
         assert!(cluster.runs(&["audit"]).contains(words));
         let file = cluster.directory.path().join(words).display().to_string();
-        assert_eq!(cluster.quorate(&["audit", "export", "--file", &file]).0, 5);
+        assert_eq!(cluster.quorate(&["audit", "export", "--out", &file]).0, 5);
         assert_eq!(cluster.quorate(&["audit", "verify", "--file", &file]).0, 5);
         cluster.runs(&["audit", "accept-loss", "--reason", "restored from a backup"]);
         cluster.until("three witnesses again", 60, is_witnessed);
         assert!(cluster.runs(&["audit", "verify"]).contains("restored from a backup"));
         let file = format!("{file}-later");
-        cluster.runs(&["audit", "export", "--file", &file, "--kind", "drill"]);
+        cluster.runs(&["audit", "export", "--out", &file, "--kind", "drill"]);
         let verified = cluster.runs(&["audit", "verify", "--file", &file]);
         assert!(verified.contains("INCOMPLETE") && verified.contains("sealed by"), "{verified}");
     }

@@ -71,7 +71,7 @@ fn an_operator_fails_back_with_a_plan_and_with_the_runbook() {
     cluster.approve_and_execute();
     cluster.has_failed_back();
 
-    cluster.runs(&["acknowledge", "--reason", "once more"]);
+    cluster.runs(&["reset-limits", "--reason", "once more"]);
     cluster.lose_preferred_node();
     cluster.runs(&["runbook", "start", "failback"]);
     let step = |name, awaits: Awaits| {

@@ -99,7 +99,7 @@ fn a_failover_and_an_approval_outlive_the_leading_plane() {
     cluster.steady();
 
     // A plan is approved, its plane freezes, and the next leader executes it.
-    cluster.runs(&["acknowledge", "--reason", "a test"]);
+    cluster.runs(&["reset-limits", "--reason", "a test"]);
     let (second, demoted) = (cluster.redundant(), cluster.steady().primary.unwrap());
     cluster.runs(&["plan", "--to", primary.as_str(), "--reason", "back"]);
     let plan = cluster.until("the plan", 30, |view| view.plan.is_some()).plan.unwrap().digest();

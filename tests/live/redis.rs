@@ -275,7 +275,7 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
     let before = cluster.steady();
     assert!(before.run.unwrap().rpo.unwrap().within(0));
 
-    cluster.runs(&["acknowledge", "--reason", "the next event"]);
+    cluster.runs(&["reset-limits", "--reason", "the next event"]);
     let lost = before.primary.unwrap();
     cluster.redis::<()>(lost.as_str(), &["SET", "kept", "yes"]).unwrap();
     cluster.until("the replicas to have the key", 30, |_| {

@@ -136,7 +136,7 @@ fn after_a_fallback_the_loss_of_the_region_is_unknown_and_then_measured() {
     let wal = incident.diverged[0].1;
     assert!(wal.commits >= lost && (1_000..600_000).contains(&wal.span.as_millis()), "{wal}");
     let out = cluster.directory.path().join("export");
-    cluster.runs(&["incident", "export", &incident.id, "--dir", out.to_str().unwrap()]);
+    cluster.runs(&["incident", "export", &incident.id, "--out", out.to_str().unwrap()]);
     assert!(std::fs::read_to_string(out.join("postmortem.md")).unwrap().contains(&wal.to_string()));
     cluster.steady();
 }

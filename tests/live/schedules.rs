@@ -87,7 +87,7 @@ fn jobs_start_once_across_a_change_of_leader_and_the_pack_shows_them() {
     console.wait("restore test succeeded");
 
     let pack = dir.join("pack.tar.gz");
-    cluster.runs(&["audit", "pack", "--file", pack.to_str().unwrap()]);
+    cluster.runs(&["audit", "pack", "--out", pack.to_str().unwrap()]);
     let read = |name: &str| {
         let tar = Command::new("tar").arg("-xOf").arg(&pack).args(["--wildcards", name]).output();
         String::from_utf8(tar.unwrap().stdout).unwrap().replace('\\', "")

@@ -129,7 +129,7 @@ fn traffic_follows_a_drain_a_canary_that_fails_a_rollout_and_a_failure() {
     cluster.shares_are(proxy, [100, 0, 0]);
     let _second = web(1);
     cluster.shares_are(proxy, [60, 40, 0]);
-    cluster.runs(&["acknowledge", "--reason", "the restart"]);
+    cluster.runs(&["reset-limits", "--reason", "the restart"]);
 
     // The canary's health check passes, but its pages begin to fail.
     let rollout = |kind, more: &[&'static str]| {

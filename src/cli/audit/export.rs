@@ -23,7 +23,7 @@ enum Format {
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// The file to write, which must not exist, or `-` for standard output.
-    #[arg(long = "out", alias = "file")]
+    #[arg(long = "out")]
     file: PathBuf,
     /// File format; default: `csv` if the file's name ends in .csv, otherwise `jsonl`.
     #[arg(long, value_enum)]
@@ -83,7 +83,7 @@ pub(super) struct PackArguments {
     #[command(flatten)]
     scope: report::Scope,
     /// The archive to write (.tar.gz), or `-` for standard output; default: `evidence-CLUSTER-FROM-TO.tar.gz`.
-    #[arg(long = "out", alias = "file")]
+    #[arg(long = "out")]
     file: Option<PathBuf>,
 }
 

@@ -205,7 +205,7 @@ impl fmt::Display for Chore {
             ),
             Self::Forks { bytes } => write!(
                 f,
-                "{} MiB of diverged WAL saved on this node (quorate fork list, prune)",
+                "{} MiB of diverged WAL saved on this node (quorate diverged-wal list, prune)",
                 bytes >> 20
             ),
             Self::Stale { files } => write!(

@@ -34,5 +34,5 @@ fn evidence_is_encrypted_and_verified_without_a_plain_file() {
         );
         assert_eq!(run(&pipe), status, "{damage}");
     }
-    assert_eq!(run("quorate audit pack --file - >/dev/full || echo $?"), "1");
+    assert_eq!(run("quorate audit pack --out - >/dev/full || echo $?"), "1");
 }

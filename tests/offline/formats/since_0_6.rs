@@ -90,9 +90,8 @@ fn an_incidents_recording_replays() {
 /// A flag that has become a hidden alias is no longer in the help, so it is tried.
 #[test]
 fn every_command_and_flag_is_still_accepted() {
-    let files = unpacked("tests/formats/0de2d45");
-    let pages =
-        read(&files, "help.txt") + &samples().map(|later| read(&later, "help.txt")).concat();
+    let files = unpacked("tests/formats/b702ae28");
+    let pages = read(&files, "help.txt");
     for page in pages.split("==> quorate").skip(1) {
         let (command, page) = page.split_once('\n').unwrap();
         let words: Vec<&str> = command.split_whitespace().collect();

@@ -23,7 +23,7 @@ pub(super) fn draft_restore(
     let status = planner
         .backups()
         .backup_status()
-        .ok_or("cluster.yaml has no backup section (docs/backups.md)")?;
+        .ok_or("cluster.yaml has no backup section (docs/operate/backups.md)")?;
     if planner.cluster.engine != DatabaseKind::Postgres {
         return Err("Redis cannot be restored to the same time as PostgreSQL".into());
     }

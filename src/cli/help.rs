@@ -122,11 +122,6 @@ mod tests {
         }
     }
 
-    fn parsed(line: &str) -> String {
-        let words = std::iter::once("quorate").chain(line.split(' '));
-        format!("{:?}", <Arguments as clap::Parser>::try_parse_from(words).unwrap())
-    }
-
     #[test]
     fn the_names_that_patroni_uses_are_aliases() {
         for (line, name) in [

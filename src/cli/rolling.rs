@@ -99,8 +99,7 @@ fn blocker(view: &ClusterView, steps: &Steps) -> Option<(&'static str, String)> 
     if !steps.unknown.is_empty() {
         let names: Vec<&str> = steps.unknown.iter().map(NodeId::as_str).collect();
         let why = format!(
-            "the installed PostgreSQL version is unknown on {}: agents check it once a minute, \
-             and older agents do not report it",
+            "the installed PostgreSQL version is unknown on {}: agents check it once a minute",
             names.join(", ")
         );
         return Some(("version", why));

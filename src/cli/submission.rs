@@ -252,8 +252,7 @@ pub(super) struct Confirmation {
     pub(super) shown: Vec<Warning>,
 }
 
-/// What to do about a plan that still needs approvals; `None` if it needs none, or if the plane is
-/// an older release without approvals.
+/// What to do about a plan that still needs approvals; `None` if it needs none.
 pub(super) async fn missing_approvals(
     client: &Client,
     digest: &Digest,

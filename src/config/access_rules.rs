@@ -7,7 +7,7 @@ use crate::model::drift::{HbaRule, Settings};
 
 /// The section of a process's settings that has a digest of each Redis user.
 pub(crate) const REDIS_USERS: &str = "redis_users";
-/// The same by what each may do, whichever way its rules are written. Older agents lack it.
+/// The same by what each may do, whichever way its rules are written.
 pub(crate) const REDIS_RIGHTS: &str = "redis_rights";
 /// A client that can use one of these methods can use the others.
 const PASSWORD_METHODS: [&str; 3] = ["scram-sha-256", "md5", "password"];
@@ -112,7 +112,7 @@ pub(crate) fn lacking(first: &Settings, second: &Settings) -> Vec<String> {
         _ => vec![],
     };
     let both = |name| first.sections.get(name).zip(second.sections.get(name));
-    if let Some((first, second)) = both(REDIS_RIGHTS).or(both(REDIS_USERS)) {
+    if let Some((first, second)) = both(REDIS_RIGHTS) {
         found.extend(first.iter().filter_map(|(user, digest)| {
             match second.get(user) {
                 None => Some(format!("the Redis user {user}")),

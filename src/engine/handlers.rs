@@ -167,14 +167,13 @@ reader! {
     Health as health
     reads [cluster, policy, nodes, durable, plane, last_primary, triggers, attempts]
     for [Engine, Assessor<'_>, Automation<'_>]
-    and readers [Admission, Recovery, Status]
+    and readers [Recovery, Status]
 }
 
 reader! {
     /// Checks an operator's request before anything changes.
     Admission as admission
-    reads [cluster, policy, nodes, durable, state_why, plane, last_primary, triggers, attempts,
-        supervision]
+    reads [cluster, policy, nodes, durable, state_why, plane, last_primary, attempts, supervision]
     for [Engine, Requests<'_>]
     and readers [Recovery]
 }

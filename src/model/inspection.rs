@@ -427,24 +427,6 @@ pub(crate) enum Remedy {
     KillScript,
 }
 
-impl Remedy {
-    /// What this release's agents announce. An agent closes its stream on a remedy above its level.
-    pub(crate) const NEWEST_LEVEL: u32 = 3;
-
-    pub(crate) fn level(&self) -> u32 {
-        match self {
-            Self::Terminate(_) | Self::ResumeReplay => 1,
-            Self::AllowWrites(_) | Self::Reload | Self::ClearCorruption => 2,
-            Self::TerminateSessions(_)
-            | Self::KillClients(_)
-            | Self::LimitRole { .. }
-            | Self::UndoLimit { .. }
-            | Self::ResumePooler(_)
-            | Self::KillScript => 3,
-        }
-    }
-}
-
 impl Intervention {
     pub(crate) fn words(&self) -> String {
         match &self.remedy {

@@ -110,7 +110,7 @@ pub enum Next {
         /// Whether there is a primary.
         held: bool,
     },
-    /// Free text from an older version of the plane.
+    /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
     Words(String),
 }
@@ -132,7 +132,7 @@ pub struct Count {
 pub enum IfDied {
     /// The predicted outcome.
     Judged(Box<Death>),
-    /// Free text from an older version of the plane.
+    /// Free text, in a view that an earlier release saved.
     Words(String),
     /// The view contains no prediction.
     #[default]
@@ -325,7 +325,7 @@ pub enum Answer {
         /// The most recent refusal; empty if there was none.
         why: String,
     },
-    /// Free text from an older version of the plane.
+    /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
     Words(String),
 }

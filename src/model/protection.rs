@@ -5,16 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::topology::{Cluster, Node};
 use super::{NodeId, Span, SyncSet};
 
-/// The version of the agents' protocol that has synchronous failure domains and fallback.
-pub(crate) const FALLBACK_PROTOCOL: u32 = 1;
-/// The first with the lag estimate.
-pub(crate) const ESTIMATE_PROTOCOL: u32 = 2;
-/// The first with major upgrades.
-pub(crate) const UPGRADE_PROTOCOL: u32 = 3;
-/// From this version on, a primary puts its old data back after an aborted upgrade.
-pub(crate) const REVERT_PROTOCOL: u32 = 4;
-/// The version that this agent supports.
-pub(crate) const PROTOCOL: u32 = REVERT_PROTOCOL;
+/// The version of the agents' protocol. A peer of 0.16.2 turns features off below this one.
+pub(crate) const PROTOCOL: u32 = 4;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
 pub(crate) fn stall_limit(lease: Span) -> Span {

@@ -166,7 +166,7 @@ pub enum ChainVerdict {
         /// The store's error message.
         why: String,
     },
-    /// Free text from an older version of the plane.
+    /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
     Words(String),
 }

@@ -203,7 +203,7 @@ pub enum Ground {
         /// The server's error message.
         what: String,
     },
-    /// Free text from an older version of the plane.
+    /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
     Words(String),
 }

@@ -217,7 +217,7 @@ pub enum Owner {
     Plane,
     /// The node that is executing a step of a plan.
     Node(NodeId),
-    /// Free text from an older version of the plane.
+    /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
     Words(String),
 }
@@ -566,7 +566,7 @@ pub enum Maker {
     Plane,
     /// An agent, from what it and its peers know. Used when the plane is unreachable.
     Agent(NodeId),
-    /// Free text from an older version of quorate.
+    /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
     Words(String),
 }

@@ -20,7 +20,7 @@ use crate::config::{Allowlist, pins};
 use crate::model::NodeId;
 use crate::model::fleet::ClusterSummary;
 use crate::wire::feed::{AUDITOR, EventStream, MAY, PERMISSIONS};
-use crate::wire::heartbeats::{CHANGE, ReportDecoder, TAKES_CHANGES};
+use crate::wire::heartbeats::{CHANGE, ReportDecoder};
 use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
 use crate::wire::proto::attach_server::{Attach, AttachServer};
 use crate::wire::proto::console_server::{Console, ConsoleServer};
@@ -242,36 +242,23 @@ async fn receive(
     None
 }
 
-/// The requests for a node's workload. An older agent would end its stream at one, so it gets none.
-fn workload_requests(
-    cluster: &Cluster,
-    node: NodeId,
-    can_answer: bool,
-) -> impl tokio_stream::Stream<Item = Envelope> + use<> {
-    let inbox = Arc::clone(&cluster.inbox);
-    let changes = inbox.workload_requests.subscribe();
+/// The requests for a node's workload.
+fn workload_requests(cluster: &Cluster) -> impl tokio_stream::Stream<Item = Envelope> + use<> {
+    let changes = cluster.inbox.workload_requests.subscribe();
     let requests = futures_util::stream::unfold(changes, |mut changes| async {
         changes.changed().await.ok()?;
         let request = changes.borrow_and_update().clone();
         Some((request, changes))
     });
-    requests.filter_map(move |request| {
-        let request = request?;
-        if !can_answer {
-            inbox.add_workload(node.clone(), (request.plan, Err("its agent is too old".into())));
-            return None;
-        }
-        Some(wire::seal(wire::WORKLOAD, &request))
-    })
+    requests.filter_map(|request| Some(wire::seal(wire::WORKLOAD, &request?)))
 }
 
-/// What a node should be warming. An older agent would end its stream at that too.
+/// What a node should be warming.
 fn warming_requests(
     cluster: &Cluster,
     node: NodeId,
-    can_warm: bool,
 ) -> impl tokio_stream::Stream<Item = Envelope> + use<> {
-    let requests = WatchStream::new(cluster.inbox.warming.subscribe()).filter(move |_| can_warm);
+    let requests = WatchStream::new(cluster.inbox.warming.subscribe());
     requests.map(move |request| {
         wire::seal(warming::REQUEST, &request.filter(|it| it.standbys.contains(&node)))
     })
@@ -318,17 +305,7 @@ impl Attach for Service {
         {
             cluster.requests.send(Inward::Subject(node.clone(), subject)).await.map_err(ending)?;
         }
-        if request.metadata().contains_key(wire::STORES_HEADS) {
-            cluster.requests.send(Inward::StoresHeads(node.clone())).await.map_err(ending)?;
-        }
-        let level = request.metadata().get(wire::INTERVENES);
-        if let Some(level) = level.and_then(|level| level.to_str().ok()?.parse().ok()) {
-            cluster.requests.send(Inward::Intervenes(node.clone(), level)).await.map_err(ending)?;
-        }
-        let can_answer = request.metadata().contains_key(wire::READS_WORKLOAD);
-        let workloads = workload_requests(&cluster, node.clone(), can_answer);
-        let can_warm = request.metadata().contains_key(warming::WARMS);
-        let others = workloads.merge(warming_requests(&cluster, node.clone(), can_warm));
+        let others = workload_requests(&cluster).merge(warming_requests(&cluster, node.clone()));
         let (reading, has_ended) = oneshot::channel::<()>();
         crate::os::tasks::spawn(async move {
             receive(&cluster, node, request.into_inner(), down, allowed).await;
@@ -342,11 +319,9 @@ impl Attach for Service {
         let stream = futures_util::StreamExt::take_until(all, has_ended);
         let mut response =
             Response::new(Box::pin(self.host.while_leading(stream)) as Self::AttachStream);
-        response.metadata_mut().insert(wire::RECORDS_RELOADS, MetadataValue::from_static("1"));
-        response.metadata_mut().insert(wire::COMPARES_SETTINGS, MetadataValue::from_static("all"));
-        response.metadata_mut().insert(wire::TAKES_VITALS, MetadataValue::from_static("1"));
-        response.metadata_mut().insert(wire::RECORDS_READS, MetadataValue::from_static("1"));
-        response.metadata_mut().insert(TAKES_CHANGES, MetadataValue::from_static("1"));
+        for (key, value) in wire::PLANE_METADATA {
+            response.metadata_mut().insert(key, MetadataValue::from_static(value));
+        }
         leader::add_token(response.metadata_mut(), token);
         Ok(response)
     }

@@ -42,8 +42,6 @@ pub struct Refused {
     pub not_leading: Option<NotLeading>,
     /// The request did not reach the server.
     pub unreachable: bool,
-    /// The server could not read the request, because it is an earlier release.
-    pub unreadable: bool,
 }
 
 /// No connection was established, so the request was not sent and had no effect.
@@ -78,7 +76,6 @@ fn lazy_channel(
         needs_cluster: false,
         not_leading: None,
         unreachable: false,
-        unreadable: false,
     };
     // The connector below always uses TLS. With an `https` URI, tonic would add its own.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -355,7 +352,6 @@ impl Client {
                     needs_cluster: false,
                     not_leading: None,
                     unreachable: false,
-                    unreadable: false,
                 })
             }
         }
@@ -390,7 +386,6 @@ impl Client {
             needs_cluster: status.code() == tonic::Code::FailedPrecondition,
             not_leading,
             unreachable: !connected,
-            unreadable: status.code() == tonic::Code::InvalidArgument,
             closed: matches!(not_connected(status), Some(NotConnected::Closed(_))),
         }
     }
@@ -407,7 +402,6 @@ fn read(files: &TlsFiles, address: &str, name: &str) -> Result<Credentials, Refu
         needs_cluster: false,
         not_leading: None,
         unreachable: false,
-        unreadable: false,
     })
 }
 

@@ -5,7 +5,6 @@
 //! [`edits`] of the previous one. The sequence number and the ages change, so every heartbeat has them.
 
 use tonic::Status;
-use tonic::metadata::MetadataMap;
 
 use super::FromAgent;
 use super::channel::DOCUMENT_BYTES_MAX;
@@ -14,8 +13,6 @@ use crate::engine::evidence::node::may_change_decision;
 use crate::model::edits;
 use crate::model::observation::NodeReport;
 
-/// The metadata key with which a plane announces that it takes changes.
-pub(crate) const TAKES_CHANGES: &str = "quorate-takes-changes";
 pub(crate) const CHANGE: &str = "report-change";
 const WHOLE: &str = "from-agent";
 
@@ -26,25 +23,18 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 }
 
 /// The agent's end of a stream of reports.
-#[derive(Debug)]
-#[non_exhaustive]
+#[derive(Debug, Default)]
 pub struct ReportEncoder {
-    sends_changes: bool,
     previous: Option<(NodeReport, String)>,
 }
 
 impl ReportEncoder {
-    /// For a new stream to the plane that answered with this metadata.
-    pub fn new(announced: &MetadataMap) -> Self {
-        Self { sends_changes: announced.contains_key(TAKES_CHANGES), previous: None }
-    }
-
     /// The next envelope. All must be sent, in order.
     pub fn seal(&mut self, report: NodeReport) -> Envelope {
         let message = FromAgent::Report(Box::new(report));
         let whole = super::seal(WHOLE, &message);
         let FromAgent::Report(report) = message else { return whole };
-        let Some(new) = str::from_utf8(&whole.body).ok().filter(|_| self.sends_changes) else {
+        let Ok(new) = str::from_utf8(&whole.body) else {
             return whole;
         };
         let old = self.previous.as_ref().filter(|(old, _)| !may_change_decision(old, &report));
@@ -87,22 +77,24 @@ impl ReportDecoder {
 mod tests {
     use super::*;
 
-    fn sent(key: &'static str) -> [Envelope; 3] {
-        let mut announced = MetadataMap::new();
-        announced.insert(key, 1.into());
-        let mut encoder = ReportEncoder::new(&announced);
+    fn reports() -> [NodeReport; 3] {
         [(1, "good"), (2, "poor"), (3, "poor")].map(|(sequence, complaint)| {
             let report = crate::engine::tests::report("n1");
-            encoder.seal(NodeReport { sequence, complaint: complaint.into(), ..report })
+            NodeReport { sequence, complaint: complaint.into(), ..report }
         })
     }
 
+    fn sent() -> [Envelope; 3] {
+        let mut encoder = ReportEncoder::default();
+        reports().map(|report| encoder.seal(report))
+    }
+
     #[test]
-    fn changes_give_the_reports_that_an_older_plane_gets_whole() {
+    fn changes_give_the_whole_reports() {
         let mut decoder = ReportDecoder::default();
-        let whole = sent("older");
-        assert!(sent(TAKES_CHANGES)[1].body.len() * 10 < whole[1].body.len());
-        for (change, whole) in sent(TAKES_CHANGES).into_iter().zip(whole) {
+        let whole = reports().map(|report| ReportEncoder::default().seal(report));
+        assert!(sent()[1].body.len() * 10 < whole[1].body.len());
+        for (change, whole) in sent().into_iter().zip(whole) {
             assert_eq!(decoder.complete(change).unwrap(), whole);
             decoder.complete(crate::wire::seal(WHOLE, &FromAgent::AuditHead(None))).unwrap();
         }
@@ -111,14 +103,14 @@ mod tests {
     #[test]
     fn news_is_sent_whole() {
         use crate::engine::tests::{report, stepped_down};
-        let mut encoder = ReportEncoder { sends_changes: true, previous: None };
+        let mut encoder = ReportEncoder::default();
         let kinds = [report, report, stepped_down].map(|of| encoder.seal(of("n1")).kind);
         assert_eq!(kinds, [WHOLE, CHANGE, WHOLE]);
     }
 
     #[test]
     fn a_change_after_a_gap_does_not_renew_an_old_report() {
-        let [first, second, third] = sent(TAKES_CHANGES);
+        let [first, second, third] = sent();
         let mut decoder = ReportDecoder::default();
         assert!(decoder.complete(second).is_err());
         decoder.complete(first).unwrap();

@@ -54,8 +54,8 @@ impl Agents {
         match agent.call(&CallRequest::Inspect(inquiry)).await {
             Ok(CallReply::Inspection(found)) => Ok(Ok(found)),
             Ok(CallReply::Refused(why)) => Ok(Err(why)),
-            Err(error) if !error.unreadable => Err(error),
-            _ => refusal(format!("the agent of {node} is too old for this; upgrade it")),
+            Ok(_) => refusal(format!("unexpected answer from the agent of {node}")),
+            Err(error) => Err(error),
         }
     }
 }

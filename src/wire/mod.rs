@@ -84,29 +84,25 @@ pub fn open<T: DeserializeOwned>(
         .map_err(|e| tonic::Status::invalid_argument(unreadable(kind, &envelope.program, &e)))
 }
 
-/// The metadata key with which an agent announces that it stores heads of the audit log. An older
-/// agent would close the stream on receiving one.
-pub const STORES_HEADS: &str = "quorate-stores-heads";
-/// The same for interventions. Its value is the highest level of remedy that the agent takes.
-pub(crate) const INTERVENES: &str = "quorate-intervenes";
+/// The metadata that an agent sends with its stream. A plane of 0.16.2 withholds what it does not announce.
+pub(crate) const AGENT_METADATA: [(&str, &str); 4] = [
+    ("quorate-stores-heads", "1"),
+    ("quorate-intervenes", "3"),
+    ("quorate-reads-workload", "1"),
+    ("quorate-warms", "1"),
+];
+/// The metadata of the plane's reply, which an agent of 0.16.2 checks likewise.
+pub(crate) const PLANE_METADATA: [(&str, &str); 5] = [
+    ("quorate-records-reloads", "1"),
+    ("quorate-compares-settings", "all"),
+    ("quorate-takes-vitals", "1"),
+    ("quorate-records-reads", "1"),
+    ("quorate-takes-changes", "1"),
+];
 
-/// The metadata key with which a plane announces that it records its agents' reloads. An older
-/// plane would report such a message as a version mismatch.
-pub const RECORDS_RELOADS: &str = "quorate-records-reloads";
-
-/// The same for a plane that compares its agents' settings.
-pub(crate) const COMPARES_SETTINGS: &str = "quorate-compares-settings";
-
-/// The same for a plane that takes envelopes of the kind [`VITALS`].
-pub(crate) const TAKES_VITALS: &str = "quorate-takes-vitals";
+/// Kinds of envelope on an agent's stream.
 pub(crate) const VITALS: &str = "vitals";
-
-/// The same for the kind [`READS`].
-pub(crate) const RECORDS_READS: &str = "quorate-records-reads";
 pub(crate) const READS: &str = "reads";
-
-/// The metadata key with which an agent announces that it answers envelopes of the kind [`WORKLOAD`].
-pub(crate) const READS_WORKLOAD: &str = "quorate-reads-workload";
 pub(crate) const WORKLOAD: &str = "workload";
 
 /// The metadata key with the id of the cluster that a request is for.
@@ -144,7 +140,6 @@ fn unreadable(kind: &str, sender: &str, error: &dyn std::fmt::Display) -> String
     if sender == program {
         return format!("unreadable {kind} message: {error}");
     }
-    let sender = if sender.is_empty() { "an earlier release" } else { sender };
     let error = error.to_string();
     let error = error.split(", expected ").next().unwrap_or_default();
     format!(

@@ -5,8 +5,6 @@ use std::time::Duration;
 use super::Client;
 use crate::model::warming::HotRanges;
 
-/// The metadata key with which an agent announces that it takes envelopes of the kind [`REQUEST`].
-pub(crate) const WARMS: &str = "quorate-warms";
 /// From the plane: a `WarmingRequest`, or `null` to stop.
 pub(crate) const REQUEST: &str = "warming";
 /// A call to the primary's agent. The request is empty.

@@ -142,7 +142,7 @@ async fn agent(
         if let Ok(mut down) = AttachClient::new(client.channel()).attach(request).await {
             // A cluster is not healthy until its settings have been compared.
             let _ = up.send(wire::seal("from-agent", &FromAgent::Settings(Box::default()))).await;
-            let mut encoder = ReportEncoder::new(down.metadata());
+            let mut encoder = ReportEncoder::default();
             for (count, usual) in script.reports.iter().cycle().enumerate() {
                 tokio::select! {
                     _ = beat.tick() => {}

@@ -445,12 +445,14 @@ fn what_was_given_up_can_be_looked_up(cluster: &Cluster, node: &str) {
         forks.as_array().unwrap().iter().map(|f| f["name"].as_str().unwrap()).collect();
     // Saved WAL that starts at the end of WAL has no records, so its contents are unknown (exit 4).
     let commits = |name: &&&str| {
-        let (output, code) = cluster.on_host(node, "diverged-wal show", &[**name, "--output", "json"]);
+        let (output, code) =
+            cluster.on_host(node, "diverged-wal show", &[**name, "--output", "json"]);
         let found: serde_json::Value = serde_json::from_str(&output).unwrap_or_default();
         code == Some(0) && found["commits"].as_array().is_some_and(|commits| !commits.is_empty())
     };
     let written = names.iter().find(commits).unwrap();
-    let (output, code) = cluster.on_host(node, "diverged-wal show", &[written, "--output", "table"]);
+    let (output, code) =
+        cluster.on_host(node, "diverged-wal show", &[written, "--output", "table"]);
     assert!(code == Some(0) && output.contains("committed transactions missing"), "{output}");
     let (output, _) = cluster.on_host(node, "diverged-wal prune", &["--older-than-days", "1"]);
     assert!(output.contains("nothing to remove"), "{output}");

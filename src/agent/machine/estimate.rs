@@ -6,8 +6,7 @@ use crate::lease::{Renew, Testimony};
 use crate::model::estimate::{LagLimits, LastRenewal, WalTrail};
 use crate::model::loss::LossAccount;
 use crate::model::plan::Plan;
-use crate::model::protection::ESTIMATE_PROTOCOL;
-use crate::model::{Member, Position, Span, Timestamp};
+use crate::model::{Position, Span, Timestamp};
 
 /// Samples are thinned out until they are this far apart, or else a part of their age: a quarter within
 /// `max_lag` or `FINE_FOR`, and all of it beyond.
@@ -70,12 +69,9 @@ impl Machine {
         }
     }
 
-    /// The trail for a renewal; `None` while a voter's agent is known to be too old for it.
+    /// The trail for a renewal; `None` without limits for the lag.
     pub(super) fn trail(&self, now: Timestamp) -> Option<WalTrail> {
-        let is_old = |voter: &Member| {
-            self.met.get(&voter.node).is_some_and(|met| met.protocol < ESTIMATE_PROTOCOL)
-        };
-        self.lag_limits().filter(|_| !self.voter_members().any(is_old))?;
+        self.lag_limits()?;
         self.estimator.trail(now)
     }
 

@@ -9,14 +9,11 @@
 //! wanted standbys are gone. A role's own `synchronous_commit = local` raises a durability warning
 //! even then, because its sessions may outlast the fallback.
 //!
-//! A candidate chooses the set of its claim from the peers that answered since the last renewal. The
-//! primary ignores `synchronous_across` and `synchronous_fallback` while a voter reports an earlier
-//! protocol version, but not while a voter is merely silent. That is safe, because earlier releases
-//! store and evaluate any set.
+//! A candidate chooses the set of its claim from the peers that answered since the last renewal.
 
 use super::{Attempt, Goal, LeaseState, Machine, Output, Reason};
 use crate::model::command::AloneOrder;
-use crate::model::protection::{Domain, FALLBACK_PROTOCOL, Protection, stall_limit};
+use crate::model::protection::{Domain, stall_limit};
 use crate::model::{Member, Members, Span, SyncSet, Timestamp};
 
 /// A claim counts on a standby whose agent answered within this. It exceeds the interval of hellos in an
@@ -39,21 +36,12 @@ impl Machine {
         })
     }
 
-    /// The configured protection, unless a voter's agent is known to be too old for it. A silent voter
-    /// must not turn it off, because that is when it is needed.
-    fn protection(&self) -> Protection {
-        let is_old = |voter: &Member| {
-            self.met.get(&voter.node).is_some_and(|met| met.protocol < FALLBACK_PROTOCOL)
-        };
-        if self.voter_members().any(is_old) { Protection::default() } else { self.setup.protection }
-    }
-
     /// The wanted synchronous set. If no voter outside this node's domain is left, as after an override,
     /// that is all standbys. It stays empty while the only one is being replaced.
     pub(super) fn sync_set(&self) -> SyncSet {
         let is_remote = |member: &&Member| !self.setup.neighbours.contains(&member.node);
         let mut members: Members = self.standbys().filter(is_remote).cloned().collect();
-        if self.protection().across == Domain::Node
+        if self.setup.protection.across == Domain::Node
             || members.is_empty() && self.membership_change.is_none()
         {
             members = self.standbys().cloned().collect();
@@ -66,8 +54,8 @@ impl Machine {
     pub(super) fn is_fallback(&self, set: &SyncSet) -> bool {
         let wanted = self.sync_set();
         let has_neighbour = set.members.iter().any(|m| self.setup.neighbours.contains(&m.node));
-        let is_short = self.protection().falls_back() && set.k < wanted.k;
-        is_short || has_neighbour && self.protection().across != Domain::Node
+        let is_short = self.setup.protection.falls_back() && set.k < wanted.k;
+        is_short || has_neighbour && self.setup.protection.across != Domain::Node
     }
 
     pub(super) fn stall(&self, member: &Member) -> Option<Span> {
@@ -84,14 +72,14 @@ impl Machine {
     }
 
     pub(super) fn falls_back(&self) -> bool {
-        self.setup.synchronous_standbys > 0 && self.protection().falls_back()
+        self.setup.synchronous_standbys > 0 && self.setup.protection.falls_back()
     }
 
     /// The set of all usable standbys; `None` if the configuration does not allow it.
     fn fallback_set(&self, is_usable: impl Fn(&&Member) -> bool) -> Option<SyncSet> {
         let members: Members = self.standbys().filter(is_usable).cloned().collect();
         let k = self.setup.synchronous_standbys.min(members.len());
-        self.protection().allows_fallback_to(k).then_some(SyncSet { members, k })
+        self.setup.protection.allows_fallback_to(k).then_some(SyncSet { members, k })
     }
 
     /// The set to change to if `current` needs a fallback or is one; otherwise `None`.

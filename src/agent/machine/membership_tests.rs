@@ -286,18 +286,11 @@ fn the_synchronous_count_does_not_depend_on_the_current_voters() {
 
 /// n2 is the primary's neighbour, and n3 is in another region.
 #[test]
-fn the_failure_domain_applies_once_no_voter_is_too_old() {
+fn only_standbys_outside_the_failure_domain_acknowledge() {
     let mut machine = holding();
     machine.setup.protection.across = crate::model::protection::Domain::Region;
     machine.setup.neighbours.insert("n2".into());
-    for (protocol, standbys) in [(0, 2), (PROTOCOL, 1)] {
-        let PeerReply::Hello(new) = hello(member("n2")) else { unreachable!() };
-        let _ = machine.reply(at(10), &"n2".into(), PeerReply::Hello(Hello { protocol, ..new }));
-        assert_eq!(
-            (machine.sync_set().members.len(), machine.falls_back()),
-            (standbys, protocol > 0)
-        );
-    }
+    assert_eq!((machine.sync_set().members.len(), machine.falls_back()), (1, true));
 }
 
 #[test]
@@ -322,7 +315,7 @@ fn a_server_that_was_adopted_alone_commits_alone_only_until_its_first_standby() 
 }
 
 #[test]
-fn an_estimate_needs_this_nodes_own_limits_and_no_old_voter() {
+fn an_estimate_needs_this_nodes_own_limits() {
     use crate::model::estimate::LagLimits;
     let (mut machine, limits) = (holding(), LagLimits::DEFAULT);
     let mut plan = super::tests::plan();
@@ -343,9 +336,5 @@ fn an_estimate_needs_this_nodes_own_limits_and_no_old_voter() {
     }
     let written = Some((Position::default(), at(6)));
     drop(machine.observed(at(6), Resource { written, ..writable(&machine) }));
-    for protocol in [1, PROTOCOL] {
-        let PeerReply::Hello(new) = hello(member("n2")) else { unreachable!() };
-        drop(machine.reply(at(10), &"n2".into(), PeerReply::Hello(Hello { protocol, ..new })));
-        assert_eq!(machine.trail(at(10)).is_some(), protocol > 1);
-    }
+    assert!(machine.trail(at(10)).is_some());
 }

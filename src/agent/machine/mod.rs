@@ -374,8 +374,6 @@ struct Met {
     runs: bool,
     /// The timeline that its server has as a standby.
     relays: Option<u32>,
-    /// The version of the protocol that its agent supports.
-    protocol: u32,
     at: Timestamp,
 }
 

@@ -299,16 +299,8 @@ impl Machine {
                 machine.on_write_counts(&hello.member, hello.writes, &hello.known, output);
                 machine.note_peer_upgrade(&hello.member, hello.upgrade.as_deref());
                 let (version, contests) = (hello.voters_version, hello.contests);
-                let (runs, relays, protocol) = (hello.resource_runs, hello.relays, hello.protocol);
-                let met = Met {
-                    member: hello.member,
-                    version,
-                    contests,
-                    runs,
-                    relays,
-                    protocol,
-                    at: now,
-                };
+                let (runs, relays) = (hello.resource_runs, hello.relays);
+                let met = Met { member: hello.member, version, contests, runs, relays, at: now };
                 machine.met.insert(from.clone(), met);
             }
             PeerReply::Changed { voter, version } => machine.voter_changed(now, &voter, version),

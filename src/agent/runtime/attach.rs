@@ -13,7 +13,6 @@ use super::grpc::MESSAGE_BYTES_MAX;
 use super::peers::ping_after;
 use super::reload::Reloader;
 use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
-use crate::model::inspection::Remedy;
 use crate::model::leader::LeaderToken;
 use crate::model::observation::NodeReport;
 
@@ -114,38 +113,26 @@ async fn session(
     let (up, up_stream) = mpsc::channel(16);
     let mut stub = AttachClient::new(client.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let mut request = client.request(ReceiverStream::new(up_stream));
-    request.metadata_mut().insert(wire::STORES_HEADS, MetadataValue::from_static("1"));
-    request.metadata_mut().insert(wire::INTERVENES, MetadataValue::from(Remedy::NEWEST_LEVEL));
-    request.metadata_mut().insert(wire::READS_WORKLOAD, MetadataValue::from_static("1"));
-    request.metadata_mut().insert(wire::warming::WARMS, MetadataValue::from_static("1"));
+    for (key, value) in wire::AGENT_METADATA {
+        request.metadata_mut().insert(key, MetadataValue::from_static(value));
+    }
     leader::add_token(request.metadata_mut(), obeyed.token);
     let (announced, mut down, _) = stub.attach(request).await?.into_parts();
     // Every command on this stream is that plane's, and the agent has no other stream.
     obeyed.admit(leader::token_in(&announced)).await?;
     leaderless.send_replace(None);
-    let records_reloads = announced.contains_key(wire::RECORDS_RELOADS);
     // Aborted when the session ends.
     let mut tasks = tokio::task::JoinSet::new();
-    if let Some(wanted) = announced.get(wire::COMPARES_SETTINGS) {
-        tasks.spawn(crate::os::tasks::boxed(super::settings::report(
-            reloader.running(),
-            up.clone(),
-            wanted == "all",
-        )));
-    }
-    if announced.contains_key(wire::TAKES_VITALS) {
-        tasks.spawn(crate::os::tasks::boxed(vitals.report(up.clone())));
-    }
-    if announced.contains_key(wire::RECORDS_READS) {
-        tasks.spawn(crate::os::tasks::boxed(reads.report(up.clone())));
-    }
+    tasks.spawn(crate::os::tasks::boxed(super::settings::report(reloader.running(), up.clone())));
+    tasks.spawn(crate::os::tasks::boxed(vitals.report(up.clone())));
+    tasks.spawn(crate::os::tasks::boxed(reads.report(up.clone())));
     let workload = super::workload::Reader::new(up.clone());
     let mut applied = reloader.applied();
     applied.mark_changed();
     tracing::info!("connected to the control plane at {}", client.address());
     shown.mark_changed();
     let mut sent = 0;
-    let mut reports = wire::ReportEncoder::new(&announced);
+    let mut reports = wire::ReportEncoder::default();
     loop {
         tokio::select! {
             changed = shown.changed() => {
@@ -157,7 +144,7 @@ async fn session(
                     if up.send(reports.seal(report)).await.is_err() { return Ok(()); }
                 }
             }
-            Ok(()) = applied.changed(), if records_reloads => {
+            Ok(()) = applied.changed() => {
                 // The plane ignores those that it has recorded.
                 let changes = applied.borrow_and_update().clone();
                 for change in changes {

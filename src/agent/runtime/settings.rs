@@ -24,14 +24,11 @@ pub(super) async fn read(config: &AgentConfig) -> Settings {
 pub(super) async fn report(
     mut running: watch::Receiver<Arc<AgentConfig>>,
     plane: mpsc::Sender<Envelope>,
-    wants_all: bool,
 ) {
     let mut sent = None;
     loop {
         let config = Arc::clone(&running.borrow_and_update());
         let found = read(&config).await;
-        // An older plane takes every difference for critical.
-        let found = if wants_all { found } else { drift::critical(found) };
         if sent.replace(found.clone()).as_ref() != Some(&found) {
             let _ = plane.send(wire::seal("from-agent", &FromAgent::Settings(found.into()))).await;
         }

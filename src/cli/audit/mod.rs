@@ -12,10 +12,9 @@ use color_eyre::eyre::eyre;
 use super::Outcome;
 use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
-use crate::audit::{Verifier, fields};
+use crate::audit::fields;
 use crate::evidence::{Progress, Refusal, verify};
 use crate::model::record::{ChainVerdict, ChainedRecord};
-use crate::wire::Refused;
 use crate::wire::message::{CallReply, CallRequest};
 
 /// The number of records fetched in one request.
@@ -106,14 +105,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Some(Command::Export(arguments)) => return export::run(&client, arguments).await,
             Some(Command::Pack(arguments)) => return export::pack(&client, arguments).await,
             Some(Command::Verify { .. }) => {
-                // The first release says "unknown variant", and later ones "version mismatch".
-                let is_older = |error: &Refused| error.unreadable;
-                return match verified(verify::plane(&client, &identity, Progress::Shown, &mut lines).await, &lines) {
-                    Err(error) if error.downcast_ref().is_some_and(is_older) => {
-                        verify_older_plane(page).await
-                    }
-                    verified => verified,
-                };
+                return verified(verify::plane(&client, &identity, Progress::Shown, &mut lines).await, &lines);
             }
             Some(Command::AcceptLoss { reason }) => {
                 let request = CallRequest::AcceptAuditLoss { reason: reason.clone() };
@@ -216,26 +208,6 @@ async fn read(
     }
 }
 
-/// Checks every record of a plane that is too old to seal its log.
-async fn verify_older_plane(
-    page: impl AsyncFn(u64, usize) -> Result<CallReply>,
-) -> Result<Outcome> {
-    let mut verifier = Verifier::default();
-    let mut broken = None;
-    let of_plane = read(1, None, page, |record| {
-        broken = verifier.check(record).err();
-        if broken.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })
-    .await?;
-    let chain = match broken {
-        Some(broken) => ChainVerdict::Broken { how: broken.to_string() },
-        None if of_plane.is_broken() => of_plane,
-        None => ChainVerdict::Verified { to: verifier.so_far().0 },
-    };
-    say!("hash chain: {chain}");
-    Ok(if chain.holds() { Outcome::Done } else { Outcome::NotDone })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,13 +234,5 @@ mod tests {
         };
         assert_eq!(numbers(1, None), (1..=2_500).collect::<Vec<_>>());
         assert_eq!(numbers(900, Some(1_200)), (900..2_100).collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn verify_does_not_rely_on_the_planes_verdict() {
-        let (mut log, runtime) = (sample_chain(1_500), crate::cli::runtime().unwrap());
-        assert_eq!(runtime.block_on(verify_older_plane(plane(&log))).unwrap(), Outcome::Done);
-        log[1_200].record.text = "nothing happened".into();
-        assert_eq!(runtime.block_on(verify_older_plane(plane(&log))).unwrap(), Outcome::NotDone);
     }
 }

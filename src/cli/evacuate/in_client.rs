@@ -1,5 +1,4 @@
-//! An evacuation that this process drives: across several independent planes, or on a plane of an
-//! earlier release.
+//! An evacuation that this process drives, across several independent planes.
 
 use std::time::{Duration, Instant};
 

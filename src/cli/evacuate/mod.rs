@@ -20,7 +20,6 @@ use crate::model::{ClusterId, Span};
 use crate::os;
 use crate::sim::{Conditions, WarmCluster, fleet, whatif};
 use crate::wire::Client;
-use crate::wire::evacuation::Failure;
 use crate::wire::message::{CallReply, CallRequest};
 
 #[derive(Debug, Args)]
@@ -216,7 +215,7 @@ async fn connect(
                 listed.sort_by(|a, b| a.cluster.cmp(&b.cluster));
                 clients.extend(listed.iter().map(|one| client.clone().about(Some(&one.cluster))))
             }
-            // An older plane has one cluster, and cannot list it.
+            // The request for its view reports the error.
             Err(_) => clients.push(client),
         }
     }
@@ -290,13 +289,10 @@ async fn execute(
 ) -> Result<Outcome> {
     let key = approval_key(identity)?;
     let client = &connections[0].client;
-    let is_in_plane = arguments.planes.len() < 2
-        && match client.check_evacuation(&plan).await {
-            Ok(()) => true,
-            Err(Failure::Call(error)) if error.unreadable => false,
-            Err(failure) => return in_plane::failed(failure),
-        };
-    if is_in_plane {
+    if arguments.planes.len() < 2 {
+        if let Err(failure) = client.check_evacuation(&plan).await {
+            return in_plane::failed(failure);
+        }
         if let Err(failure) = client.start_evacuation(&plan, &key).await {
             return in_plane::failed(failure);
         }

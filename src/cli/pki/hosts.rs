@@ -34,7 +34,6 @@ pub(super) async fn ask<T: DeserializeOwned>(
 ) -> Result<T, String> {
     match client.certificates(&request).await {
         Ok(reply) => reply.map_err(|refusal| refusal.why),
-        Err(error) if error.unreadable => Err("runs an earlier release; upgrade it".into()),
         Err(error) => Err(error.why),
     }
 }

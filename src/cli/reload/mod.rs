@@ -75,7 +75,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     super::runtime()?.block_on(async {
         let view = Client::of(&identity)?.call(&CallRequest::View).await;
         let named = identity.cluster.is_some();
-        // A directory may have only one cluster so far. An older plane cannot read the request.
+        // A directory may have only one cluster so far.
         let change = if named {
             Ok(ClustersChange::default())
         } else {

@@ -131,8 +131,8 @@ async fn ask(client: &Client, request: &CallRequest) -> Survey {
                 tokio::time::sleep(Duration::from_millis(200)).await
             }
             Ok(CallReply::Refused(refusal)) => break refusal.why,
-            Err(error) if !error.unreadable => break error.to_string(),
-            _ => break "its quorate is too old for this. Hint: upgrade that first".into(),
+            Ok(other) => break format!("unexpected answer: {other:?}"),
+            Err(error) => break error.to_string(),
         }
     };
     Survey { obstacles: vec![why], ..Survey::default() }

@@ -274,7 +274,7 @@ pub(crate) async fn records(
     let _ = events.send(Event::Records(cluster, records)).await;
 }
 
-/// Fetches a node's lag over the last day. Errors are ignored, because older planes lack this call.
+/// Fetches a node's lag over the last day. After an error, the chart stays empty.
 pub(crate) async fn day(
     identity: Arc<Identity>,
     events: mpsc::Sender<Event>,

@@ -361,14 +361,7 @@ fn parameters(model: &Model, runbook: &RunbookSummary) -> Vec<Field> {
         let choices = if param.is_node { prompt::ranked_nodes(model) } else { vec![] };
         field(&param.name, Kind::Parameter(choices), param.default.as_deref().unwrap_or_default())
     };
-    // An older plane names only the parameters without a default.
-    let required = runbook.required.iter().filter(|_| runbook.params.is_empty());
-    runbook
-        .params
-        .iter()
-        .map(one)
-        .chain(required.map(|name| field(name, Kind::Parameter(vec![]), "")))
-        .collect()
+    runbook.params.iter().map(one).collect()
 }
 
 impl Form {

@@ -46,7 +46,7 @@ impl Model {
         match (found, &stretch.1) {
             (Ok(found), _) => self.charts.samples.entry(stretch).or_default().merge(found.0),
             (Err(why), Some(id)) => self.tell(format!("no charts from {id}.charts: {why}"), true),
-            // An older plane has none, and the charts begin now.
+            // The charts then begin now.
             (Err(_), None) => {}
         }
     }

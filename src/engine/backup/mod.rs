@@ -136,7 +136,9 @@ impl<'a> Backups<'a> {
     ) -> Result<NodeId, NotDone> {
         let refused = |why: String| NotDone::new("backup", why);
         if self.cluster.backup.is_none() {
-            return Err(refused("cluster.yaml has no backup section (docs/operate/backups.md)".into()));
+            return Err(refused(
+                "cluster.yaml has no backup section (docs/operate/backups.md)".into(),
+            ));
         }
         if self.durable.run.as_ref().is_some_and(|run| run.plan.restore.is_some()) {
             return Err(refused("a restore is running".into()));

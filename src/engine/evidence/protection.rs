@@ -2,21 +2,9 @@
 
 use crate::engine::handlers::Health;
 use crate::model::observation::NodeReport;
-use crate::model::protection::{Domain, FALLBACK_PROTOCOL};
-use crate::model::words::joined;
+use crate::model::protection::Domain;
 
 impl Health<'_> {
-    /// Why synchronous failure domains and fallback are off; `None` if no voter is known to lack them.
-    pub(crate) fn outdated_voters(&self) -> Option<String> {
-        let reports = self.nodes.values().filter_map(|node| node.report.as_ref());
-        let old =
-            reports.filter(|report| report.vote.votes && report.vote.protocol < FALLBACK_PROTOCOL);
-        let nodes = joined(old.map(|report| &report.member.node), ", ");
-        (!nodes.is_empty()).then(|| {
-            format!("synchronous_across and fallback are off until quorate is upgraded on {nodes}")
-        })
-    }
-
     /// The primary's failure domain, while a fallback lets commits exist only there.
     pub(crate) fn commits_confined_to(&self) -> Option<String> {
         let cluster = self.cluster;
@@ -33,11 +21,7 @@ impl Health<'_> {
         let cluster = self.cluster;
         let primary = &report.member.node;
         let (protection, needed) = (cluster.protection, cluster.synchronous_standbys);
-        if protection.across != Domain::Node || protection.falls_back() {
-            if let Some(why) = self.outdated_voters() {
-                return Some(why);
-            }
-        } else if report.vote.protocol < FALLBACK_PROTOCOL || needed == 0 {
+        if protection.across == Domain::Node && !protection.falls_back() && needed == 0 {
             return None;
         }
         let sets = &report.sync_stage()?.sets;

@@ -293,7 +293,6 @@ impl<'a> Routing<'a> {
                 StepStatus::Done(say(why))
             }
             Some(why) => StepStatus::Failed(say(why)),
-            // An agent of an earlier release does not know the command.
             None if is_late && let Some((name, _)) = others.first() => StepStatus::Done(say(
                 format!("{name} did not answer, so its clients may see errors"),
             )),

@@ -32,7 +32,7 @@ impl Engine {
         let footprint = procedure.footprint(&planner, plan);
         let case = Case { planner: &planner, plan, footprint, readings };
         let mut costs = [case.work(), case.destination(), case.meanwhile()].concat();
-        let footprint = procedure.footprint_of_abort(&planner, plan);
+        let footprint = procedure.footprint_of_abort(plan);
         let abort = Case { footprint, readings: None, ..case };
         let after_abort = [abort.destination(), abort.meanwhile()].concat();
         costs.extend(after_abort.into_iter().map(|cost| Cost::AfterAbort(Box::new(cost))));

@@ -11,7 +11,6 @@ use crate::model::link::Divert;
 use crate::model::maintenance::{Maintenance, MaintenanceReport, Repair, Task};
 use crate::model::observation::NodeReport;
 use crate::model::plan::{Plan, Proposal};
-use crate::model::protection::PROTOCOL;
 use crate::model::restore::RestoreRequest;
 use crate::model::topology::Role;
 use crate::model::upgrade::Upgrade;
@@ -107,7 +106,6 @@ fn report_in(state: State, mut own: NodeReport) -> NodeReport {
         ..BackupReport::default()
     }));
     own.maintenance = Some(MaintenanceReport::default());
-    own.vote.protocol = PROTOCOL;
     own.resource.serving.get_or_insert_default();
     (own.resource.disk_free, own.resource.disk_total) = (1 << 40, 1 << 41);
     let writes = WriteRecord { completed: Some(Span::ZERO), ..WriteRecord::default() };
@@ -309,26 +307,4 @@ fn a_node_that_would_get_the_address_without_the_pooler_has_a_defect() {
     add_route(&mut case.world, ADDRESS);
     assert!(has_defect(&case));
     assert_eq!(case.world.engine.missing_pooler(&"n2".into()), None);
-}
-
-#[test]
-fn a_dismissal_may_not_have_an_older_agent_bar_the_last_copy() {
-    let mut case = Case::new(Kind::Upgrade, State::Witness);
-    case.world.begin(case.proposal.clone());
-    let run = case.world.engine.durable.run.as_mut().unwrap();
-    let before =
-        run.steps.iter_mut().take_while(|step| step.kind != crate::model::plan::StepKind::Upgrade);
-    before.for_each(|step| step.state = crate::model::view::StepState::Done);
-    let plan = run.digest.clone();
-    let mut dismisses = |protocol, has_standby: bool| {
-        let nodes = &mut case.world.engine.nodes;
-        nodes.get_mut(&NodeId::from("n1")).unwrap().report.as_mut().unwrap().vote.protocol =
-            protocol;
-        nodes.get_mut(&NodeId::from("n2")).unwrap().report = has_standby.then(|| report("n2"));
-        case.world.engine.would_dismiss(&plan).is_ok()
-    };
-    assert_eq!(
-        [dismisses(3, true), dismisses(3, false), dismisses(PROTOCOL, false)],
-        [true, false, true]
-    );
 }

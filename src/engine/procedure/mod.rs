@@ -35,7 +35,9 @@ pub(super) trait Procedure {
     fn footprint(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint;
 
     /// The same if the plan is aborted at the last possible moment.
-    fn footprint_of_abort(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint;
+    fn footprint_of_abort(&self, _plan: &Plan) -> Footprint {
+        Footprint::none()
+    }
 
     /// The plan in one line.
     fn summary(&self, plan: &Plan) -> String;

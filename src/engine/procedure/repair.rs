@@ -148,10 +148,6 @@ impl Procedure for NodeRepair {
         plan.repair().map_or_else(Footprint::none, |repair| footprint(planner, repair))
     }
 
-    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
-        Footprint::none()
-    }
-
     fn summary(&self, plan: &Plan) -> String {
         plan.title()
     }

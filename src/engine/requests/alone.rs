@@ -17,9 +17,6 @@ impl Engine {
         else {
             return refused("no reachable node is the primary");
         };
-        if let Some(why) = self.health().outdated_voters() {
-            return refused(&why);
-        }
         if !matches!(self.state_why, StateReason::CommitsWait { .. }) {
             return refused("commits are not waiting for a standby that has stopped streaming");
         }
@@ -65,7 +62,6 @@ mod tests {
         let mut with_stalled = |nodes: &[&str]| {
             for node in ["n2", "n3", "n1"] {
                 let mut report = report(node);
-                report.vote.protocol = crate::model::protection::PROTOCOL;
                 if node == "n1" {
                     let waiting = Blocked::Waiting { sessions: 1, longest: Span::secs(2) };
                     report.resource.blocked = Some(waiting);

@@ -38,11 +38,6 @@ impl<'a> Admission<'a> {
         if let Some(begun) = procedure.irreversible_action(&planner, run) {
             return Err(Refusal::TooLate { plan: plan.clone(), begun }.into());
         }
-        if run.due().is_some_and(|due| !due.precedes_fence() && !due.follows_promotion())
-            && let Some(why) = planner.last_copy(&procedure.footprint_of_abort(&planner, &run.plan))
-        {
-            return Err(Refusal::Maintenance { why }.into());
-        }
         if run.approvals.is_empty() && self.evidence().automation_off().is_none() {
             return Err(Refusal::WouldBeginAgain.into());
         }

@@ -106,8 +106,7 @@ impl Admission<'_> {
         let confirming = holding.sync.members.iter().filter(|m| confirms(&m.node)).count();
         let left =
             self.cluster.voting_data_nodes().filter(|other| confirms(&other.node_id)).count();
-        let falls_back = self.cluster.protection.allows_fallback_to(left)
-            && self.health().outdated_voters().is_none();
+        let falls_back = self.cluster.protection.allows_fallback_to(left);
         if confirming < holding.sync.k && !falls_back {
             return Err(Refusal::TooFewConfirm {
                 node: node.clone(),

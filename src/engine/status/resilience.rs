@@ -124,9 +124,7 @@ impl Status<'_> {
         if standbys.iter().filter(acknowledges).count() >= k {
             return;
         }
-        if !self.cluster.protection.allows_fallback_to(standbys.len())
-            || self.health().outdated_voters().is_some()
-        {
+        if !self.cluster.protection.allows_fallback_to(standbys.len()) {
             row.needs(Returns::Operator, Hint::CommitsWait);
         } else if !row.fails_over {
             row.takes(crate::model::protection::stall_limit(self.cluster.lease) + CHANGE_TAKES);

@@ -36,7 +36,6 @@ fn surveyed<'a>(
     let Some(fresh) = case.server(node).and_then(|server| server.part(of_server)) else {
         return Some(Err(Missing::FromNode));
     };
-    // An older agent does not date them.
     let age = fresh.get().1.age.or(Some(Span::ZERO));
     let unchecked = || Code::NotChecked.about(&node.node).by(Action::Wait).into();
     Some(Fresh::within(fresh.get(), age, freshness::SURVEY).ok_or_else(unchecked))

@@ -33,7 +33,6 @@ const LARGE_PERCENT: u64 = 10;
 
 pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
     for node in &case.view.nodes {
-        // An older agent sends none.
         let Some(trend) = case.trends.and_then(|all| all.of(&node.node)) else { continue };
         let id = &node.node;
         let evidence = case.server(node).ok_or(Missing::FromNode).and_then(|server| {

@@ -18,8 +18,6 @@ const ANSWER_MAX: Span = Span::secs(4);
 
 #[derive(Default)]
 pub(super) struct Interventions {
-    /// The connected agents that take them, each up to a level.
-    pub(super) supported: BTreeMap<NodeId, u32>,
     /// By the number of the request's audit record.
     pending: BTreeMap<u64, Pending>,
 }
@@ -48,9 +46,6 @@ impl Plane {
                 .is_some_and(|run| run.outcome.is_none());
         let why = match self.agents.get(node) {
             _ if !is_stored => self.trouble.clone(),
-            Some(_) if self.interventions.supported.get(node) < Some(&asked.remedy.level()) => {
-                format!("the agent of {node} is too old for this; upgrade it")
-            }
             Some(_) if is_planned => "a plan is running, and may have paused it".into(),
             Some(agent) if agent.try_send(ToAgent::Intervene(number, asked.clone())).is_ok() => {
                 self.interventions.pending.insert(number, pending);

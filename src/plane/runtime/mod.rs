@@ -101,10 +101,6 @@ pub(super) enum Request {
     Settings(NodeId, u64, Box<crate::model::drift::Settings>),
     /// The subject of that agent's certificate.
     Subject(NodeId, String),
-    /// The agent that has just connected stores heads of the audit log.
-    StoresHeads(NodeId),
-    /// It also takes interventions up to this level.
-    Intervenes(NodeId, u32),
     /// A message from an agent, other than a report.
     FromAgent(NodeId, FromAgent),
     /// Who has read that node's queries and logs.
@@ -415,15 +411,12 @@ impl Plane {
         match request {
             Request::Attached(node, sender) => {
                 tracing::info!(%node, "agent connected");
-                self.interventions.supported.remove(&node);
-                self.agents.insert(node, sender);
+                self.agents.insert(node.clone(), sender);
+                self.ask_for_head(node);
             }
             Request::Identified(node, process, sender) => {
                 let counted = self.controller.engine().process_of(&node);
                 self.agents.identify(node, process, sender, counted);
-            }
-            Request::Intervenes(node, level) => {
-                _ = self.interventions.supported.insert(node, level)
             }
             Request::FromAgent(node, FromAgent::Intervened(number, outcome)) => {
                 self.intervened(&node, number, outcome)
@@ -439,7 +432,6 @@ impl Plane {
                 Simulated::Plan(made) => self.controller.show_simulation(made),
             },
             Request::Subject(node, subject) => _ = self.observed.subjects.insert(node, subject),
-            Request::StoresHeads(node) => self.ask_for_head(node),
             Request::FromAgent(node, FromAgent::AuditHead(head)) => self.compare_head(&node, head),
             Request::FromAgent(node, FromAgent::Reloaded(change)) => {
                 self.record_agent_change(&node, &change)

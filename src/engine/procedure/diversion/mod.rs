@@ -51,10 +51,6 @@ impl Procedure for ClientDiversion {
         Footprint::sending_clients_to(Destination::Cluster(peer.unwrap_or(&plan.cluster).clone()))
     }
 
-    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
-        Footprint::none()
-    }
-
     fn summary(&self, plan: &Plan) -> String {
         format!("{}, loss {}", plan.title(), plan.loss.short())
     }

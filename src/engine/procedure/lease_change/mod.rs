@@ -38,11 +38,6 @@ impl Procedure for LeaseChange {
         }
     }
 
-    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
-        // A former primary that has stopped resumes on its own data.
-        Footprint::none()
-    }
-
     fn summary(&self, plan: &Plan) -> String {
         if plan.kind == PlanKind::Resume {
             let from = plan.demoted().map_or("(none)", NodeId::as_str);

@@ -49,10 +49,6 @@ impl Procedure for RollingChange {
         plan::footprint(&plan.maintenance.clone().unwrap_or_default(), destination)
     }
 
-    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
-        Footprint::none()
-    }
-
     fn summary(&self, plan: &Plan) -> String {
         format!("{}, loss {}", plan.title(), plan.loss.short())
     }

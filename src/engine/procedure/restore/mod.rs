@@ -36,10 +36,6 @@ impl Procedure for PointInTimeRestore {
         }
     }
 
-    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
-        Footprint::none()
-    }
-
     fn summary(&self, plan: &Plan) -> String {
         format!("{}, discarding every later commit", plan.title())
     }

@@ -27,10 +27,6 @@ impl Procedure for SupervisedSwitchover {
         LeaseChange.footprint(planner, plan)
     }
 
-    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
-        Footprint::none()
-    }
-
     fn summary(&self, plan: &Plan) -> String {
         LeaseChange.summary(plan)
     }

@@ -34,10 +34,6 @@ impl Procedure for TrafficShift {
         Footprint::none()
     }
 
-    fn footprint_of_abort(&self, _: &Planner<'_>, _: &Plan) -> Footprint {
-        Footprint::none()
-    }
-
     fn summary(&self, plan: &Plan) -> String {
         if plan.directed {
             let what = plan.rollout.as_ref().map_or("traffic shift".into(), ToString::to_string);

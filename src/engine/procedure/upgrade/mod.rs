@@ -14,7 +14,6 @@ use crate::engine::{Engine, Run};
 use crate::model::backup::BackupTask;
 use crate::model::command::Order;
 use crate::model::plan::{Plan, StepKind};
-use crate::model::protection::REVERT_PROTOCOL;
 use crate::model::upgrade::{Survey, Upgrade};
 use crate::model::view::Outcome;
 use crate::model::words::{Begun, Moved, PartName};
@@ -44,19 +43,13 @@ impl Procedure for MajorUpgrade {
         plan::footprint(planner, &plan.to.node)
     }
 
-    fn footprint_of_abort(&self, planner: &Planner<'_>, plan: &Plan) -> Footprint {
+    fn footprint_of_abort(&self, plan: &Plan) -> Footprint {
         let primary = &plan.to.node;
         let successor = plan.upgrade.as_ref().and_then(|terms| terms.successor.as_ref());
-        let report = planner.evidence().report(primary);
-        // An older agent bars its old data.
-        let is_barred = report.is_some_and(|report| report.vote.protocol < REVERT_PROTOCOL);
-        let barred = Vec::from_iter(is_barred.then(|| primary.clone()));
         Footprint {
             stops: vec![vec![primary.clone()]],
-            discards: barred.clone(),
-            clones: barred,
-            is_in_place: false,
             destination: Destination::Node(successor.map_or(primary, |it| &it.node).clone()),
+            ..Footprint::none()
         }
     }
 

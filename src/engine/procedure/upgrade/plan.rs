@@ -7,7 +7,6 @@ use crate::model::backup::{BackupTask, TaskReport};
 use crate::model::loss::LossAccount;
 use crate::model::observation::NodeReport;
 use crate::model::plan::{Plan, PlanKind, Step, StepKind};
-use crate::model::protection::UPGRADE_PROTOCOL;
 use crate::model::upgrade::Upgrade;
 use crate::model::words::{Excluded, Refusal};
 use crate::model::{DatabaseKind, NodeId, Span};
@@ -81,9 +80,7 @@ fn of_node(planner: &Planner<'_>, node: &NodeId) -> Option<String> {
         return Some(format!("the agent of {node} does not report"));
     };
     let is_standby = evidence.is_data(node) && report.holding.is_none();
-    let why = if report.vote.protocol < UPGRADE_PROTOCOL {
-        "has an older agent. Hint: upgrade quorate there first"
-    } else if report.vote.upgrade.as_ref().is_some_and(|earlier| earlier.is_open()) {
+    let why = if report.vote.upgrade.as_ref().is_some_and(|earlier| earlier.is_open()) {
         "has not ended an earlier upgrade"
     } else if !report.vote.votes && !planner.cluster.node(node)?.non_voting {
         "does not vote"

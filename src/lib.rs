@@ -47,10 +47,6 @@ pub mod supervised;
 /// The network protocol: envelopes, TLS and feeds. No other module uses protobuf.
 pub mod wire;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use presentation as picture;
-
 /// Simulation runs spend most of their time allocating.
 #[cfg(test)]
 #[global_allocator]

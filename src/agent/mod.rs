@@ -20,12 +20,3 @@ pub mod routing;
 pub mod runtime;
 mod sentinel;
 mod start_error;
-
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    crate::os as host, adapter::unmanaged as beside, fencing::copies, fencing::guard,
-    fencing::guard_supervisor as keeper, fencing::managed_server as ours,
-    fencing::self_fence as fence, runtime::grpc as server, runtime::host_checks as rooms,
-    runtime::peers, runtime::voter_store as record,
-};

@@ -96,7 +96,6 @@ pub(super) fn whole(arguments: &[std::ffi::OsString]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Arguments;
 
     #[test]
     fn every_visible_command_is_in_one_group() {

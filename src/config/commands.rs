@@ -63,7 +63,6 @@ enum WorkflowName {
 
 /// The commands that one cluster's runbooks may run.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Commands(BTreeMap<String, Command>);
 
 #[derive(Clone, Debug)]

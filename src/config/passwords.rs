@@ -51,7 +51,6 @@ struct LinkPassword {
 
 /// A password of which the agent keeps a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Password {
     /// Such as `redis` or `routes.pooler.client`.
     pub(crate) name: String,

@@ -110,7 +110,6 @@ pub enum Found {
 
 /// What an auditor asks the console for.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Proof {
     /// A sealed export, with the number of older records that the selection has not searched.
     Export(Filter, u64),
@@ -122,7 +121,6 @@ pub enum Proof {
 
 /// The result of a [`Proof`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Proved {
     pub(crate) title: &'static str,
     pub(crate) passed: bool,

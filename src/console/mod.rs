@@ -25,13 +25,6 @@ pub mod theme;
 pub mod update;
 pub mod view;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    input::command, input::confirm, input::confirm_removal as sure, input::keymap, output::export,
-    output::terminal, theme::contrast,
-};
-
 #[cfg(test)]
 mod tests;
 

@@ -38,13 +38,6 @@ mod sharing;
 pub mod status;
 mod supervised;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    evidence::certificates, evidence::detector, evidence::disk_space as rooms,
-    planning::candidates, planning::plans, requests::hold, status::without_plane as picture,
-};
-
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -1071,7 +1071,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
         reason: "it has to go on".into(),
         ..Default::default()
     };
-    let request = plans::PlanRequest::of("alice", what);
+    let request = planning::plans::PlanRequest::of("alice", what);
     assert!(world.engine.runner().make_plan(&request).is_ok());
     // New evidence allows another attempt.
     world.engine.nodes.get_mut(&"n3".into()).unwrap().report.as_mut().unwrap().member.incarnation =
@@ -1235,7 +1235,7 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
     }
     let request = |accept_unknown_loss| {
         let reason = "n3 is lost for good".into();
-        plans::PlanRequest::of(
+        planning::plans::PlanRequest::of(
             "alice",
             Proposal { accept_unknown_loss, reason, ..Proposal::default() },
         )

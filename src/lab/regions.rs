@@ -15,7 +15,6 @@ const NODES_MAX: usize = 9;
 
 /// Groups of nodes, such as `2+2+w`. Each is a number of databases, or 0 for a witness.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Layout(Vec<usize>);
 
 impl FromStr for Layout {

@@ -22,10 +22,6 @@ pub mod message;
 pub(crate) mod upgrade;
 pub mod voter;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use loss as account;
-
 #[cfg(test)]
 mod tests;
 

@@ -17,9 +17,6 @@ use crate::model::share::Shares;
 use crate::model::upgrade::UpgradeState;
 use crate::model::{DataMark, Epoch, Member, Position, Span, TimelineHistory, Timestamp, VoterSet};
 
-#[doc(hidden)]
-pub use self::DurableReply as Said;
-
 /// A voter's durable state. It is fsynced before any reply that depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct VoterRecord {

@@ -213,7 +213,6 @@ impl Repository {
 
 /// A read-only copy of the cluster at an earlier time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CopyReport {
     /// The id of the command that started it.
     pub(crate) id: String,
@@ -224,7 +223,6 @@ pub struct CopyReport {
 
 /// One of the repositories that pgBackRest is configured with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RepoReport {
     pub(crate) number: u32,
     /// Such as `aes-256-cbc` or `none`; `None` if the repository cannot be read.

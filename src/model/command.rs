@@ -198,7 +198,6 @@ impl VoterOrder {
 
 /// Lets a primary whose commits are waiting go on without a standby. It applies once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AloneOrder {
     /// The cluster that it applies to.
     pub cluster: ClusterId,

@@ -247,7 +247,6 @@ pub struct Residency {
 
 /// What a country demands of the data classes that name it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Country {
     pub(crate) regions: Vec<String>,
     pub(crate) classes: Vec<String>,

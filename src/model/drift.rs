@@ -32,7 +32,6 @@ pub struct Settings {
 
 /// A line of `pg_hba.conf`, without its options, which may hold secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HbaRule {
     /// `host`, `hostssl` and so on.
     pub(crate) kind: String,
@@ -48,7 +47,6 @@ pub struct HbaRule {
 
 /// What one server has and another lacks, although replication does not carry it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Difference {
     pub(crate) from: super::NodeId,
     pub(crate) to: super::NodeId,

@@ -32,7 +32,6 @@ use ErrorKind::*;
 
 /// A classified error of a server, a pooler or a tool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServerError {
     pub(crate) kind: ErrorKind,
     /// The node at fault, if it is not the one that got the error.

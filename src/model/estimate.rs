@@ -16,7 +16,6 @@ pub(crate) const SAMPLE_AGE_MAX: Span = Span::secs(2);
 
 /// `accept_estimated_loss` of `cluster.yaml`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LagLimits {
     /// The limit in time.
     pub max_lag: Span,
@@ -55,7 +54,6 @@ impl fmt::Display for LagLimits {
 /// How far the most advanced standby is behind the primary's last known position. It is no bound: the
 /// primary may have acknowledged writes for one more lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LagEstimate {
     /// For how long the primary had written what the standby lacks, rounded up to a sample.
     pub lag: Span,
@@ -72,7 +70,6 @@ impl fmt::Display for LagEstimate {
 
 /// The end of a primary's WAL over time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WalTrail {
     pub(crate) timeline: u32,
     /// Each end, and its age in milliseconds when the renewal was sent; newest first.
@@ -95,7 +92,6 @@ impl WalTrail {
 
 /// The newest lease renewal that a voter has granted since its agent started.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LastRenewal {
     /// Its epoch and round, by which renewals are ordered.
     pub(crate) order: (Epoch, u64),

@@ -15,7 +15,6 @@ use super::{NodeId, Span};
 
 /// A place that has the data, or its key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Flow {
     /// `primary`, `standby`, `repository`, `link`, `receiver`, `key` or `policy`.
     pub(crate) kind: String,

@@ -131,7 +131,6 @@ pub struct History {
 
 /// Every change of a period, and the last tests of any period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Overview {
     pub(crate) changes: Newest<Change>,
     /// When the last drill began, and whether it was passed.

@@ -306,7 +306,6 @@ pub struct IncidentsView {
 /// An outage whose measured length is a lower bound.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Unwatched {
     /// No plan is known to have ended it.
     Ongoing,

@@ -23,7 +23,6 @@ pub(crate) const LOCAL: &str = "local socket";
 /// A question to an agent about its node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Inquiry {
     /// PostgreSQL's sessions.
     Activity,
@@ -40,7 +39,6 @@ pub enum Inquiry {
 /// One of a node's logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum LogSource {
     /// That of PostgreSQL, or of Redis on a node without PostgreSQL.
     Server,
@@ -53,7 +51,6 @@ pub enum LogSource {
 /// The answer to the [`Inquiry`] of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "documented in `Inquiry`")]
 pub enum Inspection {
     Activity(Activity),
@@ -65,7 +62,6 @@ pub enum Inspection {
 /// The sessions of a PostgreSQL server at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Activity {
     /// By the server's clock.
     pub(crate) at: WallTime,
@@ -274,7 +270,6 @@ impl Activity {
 
 /// The clients and the slow log of a Redis server.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Clients {
     /// By the agent's clock.
     #[serde(default)]
@@ -351,7 +346,6 @@ pub(crate) struct SlowCommand {
 
 /// The replication slots and the archiver of a PostgreSQL server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Replication {
     pub(crate) slots: Vec<Slot>,
     /// Whether `archive_mode` makes this server archive in its current role.
@@ -372,7 +366,6 @@ pub(crate) struct Slot {
 
 /// The end of a log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LogTail {
     /// The file, or the agent's process.
     pub(crate) origin: String,
@@ -390,7 +383,6 @@ pub struct LogTail {
 
 /// A change inside a server, which an operator asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Intervention {
     pub(crate) node: NodeId,
     pub(crate) remedy: Remedy,
@@ -473,7 +465,6 @@ impl Intervention {
 /// How an [`Intervention`] ended. Its text never quotes a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Intervened {
     /// The agent has seen the effect.
     Done(String),

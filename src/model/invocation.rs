@@ -29,7 +29,6 @@ impl Invocation {
 
 /// A command that has not been started yet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PendingCommand {
     pub(crate) invocation: Invocation,
     /// For scripts. Whatever signs computes it from `invocation`.

@@ -13,7 +13,6 @@ const DAY: Span = Span::secs(86_400);
 
 /// How long one key has been in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct KeyAge {
     pub(crate) name: String,
     pub(crate) days: u64,

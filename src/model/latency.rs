@@ -11,7 +11,6 @@ pub(crate) const CHECKS_MIN: u64 = 20;
 
 /// What `probes.yaml` asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LatencyBudget {
     pub(crate) percentile: u64,
     pub(crate) limit: Span,
@@ -20,7 +19,6 @@ pub struct LatencyBudget {
 
 /// How much of a budget is spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BudgetStatus {
     #[serde(flatten)]
     pub(crate) budget: LatencyBudget,

@@ -13,7 +13,6 @@ use super::readiness::Slot;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SlotPolicy {
     /// Standbys hold a copy of each slot.
     Keep,
@@ -26,7 +25,6 @@ pub enum SlotPolicy {
 /// What an agent reports about logical replication.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct LogicalReport {
     /// Why this standby lacks a copy of a slot.
     pub(crate) copy_problem: Option<String>,

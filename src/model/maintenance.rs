@@ -81,7 +81,6 @@ pub(crate) fn check_changes(changes: &Changes) -> Result<(), String> {
 
 /// What a plan does on the nodes, besides its switchover.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Maintenance {
     /// Empty for a rolling restart.
     pub(crate) changes: Changes,
@@ -241,7 +240,6 @@ pub(crate) struct ClusterSettings {
 /// How far a node is with a plan. A command names the stage to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Stage {
     /// The node has its old values.
     Undone,
@@ -267,7 +265,6 @@ impl Stage {
 
 /// What an agent reports about the cluster's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MaintenanceReport {
     pub(crate) version: Version,
     /// The last plan that it took part in.
@@ -295,7 +292,6 @@ pub(crate) enum RepairError {
 
 /// An agent's answer about its server's settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeSettings {
     pub(crate) cluster: ClusterSettings,
     /// The running values of the cluster's settings and of those that were asked for, each with whether

@@ -89,12 +89,6 @@ pub mod warming;
 pub mod words;
 pub(crate) mod writes;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    epoch_history as testimony, injected_bugs as planted, readiness as serving, recovery as way,
-};
-
 pub use data::{DataFault, DataFound, DataMark, LogPrint};
 pub use database::{Capabilities, DatabaseKind};
 pub use id::{

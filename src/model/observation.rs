@@ -536,7 +536,6 @@ pub struct ResourceFacts {
 
 /// Sessions that wait for locks, and the one that they wait for. It holds no query text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LockWaits {
     pub(crate) sessions: u32,
     /// Its pid, and its application and state; `None` for a prepared transaction.
@@ -701,7 +700,6 @@ pub struct Found {
 
 /// WAL that a node had beyond the point at which the next timeline began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Diverged {
     /// Its length.
     pub bytes: u64,

@@ -17,7 +17,6 @@ pub(crate) fn stall_limit(lease: Span) -> Span {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Domain {
     /// One node.
     #[default]
@@ -51,7 +50,6 @@ impl Domain {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Fallback {
     /// It uses the standbys in its own domain.
     #[default]
@@ -64,7 +62,6 @@ pub enum Fallback {
 
 /// `synchronous_across` and `synchronous_fallback` of `cluster.yaml`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Protection {
     /// Commits wait for standbys outside the primary's domain of this kind.
     pub across: Domain,

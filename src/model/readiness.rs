@@ -254,7 +254,6 @@ pub struct Reach {
 
 /// A connection over which a server sends WAL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Sender {
     /// The client's `application_name`.
     pub(crate) name: String,

@@ -109,7 +109,6 @@ pub fn shape(text: &str) -> Vec<&str> {
 /// What the plane knew about a record's actor. It is part of the evidence, so that older releases,
 /// which would drop a new field, compute the same hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Origin {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) role: Option<String>,

@@ -10,7 +10,6 @@ use super::{NodeId, Span};
 
 /// The forecast for the loss of one failure domain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DomainLoss {
     /// What is lost.
     pub kind: Domain,
@@ -37,7 +36,6 @@ pub struct DomainLoss {
 /// Whether writes return after a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Returns {
     /// Without an operator.
     Automatic,
@@ -50,7 +48,6 @@ pub enum Returns {
 /// The acknowledged commits that a loss takes with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Lost {
     /// It can be proved that there are none.
     None,
@@ -65,7 +62,6 @@ macro_rules! hints {
         /// Why a loss is not survived, and what would change that.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
-        #[non_exhaustive]
         pub enum Hint {
             $(#[doc = $text] $name,)*
             /// A hint of a later release.

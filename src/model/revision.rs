@@ -15,7 +15,6 @@ pub(crate) const VERSION: u32 = 1;
 
 /// One state of the shared files. Number 0 stands for a host's own files, and is never signed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Revision {
     pub(crate) version: u32,
     pub(crate) cluster: ClusterId,
@@ -78,7 +77,6 @@ impl Revision {
 /// Asks a plane or an agent for a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum RevisionQuery {
     /// The one that it runs; there is none if it has not opted in.
     Running,
@@ -90,7 +88,6 @@ pub enum RevisionQuery {
 
 /// The revision that a process runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RevisionState {
     pub(crate) number: u64,
     pub(crate) digest: String,

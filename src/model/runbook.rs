@@ -191,7 +191,6 @@ pub struct RunbookSummary {
 
 /// A parameter of a runbook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ParamSummary {
     /// Its name.
     pub name: String,

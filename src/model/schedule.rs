@@ -75,7 +75,6 @@ impl std::fmt::Display for Timetable {
 
 /// One entry of `schedules.yaml`.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Job {
     pub(crate) name: String,
     /// Its line and column.
@@ -147,7 +146,6 @@ impl std::fmt::Display for Recovery {
 
 /// One occurrence of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JobRun {
     pub(crate) job: String,
     pub(crate) kind: String,
@@ -172,7 +170,6 @@ impl JobRun {
 
 /// A job as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JobStatus {
     pub(crate) name: String,
     pub(crate) kind: String,

@@ -288,7 +288,6 @@ pub struct SupervisorView {
 
 /// How many of a Redis Cluster's hash slots can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Slots {
     pub(crate) total: u32,
     /// Their master has answered, and accepts commands.

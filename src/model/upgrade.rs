@@ -9,7 +9,6 @@ const CLONE_RATE: u32 = 50;
 
 /// The part of a request or a plan that describes an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Upgrade {
     pub(crate) from: u32,
     pub(crate) to: u32,
@@ -80,7 +79,6 @@ impl Size {
 
 /// What an agent or the plane has found before an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Survey {
     pub(crate) obstacles: Vec<String>,
     /// What the check had to leave out.
@@ -94,7 +92,6 @@ pub struct Survey {
 /// What the plane asks of an agent that has accepted the plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum UpgradeStep {
     /// To the primary. The agents take every later step without the plane.
     Stop,
@@ -141,7 +138,6 @@ pub(crate) enum Choice {
 
 /// One node's part in an upgrade. It is stored with the node's other votes, and sent to its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct UpgradeState {
     pub(crate) plan: Digest,
     pub(crate) made: WallTime,

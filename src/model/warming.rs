@@ -12,7 +12,6 @@ use super::{Digest, NodeId, Span, WallTime};
 /// The `warming` section of a policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WarmingPolicy {
     pub(crate) continuous: bool,
     /// How long a planned role change waits for its target.

@@ -9,7 +9,6 @@ use super::view::ClusterView;
 /// What became of a primary's test writes, which commit as a client's do. Its times are ages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct WriteRecord {
     /// The last write that completed; `None` if none has since the promotion or the agent's start.
     pub(crate) completed: Option<Span>,

@@ -17,10 +17,6 @@ mod trace;
 mod transport;
 mod worker;
 
-// The path of earlier releases.
-#[doc(hidden)]
-pub use crate::os::secrets;
-
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

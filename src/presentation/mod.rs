@@ -44,10 +44,6 @@ mod text;
 pub mod votes;
 pub(crate) mod write_path;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {headline as band, phases as rail, recovery_options as ways, recovery_reasons as ground};
-
 pub(crate) use text::SPARE;
 pub use text::{Gauge, Ink, Said, line_of, wrap_words};
 

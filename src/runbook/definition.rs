@@ -112,7 +112,6 @@ pub enum StepBody {
 
 /// A declared command's name, and the values of its parameters.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Call {
     pub(crate) command: String,
     pub(crate) with: std::collections::BTreeMap<String, Template>,

@@ -12,7 +12,6 @@ use crate::model::supervised::Tool;
 
 /// The default is a PostgreSQL cluster with one plane.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Layout {
     pub(crate) engine: DatabaseKind,
     pub(crate) nodes: BTreeMap<String, NodeLayout>,

@@ -26,10 +26,6 @@ pub mod scenario;
 pub mod whatif;
 mod world;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {chaos::sharing as sharing_day, chaos::unattended, scenario::requirements as needs};
-
 #[cfg(test)]
 mod dismissal_tests;
 #[cfg(test)]
@@ -52,6 +48,3 @@ pub use scenario::Scenario;
 pub use scenario::fault::{Fault, Membership, Whom};
 pub use scenario::manual_changes::{Replacement, Setting};
 pub use world::{Conditions, Fact, World};
-
-#[doc(hidden)]
-pub use self::WarmCluster as Stand;

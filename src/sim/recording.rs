@@ -22,7 +22,6 @@ const STEPS_MAX: usize = 60;
 
 /// What to simulate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Failure {
     /// Every host of a node, site or region loses power.
     Loss(Domain, String),
@@ -42,7 +41,6 @@ impl Failure {
 
 /// A finished simulation.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Recording {
     /// At least two: the start and the end.
     pub(crate) steps: Vec<Step>,

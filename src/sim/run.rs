@@ -14,9 +14,6 @@ use crate::model::view::{ClusterView, Explanation, Outcome as RunOutcome, Phase}
 use crate::model::words::Part;
 use crate::model::{Epoch, NodeId, Span, Timestamp};
 
-#[doc(hidden)]
-pub use self::WarmCluster as Stand;
-
 /// Long enough for every failure detector to collect its samples, so that the plane can detect
 /// missing heartbeats.
 const WARM_UP: Span = Span::millis(3_200);

@@ -175,7 +175,7 @@ fn the_same_seed_gives_the_same_bytes() {
 #[test]
 fn unattended_regression_seeds_violate_no_invariant() {
     for seed in [501, 860, 2_241, 5_514] {
-        let run = unattended::day(seed, false);
+        let run = chaos::unattended::day(seed, false);
         assert!(run.violations.is_empty(), "SEED={seed} ({}): {:?}", run.shape, run.violations);
     }
 }
@@ -253,7 +253,7 @@ fn random_multi_writer_runs_violate_no_invariant() {
         .map(|(a, b)| (a.parse::<u64>().unwrap(), b.parse::<u64>().unwrap()))
         .unwrap();
     let broken: Vec<String> = (from..to)
-        .map(|seed| sharing_day::day(seed, false))
+        .map(|seed| chaos::sharing::day(seed, false))
         .filter(|run| !run.violations.is_empty())
         .map(|run| {
             format!(
@@ -277,7 +277,7 @@ fn recovery_options_end_unattended_outages() {
         .unwrap();
     let mut walked = Walked::default();
     let mut broken = vec![];
-    for run in (from..to).map(|seed| unattended::day(seed, false)) {
+    for run in (from..to).map(|seed| chaos::unattended::day(seed, false)) {
         walked += run.walked;
         broken.extend(
             run.violations
@@ -295,7 +295,7 @@ fn recovery_options_end_unattended_outages() {
 #[test]
 fn multi_writer_regression_seeds_violate_no_invariant() {
     for seed in [206, 258, 480, 508, 1_152, 1_471, 1_601, 2_051, 2_454] {
-        let run = sharing_day::day(seed, false);
+        let run = chaos::sharing::day(seed, false);
         assert!(run.violations.is_empty(), "SEED={seed} ({}): {:?}", run.shape, run.violations);
     }
 }
@@ -455,7 +455,7 @@ fn named_scenarios_run_on_any_cluster_or_report_their_requirements() {
                 }
             };
             assert!(!scenario.needs.is_empty(), "{name}");
-            let lacks = needs::lacks(&cluster, &policy, &scenario.needs);
+            let lacks = scenario::requirements::lacks(&cluster, &policy, &scenario.needs);
             if !lacks.is_empty() {
                 println!("{name} on {what} needs {}", lacks.join("; "));
                 continue;
@@ -484,7 +484,7 @@ fn unmet_requirements_are_reported_with_their_numbers() {
     let lacks = |name: &str| {
         let text = scenario::named(name).unwrap();
         let scenario = scenario::parse(Path::new(name), text, &cluster).unwrap();
-        needs::lacks(&cluster, &policy, &scenario.needs)
+        scenario::requirements::lacks(&cluster, &policy, &scenario.needs)
     };
     assert_eq!(
         lacks("network_partition"),
@@ -516,7 +516,10 @@ fn a_scenario_runs_on_an_asynchronous_cluster_with_its_expectations_waived() {
     let policy = config::policy::parse(Path::new("policy.yaml"), policy, &cluster).unwrap();
     let text = scenario::named("primary_failure").unwrap();
     let scenario = scenario::parse(Path::new("primary_failure"), text, &cluster).unwrap();
-    assert_eq!(needs::lacks(&cluster, &policy, &scenario.needs), Vec::<String>::new());
+    assert_eq!(
+        scenario::requirements::lacks(&cluster, &policy, &scenario.needs),
+        Vec::<String>::new()
+    );
     assert!(scenario.expect.is_empty() && scenario.waived[0] == "moved", "{scenario:?}");
     let outcome = run(&cluster, &policy, &Conditions::default(), &scenario, 1);
     assert_eq!(outcome.violations, [], "the invariants still hold");

@@ -55,7 +55,7 @@ pub enum PeerMessage {
 /// The reply to a `PeerMessage`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "boxing a public variant would break its callers")]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub enum PeerReply {
     /// The lease renewal was granted.
     Ack(Ack),

@@ -37,10 +37,6 @@ mod trusted_file;
 mod verify;
 pub(crate) mod warming;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use node_changes as changing;
-
 pub use channel::{Client, Refused};
 pub use heartbeats::ReportEncoder;
 pub use leader::NotLeading;

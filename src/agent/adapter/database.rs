@@ -107,7 +107,7 @@ pub(in crate::agent) fn check_startable(config: &AgentConfig) -> Result<(), Star
     }
     std::fs::create_dir_all(&config.state_dir)
         .map_err(|e| other(&config.state_dir.display().to_string(), e))?;
-    let released = config.state_dir.join(super::postgres::release::RELEASED);
+    let released = config.state_dir.join(super::postgres::lifecycle::release::RELEASED);
     match std::fs::read_to_string(&released) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => return Err(other(&released.display().to_string(), error)),

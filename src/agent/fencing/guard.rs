@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 
 use super::deadline::Deadline;
 use super::demotion::{Demoter, Target};
-use crate::agent::adapter::postgres::release::RELEASED;
+use crate::agent::adapter::postgres::lifecycle::release::RELEASED;
 use crate::model::{Span, Timestamp};
 use crate::os;
 use crate::os::{Folders, processes};

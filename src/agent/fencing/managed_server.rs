@@ -18,9 +18,6 @@ use crate::os::listeners::Listener;
 use crate::os::processes::{boot_id, descends, works_in};
 use crate::os::{FolderId, Folders, Process, listeners};
 
-#[doc(hidden)]
-pub use self::ManagedServer as Ours;
-
 /// How many former data directories are remembered.
 const FORMER_MAX: usize = 16;
 

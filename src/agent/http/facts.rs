@@ -67,7 +67,6 @@ pub struct RouterFacts {
 
 /// A server that is not adopted yet. Load balancers need answers between Patroni's stop and the adoption.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct UnmanagedFacts {
     pub(crate) is_primary: bool,
     pub(crate) is_standby: bool,

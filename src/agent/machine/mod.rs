@@ -62,11 +62,6 @@ use crate::model::{
 };
 use crate::wire::message::PeerMessage;
 
-#[doc(hidden)]
-pub use self::LeaseState as Tenure;
-#[doc(hidden)]
-pub use self::Output as Turn;
-
 /// The desired state of the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {

@@ -38,9 +38,6 @@ mod warming;
 mod workload;
 
 pub use super::start_error::StartError;
-// The path of earlier releases.
-#[doc(hidden)]
-pub use super::beside as unmanaged;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -88,7 +85,7 @@ const ADAPTER_STOPPED: &str = "the database adapter stopped because of an intern
 
 /// A request from gRPC to the main loop.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "boxing a public variant would break its callers")]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub enum Request {
     /// A peer's message.
     Peer(PeerMessage, oneshot::Sender<PeerReply>),

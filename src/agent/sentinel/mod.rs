@@ -169,7 +169,7 @@ pub(super) fn start(
     shown: watch::Receiver<Shown>,
 ) -> Result<(), String> {
     let read =
-        |file: &std::path::PathBuf| crate::notify::secrets::read_local(&Secret::File(file.clone()));
+        |file: &std::path::PathBuf| crate::os::secrets::read_local(&Secret::File(file.clone()));
     let tls = config.tls.as_ref().map(Credentials::read).transpose().map_err(|e| e.to_string())?;
     let servers = agent
         .cluster

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use super::Given;
 use super::plan::{Access, Plan, systemctl};
-use crate::agent::adapter::postgres::release::RELEASED;
+use crate::agent::adapter::postgres::lifecycle::release::RELEASED;
 use crate::agent::adapter::unmanaged::{BEGUN, WAITS};
 use crate::agent::fencing::managed_server;
 use crate::cli::host::{self, AGENT, ETC};

@@ -7,8 +7,8 @@ use color_eyre::eyre::eyre;
 
 use super::plan::{self, Plan};
 use super::roles::hashed;
+use crate::agent::adapter::postgres::lifecycle::release::query_peer;
 use crate::agent::adapter::postgres::passfile;
-use crate::agent::adapter::postgres::release::query_peer;
 use crate::agent::adapter::postgres::session::Session;
 use crate::cli::{host, runtime};
 use crate::config::agent::PostgresConfig;

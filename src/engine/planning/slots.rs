@@ -16,7 +16,6 @@ use crate::model::words::{Part, PartName, joined};
 /// The logical slots of a plan's source, each with whether its consumer is sure to miss nothing. They are
 /// noted before the role change, because a slot that is created afterwards has a gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SlotsBefore(BTreeMap<String, bool>);
 
 impl<'a> Ranking<'a> {

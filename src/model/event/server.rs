@@ -8,7 +8,6 @@ use crate::model::{NodeId, WallTime};
 
 /// A reload, a restart or a crash of a server, or a change of its synchronous standbys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ServerEvent {
     /// When the agent noticed it, by the node's clock.
     pub(crate) noticed: WallTime,

@@ -29,7 +29,6 @@ const CAUSES_MAX: usize = 3;
 
 /// One problem of a cluster, or one piece of advice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// Its stable name, such as `archive_failing`.
     pub code: Cow<'static, str>,
@@ -282,7 +281,6 @@ impl Finding {
 
 /// What the findings of a view add up to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Assessment {
     /// The state that the engine decides by.
     pub(crate) engine_state: ClusterState,
@@ -313,7 +311,6 @@ pub struct Assessment {
 
 /// A policy's decision that a finding about one subject only shows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Silence {
     pub(crate) code: String,
     pub(crate) subject: String,

@@ -8,7 +8,6 @@ use crate::model::{ClusterId, Digest, Span};
 
 /// A request for a diversion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Divert {
     pub(crate) back: bool,
     /// Do not wait for the links, because the cluster that has the clients is lost.
@@ -17,7 +16,6 @@ pub struct Divert {
 
 /// Where a cluster's poolers lead. Each agent stores the newest that it has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Diversion {
     /// The time of its plan in milliseconds, or one more than the last; 0 if there never was one.
     pub(crate) version: u64,
@@ -33,7 +31,6 @@ pub struct Diversion {
 
 /// What the plane tells a cluster's engine about the other active-active clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Peers {
     /// With `divert_after_s`, the peer that would get the clients, or why none would.
     pub(crate) target: Option<Result<ClusterId, String>>,

@@ -27,7 +27,6 @@ pub use status::{LinkStatus, PeerFacts};
 
 /// A link, as one of its clusters declares it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Link {
     pub(crate) name: String,
     pub(crate) own: ClusterId,
@@ -146,7 +145,6 @@ pub(crate) fn key(name: &str, third: Option<&ClusterId>) -> String {
 
 /// A user's request to the agent of a primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LinkRequest {
     pub(crate) link: String,
     pub(crate) action: Action,
@@ -187,7 +185,6 @@ impl Action {
 
 /// The answer to a [`LinkRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LinkReply {
     pub(crate) end: Option<schema::End>,
     pub(crate) groups: Vec<Group>,

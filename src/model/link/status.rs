@@ -96,7 +96,6 @@ impl LinkState {
 
 /// One direction of a link. What is not known is `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LinkStatus {
     pub(crate) name: String,
     pub(crate) from: ClusterId,
@@ -146,7 +145,6 @@ pub struct LinkStatus {
 
 /// What the plane knows about a cluster with links, for the clusters at their other ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PeerFacts {
     /// Its backup repositories and receivers.
     pub(crate) copies: Vec<Flow>,

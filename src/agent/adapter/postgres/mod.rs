@@ -44,13 +44,6 @@ pub(crate) mod upgrade;
 pub(in crate::agent) mod vitals;
 pub(crate) mod workload;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    super::unmanaged, lifecycle::release, rebuild::diverged_wal as forks,
-    rebuild::unreadable_files as foreign, replication::slots, settings::overrides as own,
-};
-
 pub use files::{STANDBY_SIGNAL, begins, unarchived};
 pub(in crate::agent) use lifecycle::data_identity::is_in_production;
 pub use lifecycle::data_identity::{is_shut_down, system_identifier};
@@ -90,9 +83,6 @@ use monitor::progress::Progress;
 use parts::{
     Archiving, DataState, Downstream, HealthChecks, ServerProcess, SettingsState, UpstreamLink,
 };
-
-#[doc(hidden)]
-pub use self::ServerEnvironment as Surroundings;
 
 /// A server that ran this long before exiting is not in a crash loop.
 const CRASH_LOOP_WINDOW: Span = Span::secs(60);

@@ -77,7 +77,6 @@ impl Row {
 
 /// A type that a column can be read as.
 pub trait Column: Sized {
-    #[doc(hidden)]
     fn of<I: RowIndex + Display>(row: &tokio_postgres::Row, at: I) -> Result<Self, Error>;
 }
 

@@ -96,7 +96,7 @@ pub struct Setup {
 /// # Errors
 /// A message, if the password file cannot be used.
 pub fn login(config: &RedisConfig) -> Result<Login, String> {
-    let read = |file: &PathBuf| crate::notify::secrets::read_local(&Secret::File(file.clone()));
+    let read = |file: &PathBuf| crate::os::secrets::read_local(&Secret::File(file.clone()));
     let tls = config.tls.clone();
     Ok(Login {
         user: config.user.clone(),

@@ -8,7 +8,7 @@ use color_eyre::eyre::eyre;
 
 use super::{Arguments, delete_sudoers, disable};
 use crate::agent::adapter::postgres::archive::backlog;
-use crate::agent::adapter::postgres::release::query_peer;
+use crate::agent::adapter::postgres::lifecycle::release::query_peer;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::{STANDBY_SIGNAL, files};
 use crate::cli::adopt::hello;

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
@@ -11,6 +11,7 @@ use super::Outcome;
 use crate::config::{
     self,
     member::{MemberFlags, Version},
+    store::EtcdConfig,
 };
 use crate::store::etcd::member;
 
@@ -18,6 +19,7 @@ use crate::store::etcd::member;
 const ALONE: &str = "force-new-cluster";
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+const STOP_MAX: Duration = Duration::from_secs(3);
 /// The attempts to promote a learner after which the obstacle is logged.
 const QUIET_ATTEMPTS: u32 = 15;
 
@@ -69,7 +71,7 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
     }
     let mut version = check_program().map_err(|why| eyre!(why))?;
     let has_data = flags.data_dir.join("member/wal").try_exists()?;
-    let is_alone = std::fs::remove_file(flags.data_dir.join(ALONE)).is_ok();
+    let is_alone = flags.data_dir.join(ALONE).try_exists()?;
     if is_alone {
         flags.join(&[]);
     }
@@ -83,13 +85,51 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
         std::thread::sleep(RETRY_AFTER);
         version = check_program().map_err(|why| eyre!(why))?;
     }
-    start_promoter(plane)?;
     flags.admit_any_source_address(version);
     flags.use_renewed(file, |files| files.in_use(&config::whole(&state_dir)));
-    let mut command = std::process::Command::new("etcd");
-    command.args(flags.arguments()).current_dir(file.parent().unwrap_or(file));
-    if is_alone && has_data {
-        command.arg(format!("--{ALONE}"));
+    let command = || {
+        let mut command = std::process::Command::new("etcd");
+        command.args(flags.arguments()).current_dir(file.parent().unwrap_or(file));
+        command
+    };
+    if is_alone {
+        if has_data {
+            drop_other_members(command(), etcd, &flags.data_dir)?;
+        }
+        std::fs::remove_file(flags.data_dir.join(ALONE))?;
     }
-    Err(eyre!("cannot run etcd: {}", command.exec()))
+    start_promoter(plane)?;
+    Err(eyre!("cannot run etcd: {}", command().exec()))
+}
+
+/// Runs etcd until it is the only member, and has a snapshot.
+///
+/// After a crash, `--force-new-cluster` drops the newest entries from the log although the member has applied
+/// them. A member that later replayed that log would silently have other data. After a restart from a
+/// snapshot, etcd sends its database instead.
+fn drop_other_members(
+    mut command: std::process::Command,
+    etcd: &EtcdConfig,
+    data_dir: &Path,
+) -> Result<()> {
+    let mut child = command.args(["--force-new-cluster", "--snapshot-count=1"]).spawn()?;
+    let has_snapshot = || {
+        let files = std::fs::read_dir(data_dir.join("member/snap")).into_iter().flatten().flatten();
+        files.map(|file| file.path()).any(|path| path.extension() == Some("snap".as_ref()))
+    };
+    while !has_snapshot() || member::check_all_serve(etcd).is_err() {
+        if let Some(status) = child.try_wait()? {
+            return Err(eyre!("etcd --{ALONE} has ended ({status})"));
+        }
+        std::thread::sleep(RETRY_AFTER / 10);
+    }
+    // An open connection of the plane can delay a clean stop for ever.
+    crate::os::signal(child.id(), rustix::process::Signal::TERM);
+    let began = Instant::now();
+    while child.try_wait()?.is_none() && began.elapsed() < STOP_MAX {
+        std::thread::sleep(RETRY_AFTER / 10);
+    }
+    child.kill()?;
+    child.wait()?;
+    Ok(())
 }

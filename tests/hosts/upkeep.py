@@ -128,6 +128,8 @@ def _lose_two_hosts(site, writer):
     writer.longest_gap()
     db2.cut()
     until("the advice", lambda: "Lost quorum" in json.dumps(db1.status()))
+    # After a crash, etcd's log does not say that its last entries were committed.
+    db1.run("systemctl kill --signal KILL quorate-etcd")
     site.answers = [("type [^\n]*: ", "db2")]
     for step in ("1. Start a plane", "2. Remove the lost voters", "3. Accept writes again"):
         site.follow("respond/recovery.md", step)

@@ -16,13 +16,11 @@ pub const STANDBY_SIGNAL: &str = "standby.signal";
 /// The file that ALTER SYSTEM writes. It is read last, so it overrides every other file.
 pub(super) const AUTO: &str = "postgresql.auto.conf";
 
-/// A file that clusters created by an older version include at the end of `postgresql.conf`. The
-/// include line remains, so the file must too.
+/// A file in which the first release kept its settings. `postgresql.conf` may still include it, so it is
+/// emptied and not removed.
 const INCLUDED: &str = "quorate.conf";
-/// The contents of that file: comments only.
-const INCLUDED_TEXT: &str = "# written by quorate; nothing is set here any more. What the agent \
-    decides is on the server's\n# command line and in postgresql.auto.conf; put your own settings \
-    wherever you like.\n";
+/// How that release began the file. Any other file of that name is the owner's.
+const INCLUDED_START: &str = "# written by quorate; changes are overwritten.";
 
 /// Durably writes the role-dependent settings to `postgresql.auto.conf`, keeping its other lines.
 ///
@@ -84,8 +82,8 @@ fn rewrite_auto(data_dir: &Path, change: impl Fn(&str) -> String) -> std::io::Re
 /// If a file cannot be read or written.
 pub fn uncover_user_values(data_dir: &Path) -> std::io::Result<()> {
     let included = data_dir.join(INCLUDED);
-    if included.exists() && read_or_empty(&included)? != INCLUDED_TEXT {
-        write(&included, INCLUDED_TEXT)?;
+    if read_or_empty(&included)?.starts_with(INCLUDED_START) {
+        write(&included, "")?;
     }
     write_own(data_dir, &[("restore_command", None)])
 }
@@ -542,7 +540,6 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let auto = directory.path().join(AUTO);
         std::fs::write(&auto, "work_mem = '5MB'\nrestore_command = 'cp ''a'' %p'\n").unwrap();
-        std::fs::write(directory.path().join(INCLUDED), "fsync = on\n").unwrap();
         assert_eq!(auto_value(directory.path(), "restore_command").unwrap(), "cp 'a' %p");
         let moving = Moving { conninfo: "host=a".into(), ..Moving::default() };
         write_moving(directory.path(), &moving).unwrap();
@@ -552,8 +549,18 @@ mod tests {
         assert_eq!(auto_value(directory.path(), "restore_command"), None);
         assert_eq!(auto_value(directory.path(), "primary_conninfo").unwrap(), "host=a");
         assert_eq!(auto_value(directory.path(), "work_mem").unwrap(), "5MB");
-        let included = std::fs::read_to_string(directory.path().join(INCLUDED)).unwrap();
-        assert!(included.lines().all(|l| l.starts_with('#')), "{included}");
+    }
+
+    #[test]
+    fn only_the_first_releases_included_file_is_emptied() {
+        let directory = tempfile::tempdir().unwrap();
+        let included = directory.path().join(INCLUDED);
+        for (start, is_kept) in [(INCLUDED_START, false), ("# tuning", true)] {
+            let text = format!("{start}\nwork_mem = '8MB'\n");
+            std::fs::write(&included, &text).unwrap();
+            uncover_user_values(directory.path()).unwrap();
+            assert_eq!(std::fs::read_to_string(&included).unwrap() == text, is_kept);
+        }
     }
 
     #[test]

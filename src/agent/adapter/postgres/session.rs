@@ -77,6 +77,7 @@ impl Row {
 
 /// A type that a column can be read as.
 pub trait Column: Sized {
+    /// Reads the column `at`.
     fn of<I: RowIndex + Display>(row: &tokio_postgres::Row, at: I) -> Result<Self, Error>;
 }
 

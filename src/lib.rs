@@ -9,7 +9,7 @@ pub mod access;
 /// The daemon on each node: votes, probes its peers and manages the local database.
 pub mod agent;
 /// The hash-chained audit log.
-pub mod audit;
+mod audit;
 /// The command line; the only module that may use all others.
 pub mod cli;
 /// Reads and validates the configuration files.
@@ -17,7 +17,7 @@ pub mod config;
 /// The console: model, update, view.
 pub mod console;
 pub mod control;
-pub mod drill;
+mod drill;
 /// Decision logic for one cluster: failure detection, candidates, plans and their execution. No
 /// I/O.
 pub mod engine;
@@ -30,7 +30,7 @@ pub mod lab;
 pub mod lease;
 /// Data types shared by all modules.
 pub mod model;
-pub mod notify;
+mod notify;
 pub mod os;
 /// The control plane daemon: receives reports, runs the engine and sends commands.
 pub mod plane;
@@ -41,7 +41,7 @@ pub mod runbook;
 pub mod setup;
 /// A simulator that runs the production code on a virtual clock, for forecasts and tests.
 pub mod sim;
-/// Storage for records, in SQLite or in memory.
+/// Storage for records, in SQLite or in etcd.
 pub mod store;
 pub mod supervised;
 /// The network protocol: envelopes, TLS and feeds. No other module uses protobuf.

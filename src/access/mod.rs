@@ -10,7 +10,7 @@ pub(crate) mod operators;
 pub(crate) mod permissions;
 pub mod reload;
 pub(crate) mod revision;
-pub mod workflow;
+pub(crate) mod workflow;
 
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 
@@ -44,7 +44,7 @@ impl ApprovalKey {
     ///
     /// # Errors
     /// When the system has no randomness.
-    pub fn generate() -> Result<Self, String> {
+    pub(crate) fn generate() -> Result<Self, String> {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(|e| e.to_string())?;
         Ok(Self(SigningKey::from_bytes(&seed)))
@@ -58,11 +58,11 @@ impl ApprovalKey {
         Ok(Self(SigningKey::from_bytes(&bytes.ok_or("an approval key must have 64 hex digits")?)))
     }
     /// The secret, for the key file.
-    pub fn to_hex(&self) -> String {
+    pub(crate) fn to_hex(&self) -> String {
         hex::encode(self.0.to_bytes())
     }
     /// The public key, for the allowlist.
-    pub fn public_hex(&self) -> String {
+    pub(crate) fn public_hex(&self) -> String {
         hex::encode(self.0.verifying_key().to_bytes())
     }
 
@@ -70,7 +70,7 @@ impl ApprovalKey {
     ///
     /// # Errors
     /// If the identity has none, or its file is not a key.
-    pub fn of(identity: &crate::config::Identity) -> Result<Self, String> {
+    pub(crate) fn of(identity: &crate::config::Identity) -> Result<Self, String> {
         let path = identity.approval_key.as_ref().ok_or_else(|| {
             let name = &identity.name;
             format!("{name} has no approval.key: this identity can view and plan, but cannot approve or execute")
@@ -99,7 +99,7 @@ impl ApprovalKey {
     ///
     /// # Errors
     /// When the system has no randomness for the nonce.
-    pub fn decide(
+    pub(crate) fn decide(
         &self,
         verdict: Verdict,
         plan: Digest,
@@ -117,7 +117,7 @@ impl ApprovalKey {
     }
 
     /// Signs with a nonce that the caller knows to be new.
-    pub fn approve_with(
+    pub(crate) fn approve_with(
         &self,
         plan: Digest,
         by: &str,
@@ -150,7 +150,7 @@ fn signed_bytes(approval: &Approval) -> Vec<u8> {
 ///
 /// # Errors
 /// A message that explains the refusal.
-pub fn check_approval(
+pub(crate) fn check_approval(
     approval: &Approval,
     plan: &Digest,
     allowlist: &Allowlist,
@@ -165,7 +165,7 @@ pub fn check_approval(
 ///
 /// # Errors
 /// Which of those fails.
-pub fn check_signature(
+pub(crate) fn check_signature(
     approval: &Approval,
     plan: &Digest,
     allowlist: &Allowlist,
@@ -198,7 +198,7 @@ pub fn check_signature(
 
 /// Checks an unsigned, automatic role change that accepts unknown data loss against this node's own
 /// policy. `None` for any other command, which [`check_order`] decides.
-pub fn check_accepted_by_policy(
+pub(crate) fn check_accepted_by_policy(
     order: &Order,
     policy: &crate::model::topology::Policy,
     engine: crate::model::DatabaseKind,
@@ -224,7 +224,7 @@ pub fn check_accepted_by_policy(
 ///
 /// # Errors
 /// A message that explains the refusal.
-pub fn check_authority(
+fn check_authority(
     plan: &Plan,
     digest: &Digest,
     approvals: &[Approval],
@@ -254,7 +254,7 @@ pub fn check_authority(
 ///
 /// # Errors
 /// As [`check_authority`].
-pub fn check_order(
+pub(crate) fn check_order(
     order: &Order,
     policy: (Strategy, u64),
     allowlist: &Allowlist,
@@ -304,7 +304,7 @@ pub fn check_order(
 ///
 /// # Errors
 /// A message that explains the refusal.
-pub fn check_signed(
+fn check_signed(
     digest: &Digest,
     approvals: &[Approval],
     operators: usize,
@@ -318,7 +318,7 @@ pub fn check_signed(
 ///
 /// # Errors
 /// The first signature that is invalid or not permitted, or how many are missing.
-pub fn check_signers(
+pub(crate) fn check_signers(
     digest: &Digest,
     approvals: &[Approval],
     (operators, privilege): (usize, Privilege),
@@ -351,7 +351,7 @@ pub fn check_signers(
 ///
 /// # Errors
 /// A message that explains the refusal.
-pub fn check_claim(
+pub(crate) fn check_claim(
     plan: Option<&Digest>,
     approvals: &[Approval],
     strategy: Strategy,

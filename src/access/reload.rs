@@ -27,7 +27,7 @@ pub(super) const CLOCK_SKEW: Span = Span::secs(60);
 
 /// The parts of a configuration that planes and agents have in common.
 #[derive(Clone, Copy, Debug)]
-pub struct Files<'a> {
+pub(crate) struct Files<'a> {
     /// The declared topology.
     pub cluster: &'a Cluster,
     /// The failover policy.
@@ -39,12 +39,12 @@ pub struct Files<'a> {
 }
 
 /// The permission that a request needs. A dry run shows the diff, as the audit log later does.
-pub fn privilege(request: &ReloadRequest) -> Privilege {
+pub(crate) fn privilege(request: &ReloadRequest) -> Privilege {
     if request.dry_run { Privilege::ViewAudit } else { Privilege::ConfigurePolicy }
 }
 
 /// The refusal of files that have an error.
-pub fn invalid(why: impl std::fmt::Display) -> NotDone {
+pub(crate) fn invalid(why: impl std::fmt::Display) -> NotDone {
     NotDone::new("configuration", why.to_string())
 }
 
@@ -52,7 +52,7 @@ pub fn invalid(why: impl std::fmt::Display) -> NotDone {
 ///
 /// # Errors
 /// If the new files are valid one by one, but would break the running cluster.
-pub fn review(running: Files<'_>, new: Files<'_>) -> Result<Change, NotDone> {
+pub(crate) fn review(running: Files<'_>, new: Files<'_>) -> Result<Change, NotDone> {
     review_revisions(running, new, &[], Source::User)
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn review_revisions(
 ///
 /// # Errors
 /// If the files are not those that the author saw, or a reason or a sign-off is missing.
-pub fn authorize(
+pub(crate) fn authorize(
     change: &Change,
     (author, request): (&str, &ReloadRequest),
     running: &Allowlist,
@@ -228,7 +228,7 @@ pub(crate) fn check_unused<'a>(
 }
 
 /// Says how to get the sign-off.
-pub fn missing(needed: &SignOff, author: &str, given: usize) -> String {
+pub(crate) fn missing(needed: &SignOff, author: &str, given: usize) -> String {
     missing_for("`quorate reload`", needed, author, given)
 }
 

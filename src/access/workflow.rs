@@ -16,7 +16,7 @@ use crate::model::{Digest, WallTime};
 
 /// The approvals that count: validly signed by an allowed role, not with the key of an `excluded`
 /// user, and each key once.
-pub fn counting<'a>(
+pub(crate) fn counting<'a>(
     approvals: impl IntoIterator<Item = &'a Approval>,
     digest: &Digest,
     workflow: &Workflow,
@@ -37,7 +37,11 @@ pub fn counting<'a>(
 ///
 /// # Errors
 /// With the roles that may.
-pub fn check_approver(who: &str, workflow: &Workflow, allowlist: &Allowlist) -> Result<(), String> {
+pub(crate) fn check_approver(
+    who: &str,
+    workflow: &Workflow,
+    allowlist: &Allowlist,
+) -> Result<(), String> {
     if allowlist.has_role(who, &workflow.roles) {
         return Ok(());
     }
@@ -53,7 +57,7 @@ pub fn check_approver(who: &str, workflow: &Workflow, allowlist: &Allowlist) -> 
 ///
 /// # Errors
 /// What is missing.
-pub fn check_plan(
+pub(crate) fn check_plan(
     plan: &Plan,
     digest: &Digest,
     signatures: &[Approval],
@@ -75,7 +79,7 @@ pub fn check_plan(
 ///
 /// # Errors
 /// If a switchover or failback accepts unknown data loss and that would select its workflow.
-pub fn check_accepted_loss(
+pub(crate) fn check_accepted_loss(
     kind: PlanKind,
     accepts_unknown_loss: bool,
     allowlist: &Allowlist,
@@ -95,7 +99,7 @@ pub fn check_accepted_loss(
 ///
 /// # Errors
 /// What an ordinary plan would be missing.
-pub fn check_digest(
+pub(crate) fn check_digest(
     digest: &Digest,
     signatures: &[Approval],
     allowlist: &Allowlist,

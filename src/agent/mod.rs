@@ -14,8 +14,8 @@
 pub mod adapter;
 pub(crate) mod encryption;
 pub mod fencing;
-pub mod http;
-pub mod machine;
+pub(crate) mod http;
+pub(crate) mod machine;
 pub mod routing;
 pub mod runtime;
 mod sentinel;

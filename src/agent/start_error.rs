@@ -4,7 +4,7 @@ use super::adapter;
 
 /// Why an agent does not start, or has to exit.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     /// The voter's store cannot be used.
     #[error(transparent)]
     Store(#[from] crate::store::StoreError),

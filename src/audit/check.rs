@@ -17,18 +17,18 @@ use crate::model::seal::{ExportFormat, Head, Seal, Statement};
 #[derive(Clone, Debug, Default)]
 pub struct Checked {
     /// How many records it has.
-    pub count: u64,
+    pub(crate) count: u64,
     /// The number of its first record; 0 if it has none.
-    pub first: u64,
+    pub(crate) first: u64,
     /// Its last record; `None` if it has none.
-    pub last: Option<Head>,
+    pub(crate) last: Option<Head>,
     /// Its seal, which describes exactly these records; `None` if it is unsealed.
-    pub seal: Option<(Seal, Statement)>,
+    pub(crate) seal: Option<(Seal, Statement)>,
 }
 
 /// Why an export does not verify.
 #[derive(Debug, thiserror::Error)]
-pub enum CheckError {
+pub(crate) enum CheckError {
     /// A line is not a record, or a record is not the one that belongs there.
     #[error(transparent)]
     Record(#[from] ExportError),
@@ -49,7 +49,7 @@ pub enum CheckError {
 ///
 /// # Errors
 /// The first line or record that is wrong.
-pub fn check(reader: impl BufRead) -> Result<Checked, CheckError> {
+pub(crate) fn check(reader: impl BufRead) -> Result<Checked, CheckError> {
     let mut lines = Lines::new(reader);
     let mut checked = Checked::default();
     let mut checksum = Checksum::default();

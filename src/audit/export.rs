@@ -14,11 +14,11 @@ use super::Broken;
 use crate::model::record::ChainedRecord;
 
 /// The longest line, which is also the largest message that a plane can send.
-pub const LINE_BYTES_MAX: u64 = 16 << 20;
+const LINE_BYTES_MAX: u64 = 16 << 20;
 
 /// Why a line of an export is not accepted.
 #[derive(Debug, thiserror::Error)]
-pub enum ExportError {
+pub(crate) enum ExportError {
     /// It is not a record.
     #[error("{line}: not an audit record: {why}")]
     Unreadable {
@@ -65,14 +65,6 @@ impl<R: BufRead> Lines<R> {
             return Err(ExportError::Unreadable { line: self.line, why });
         }
     }
-}
-
-/// The records of a plain export, in order. A byte order mark, CRLF and blank lines are ignored.
-pub fn records(reader: impl BufRead) -> impl Iterator<Item = Result<ChainedRecord, ExportError>> {
-    let mut lines = Lines::new(reader);
-    std::iter::from_fn(move || {
-        Some(lines.next().transpose()?.and_then(|(line, json)| record(line, json)))
-    })
 }
 
 pub(super) fn record(line: u64, json: &str) -> Result<ChainedRecord, ExportError> {
@@ -136,7 +128,9 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<ChainedRecord>, String> {
-        records(text.as_bytes()).collect::<Result<_, _>>().map_err(|e| e.to_string())
+        let mut lines = Lines::new(text.as_bytes());
+        let next = || Some(lines.next().transpose()?.and_then(|(line, json)| record(line, json)));
+        std::iter::from_fn(next).collect::<Result<_, _>>().map_err(|e| e.to_string())
     }
 
     fn lines() -> Vec<String> {

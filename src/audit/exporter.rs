@@ -19,7 +19,7 @@ use crate::model::seal::{ExportFormat, Exported, Filter, Head, Seal, Statement};
 use crate::model::{ClusterId, NodeId, WallTime};
 
 /// The version of the export format. Version 1 is a plain list of records, without a seal.
-pub const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 2;
 
 /// The running checksum.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +52,7 @@ pub(super) fn around_seal(format: ExportFormat) -> (&'static str, &'static str) 
 
 /// What the plane knows of its log without reading the store, which may have been edited.
 #[derive(Clone, Debug)]
-pub struct Known {
+pub(crate) struct Known {
     /// The last record that the plane wrote.
     pub head: Head,
     /// The newest head that each agent has stored.
@@ -62,7 +62,7 @@ pub struct Known {
 /// An export in progress. Feed it every record from the first to the known head, including those
 /// that its filter leaves out.
 #[derive(Debug)]
-pub struct Exporter {
+pub(crate) struct Exporter {
     format: ExportFormat,
     filter: Filter,
     known: Known,
@@ -77,7 +77,12 @@ pub struct Exporter {
 
 impl Exporter {
     /// Begins an export, and appends its header, if it has one, to `lines`.
-    pub fn begin(format: ExportFormat, filter: Filter, known: Known, lines: &mut String) -> Self {
+    pub(crate) fn begin(
+        format: ExportFormat,
+        filter: Filter,
+        known: Known,
+        lines: &mut String,
+    ) -> Self {
         if format == ExportFormat::Csv {
             lines.extend([CSV_HEADER, "\n"]);
         }
@@ -96,7 +101,7 @@ impl Exporter {
     }
 
     /// Takes record `number` as the store holds it, and appends its line if the filter selects it.
-    pub fn push(&mut self, number: u64, json: &str, lines: &mut String) {
+    pub(crate) fn push(&mut self, number: u64, json: &str, lines: &mut String) {
         if self.format == ExportFormat::Stored {
             lines.extend([json, "\n"]);
         }
@@ -142,12 +147,12 @@ impl Exporter {
     }
 
     /// How many records have been exported.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// Call this when the store has no more records.
-    pub fn end_of_log(&mut self) {
+    pub(crate) fn end_of_log(&mut self) {
         let (last, _) = self.verifier.so_far();
         if last < self.known.head.number {
             self.broken.get_or_insert_with(|| Broken::missing(last + 1));
@@ -155,7 +160,7 @@ impl Exporter {
     }
 
     /// The first break in the records so far.
-    pub fn broken(&self) -> Option<&Broken> {
+    pub(crate) fn broken(&self) -> Option<&Broken> {
         self.broken.as_ref()
     }
 
@@ -164,7 +169,7 @@ impl Exporter {
     ///
     /// # Errors
     /// Those of `sign`.
-    pub fn finish<E>(
+    pub(crate) fn finish<E>(
         self,
         (cluster, at, requested_by): (ClusterId, WallTime, String),
         broken: Option<String>,

@@ -18,7 +18,7 @@ pub(super) const CSV_HEADER: &str = "audit_id,timestamp,operation,cluster_id,ini
     text,hash,checksum";
 
 /// The id of a record in exports, such as `audit-orders-20260312-031246-1204`.
-pub fn audit_id(cluster: &str, wall: WallTime, number: u64) -> String {
+pub(crate) fn audit_id(cluster: &str, wall: WallTime, number: u64) -> String {
     id_at(cluster, &wall.rfc3339(), number)
 }
 
@@ -30,7 +30,7 @@ fn id_at(cluster: &str, timestamp: &str, number: u64) -> String {
 }
 
 /// The record number in an [`audit_id`].
-pub fn number_in(id: &str) -> Option<u64> {
+pub(crate) fn number_in(id: &str) -> Option<u64> {
     id.strip_prefix("audit-")?.rsplit_once('-')?.1.parse().ok()
 }
 

@@ -11,22 +11,22 @@
 //! (`model::seal`). `exporter` writes a sealed export with the derived `fields`, and `check` reads
 //! one back. `stored` reads records quickly, and `role_changes` joins those about one plan.
 
-pub mod check;
-pub mod export;
-pub mod exporter;
-pub mod fields;
-pub mod role_changes;
-pub mod stored;
+pub(crate) mod check;
+pub(crate) mod export;
+pub(crate) mod exporter;
+pub(crate) mod fields;
+pub(crate) mod role_changes;
+pub(crate) mod stored;
 
 use sha2::{Digest as _, Sha256};
 
 use crate::model::record::{ChainedRecord, Record};
 
 /// The previous hash of the first record.
-pub const GENESIS: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+pub(crate) const GENESIS: &str = "0000000000000000000000000000000000000000000000000000000000000000";
 
 /// Chains `record` as record `number`, after the record whose hash is `previous`.
-pub fn seal(number: u64, previous: &str, record: Record) -> ChainedRecord {
+pub(crate) fn seal(number: u64, previous: &str, record: Record) -> ChainedRecord {
     let hash = hash_of(number, previous, &canonical(&record));
     ChainedRecord { number, previous: previous.to_owned(), hash, record }
 }
@@ -48,26 +48,26 @@ fn hash_of(number: u64, previous: &str, record: &str) -> String {
 #[error("the chain breaks at record {number}: {how}")]
 pub struct Broken {
     /// The number of the first record that fails verification.
-    pub number: u64,
+    pub(crate) number: u64,
     /// What is wrong with that record.
-    pub how: String,
+    pub(crate) how: String,
 }
 
 impl Broken {
     /// The store lacks a record that the plane wrote.
-    pub fn missing(number: u64) -> Self {
+    pub(crate) fn missing(number: u64) -> Self {
         Self { number, how: "it was removed from the store".into() }
     }
 
     /// The store's record has a valid hash, but not the one that the plane wrote.
-    pub fn rewritten(number: u64) -> Self {
+    pub(crate) fn rewritten(number: u64) -> Self {
         Self { number, how: "it, or a record before it, was rewritten in the store".into() }
     }
 }
 
 /// A running verification: feed it every record in order, from the first.
 #[derive(Clone, Debug)]
-pub struct Verifier {
+pub(crate) struct Verifier {
     next: u64,
     previous: String,
 }
@@ -81,7 +81,7 @@ impl Default for Verifier {
 impl Verifier {
     /// Starts in the middle of a chain, at record `number`, whose predecessor has the hash
     /// `previous`.
-    pub fn behind(number: u64, previous: &str) -> Self {
+    pub(crate) fn behind(number: u64, previous: &str) -> Self {
         Self { next: number, previous: previous.to_owned() }
     }
 
@@ -89,7 +89,7 @@ impl Verifier {
     ///
     /// # Errors
     /// [`Broken`] if its number, its previous hash or its own hash is wrong.
-    pub fn check(&mut self, record: &ChainedRecord) -> Result<(), Broken> {
+    pub(crate) fn check(&mut self, record: &ChainedRecord) -> Result<(), Broken> {
         self.advance(record.number, &record.previous, &record.hash, &canonical(&record.record))
     }
 
@@ -97,7 +97,7 @@ impl Verifier {
     ///
     /// # Errors
     /// [`Broken`] if its number, its previous hash or its own hash is wrong.
-    pub fn check_stored(&mut self, stored: &stored::Stored<'_>) -> Result<(), Broken> {
+    pub(crate) fn check_stored(&mut self, stored: &stored::Stored<'_>) -> Result<(), Broken> {
         self.advance(stored.number, stored.previous, stored.hash, stored.record.get())
     }
 
@@ -124,7 +124,7 @@ impl Verifier {
     }
 
     /// The number and hash of the last verified record.
-    pub fn so_far(&self) -> (u64, &str) {
+    pub(crate) fn so_far(&self) -> (u64, &str) {
         (self.next - 1, &self.previous)
     }
 }

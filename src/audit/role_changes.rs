@@ -56,11 +56,11 @@ struct Member {
 
 /// The most recent plans of a log that is read in order.
 #[derive(Debug, Default)]
-pub struct RoleChanges(VecDeque<RoleChange>);
+pub(crate) struct RoleChanges(VecDeque<RoleChange>);
 
 impl RoleChanges {
     /// Takes the next record. If it concerns a plan, returns what is known of that plan so far.
-    pub fn observe(&mut self, number: u64, record: &Contents<'_>) -> Option<&RoleChange> {
+    pub(crate) fn observe(&mut self, number: u64, record: &Contents<'_>) -> Option<&RoleChange> {
         if !matches!(record.kind(), RecordKind::Plan | RecordKind::Approval | RecordKind::Outcome) {
             return None;
         }

@@ -16,20 +16,19 @@ use crate::model::seal::Filter;
 #[derive(Debug, Deserialize)]
 pub struct Stored<'a> {
     /// Its number in the chain.
-    pub number: u64,
+    pub(crate) number: u64,
     /// The hash of the record before it.
-    pub previous: &'a str,
+    pub(crate) previous: &'a str,
     /// Its own hash.
-    pub hash: &'a str,
+    pub(crate) hash: &'a str,
     /// The text that the hash covers.
     #[serde(borrow)]
-    pub record: &'a RawValue,
+    pub(crate) record: &'a RawValue,
 }
 
 /// The fields of a [`Stored`] record, as in [`Record`](crate::model::record::Record).
 #[derive(Debug, Deserialize)]
-#[expect(missing_docs, reason = "documented in `Record`")]
-pub struct Contents<'a> {
+pub(crate) struct Contents<'a> {
     #[serde(borrow)]
     pub cluster: Cow<'a, str>,
     pub wall: WallTime,
@@ -49,7 +48,7 @@ impl<'a> Stored<'a> {
     ///
     /// # Errors
     /// If it is not one.
-    pub fn parse(json: &'a str) -> serde_json::Result<(Self, Contents<'a>)> {
+    pub(crate) fn parse(json: &'a str) -> serde_json::Result<(Self, Contents<'a>)> {
         let stored: Self = serde_json::from_str(json)?;
         let contents = serde_json::from_str(stored.record.get())?;
         Ok((stored, contents))
@@ -62,7 +61,7 @@ impl Contents<'_> {
     }
 
     /// The evidence as a `T`; `None` if it has another shape.
-    pub fn evidence<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
+    pub(crate) fn evidence<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_str(self.data.get()).ok()
     }
 
@@ -84,7 +83,7 @@ impl Contents<'_> {
 
     /// The `operation` and `initiated_by` of an export. For the outcome of a `plan` they are its
     /// kind and its requester.
-    pub fn operation<'p>(&'p self, plan: Option<&'p RoleChange>) -> (&'p str, &'p str) {
+    pub(crate) fn operation<'p>(&'p self, plan: Option<&'p RoleChange>) -> (&'p str, &'p str) {
         match plan.filter(|_| self.kind() == RecordKind::Outcome) {
             Some(plan) => (plan.kind.word(), &plan.requested_by),
             None => (&self.kind, &self.actor),
@@ -93,7 +92,7 @@ impl Contents<'_> {
 
     /// Whether `filter` selects this record, which has this `number` and concerns this `plan`. Kind
     /// and actor may be given as they are stored or as they are exported.
-    pub fn passes(&self, number: u64, plan: Option<&RoleChange>, filter: &Filter) -> bool {
+    pub(crate) fn passes(&self, number: u64, plan: Option<&RoleChange>, filter: &Filter) -> bool {
         let in_range = filter.records.is_none_or(|(first, last)| (first..=last).contains(&number));
         let (operation, initiated_by) = self.operation(plan);
         (in_range || filter.also.contains(&number))

@@ -446,13 +446,13 @@ fn an_outage_ends_with_the_first_pooler_that_works_although_another_has_no_resul
     evidence.node(3).routes.get_mut("pool").unwrap().result = Some(Err("refused".into()));
     for _ in 0..30 {
         plane.step(&evidence);
-        _ = plane.controller.observe(plane.now, plane.wall(), &[]);
+        _ = plane.controller.assess_and_observe(plane.now, plane.wall(), &[]);
     }
     let mut view = plane.step(&Evidence::good(false));
     let state = crate::model::route::RouteState::Updating;
     view.routes.push(crate::model::route::RouteStatus { state, ..view.routes[0].clone() });
     view.assessment.as_mut().unwrap().writes = Writes::Unknown;
-    _ = plane.controller.observe_in(&view, plane.now, plane.wall(), &[]);
+    _ = plane.controller.observe(&view, plane.now, plane.wall(), &[]);
     assert_eq!(
         plane.controller.open_incident().unwrap().application_outages[0].until,
         Some(plane.wall())
@@ -479,7 +479,7 @@ fn a_frozen_pooler_is_unknown_at_once_and_its_outage_begins_with_its_last_write(
     (route.result, route.last_success) = (Some(Err("no result".into())), last_success);
     for _ in 0..10 {
         plane.step(&evidence);
-        _ = plane.controller.observe(plane.now, plane.wall(), &[]);
+        _ = plane.controller.assess_and_observe(plane.now, plane.wall(), &[]);
     }
     let outage = plane.controller.open_incident().unwrap().application_outage(plane.wall());
     assert_eq!(outage.as_millis().div_ceil(500), 30);

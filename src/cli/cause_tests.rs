@@ -195,7 +195,7 @@ fn an_incident_takes_the_title_of_the_outage_that_follows_a_lesser_problem() {
     let mut pass = |evidence: &Evidence, seconds| {
         for _ in 0..2 * seconds {
             plane.step(evidence);
-            _ = plane.controller.observe(plane.now, plane.wall(), &[]);
+            _ = plane.controller.assess_and_observe(plane.now, plane.wall(), &[]);
         }
         plane.controller.open_incident().map(|open| open.title.clone())
     };

@@ -82,7 +82,7 @@ fn an_unknown_refusal_is_quoted_and_its_outage_begins_with_the_last_write() {
     for half_seconds in 4..24 {
         record(&mut evidence).completed = Some(Span::millis(500 * half_seconds));
         plane.step(&evidence);
-        _ = plane.controller.observe(plane.now, plane.wall(), &[]);
+        _ = plane.controller.assess_and_observe(plane.now, plane.wall(), &[]);
     }
     let view = plane.controller.view();
     assert_eq!(view.findings[0].summary, "n1 refuses writes: out of widgets");
@@ -307,7 +307,7 @@ fn a_partial_outage_opens_an_incident_after_30_s_and_is_counted_apart() {
     let mut pass = |evidence: &Evidence, seconds| {
         for _ in 0..2 * seconds {
             let view = plane.step(evidence);
-            _ = plane.controller.observe_in(&view, plane.now, plane.wall(), &[]);
+            _ = plane.controller.observe(&view, plane.now, plane.wall(), &[]);
         }
         (plane.controller.open_incident().cloned(), plane.wall())
     };

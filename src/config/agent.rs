@@ -10,7 +10,7 @@ use super::planes::Planes;
 use super::problem::Spanned;
 use super::redis::{RedisConfig, RedisEntry, SentinelConfig};
 use super::revisions::{self, Allowed, Archive};
-pub use super::sources::Sources;
+pub(crate) use super::sources::Sources;
 use super::{Allowlist, Problem, TlsFiles, real, relative_to};
 use crate::model::revision::Revision;
 use crate::model::topology::{Cluster, Node, Policy, Role};
@@ -25,7 +25,7 @@ const FROZEN_VOLUME: Span = Span::secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum ResourceKind {
+pub(crate) enum ResourceKind {
     /// A PostgreSQL instance.
     Postgres,
     /// A Redis or Valkey server.
@@ -43,7 +43,7 @@ pub enum ResourceKind {
 
 impl ResourceKind {
     /// Whether the agent runs a real PostgreSQL.
-    pub fn has_postgres(self) -> bool {
+    pub(crate) fn has_postgres(self) -> bool {
         matches!(self, Self::Postgres | Self::PostgresRedis)
     }
 
@@ -194,7 +194,7 @@ struct PostgresEntry {
 #[derive(Clone, Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct Route {
+pub(crate) struct Route {
     /// The `host:port` of the peer's agent. Required.
     pub agent: String,
     /// The `host:port` of the peer's PostgreSQL server. Default: as in `cluster.yaml`.
@@ -209,38 +209,38 @@ pub struct Route {
 #[derive(Clone, Debug)]
 pub struct PostgresConfig {
     /// The directory of `postgres`, `pg_rewind` and the other programs; `None` to search for it.
-    pub bin_dir: Option<PathBuf>,
+    pub(crate) bin_dir: Option<PathBuf>,
     /// The data directory.
-    pub data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     /// The path of `postgresql.conf`, if it is outside the data directory (Debian's layout).
-    pub config_file: Option<PathBuf>,
+    pub(crate) config_file: Option<PathBuf>,
     /// The file for the server's standard error; `None` puts it beside the data directory.
-    pub log_file: Option<PathBuf>,
+    pub(crate) log_file: Option<PathBuf>,
     /// The directory of its Unix socket.
-    pub socket_dir: PathBuf,
+    pub(crate) socket_dir: PathBuf,
     /// Its TCP port.
-    pub port: u16,
+    pub(crate) port: u16,
     /// The superuser that the agent connects as, through the Unix socket.
-    pub user: String,
+    pub(crate) user: String,
     /// The superuser for connections to other servers; `None` for `user`.
-    pub replication_user: Option<String>,
+    pub(crate) replication_user: Option<String>,
     /// The database it connects to.
-    pub database: String,
+    pub(crate) database: String,
     /// A libpq password file for replication connections.
-    pub replication_passfile: Option<PathBuf>,
+    pub(crate) replication_passfile: Option<PathBuf>,
     /// Additional libpq parameters for every connection to a peer's database, such as
     /// `sslmode=verify-full sslrootcert=/etc/ssl/ca.pem`.
-    pub replication_options: Option<String>,
+    pub(crate) replication_options: Option<String>,
     /// The agent's directory for the encryption of those connections; `None` leaves them to libpq's defaults.
-    pub tls_dir: Option<PathBuf>,
+    pub(crate) tls_dir: Option<PathBuf>,
     /// Whether the agent maintains its block in `pg_hba.conf`.
-    pub manage_pg_hba: bool,
+    pub(crate) manage_pg_hba: bool,
     /// Arguments for `initdb` when a new database is created.
-    pub initdb_args: Vec<String>,
+    pub(crate) initdb_args: Vec<String>,
     /// Disk space for saved diverged WAL before the oldest is removed, in MiB.
-    pub forks_max_mb: u64,
+    pub(crate) forks_max_mb: u64,
     /// The maximum transfer rate of a clone, in MiB per second; `None` for no limit.
-    pub clone_max_mb_s: Option<u32>,
+    pub(crate) clone_max_mb_s: Option<u32>,
 }
 
 /// One agent's configuration.
@@ -251,35 +251,35 @@ pub struct AgentConfig {
     /// Its cluster.
     pub cluster: Cluster,
     /// Its policy.
-    pub policy: Policy,
+    pub(crate) policy: Policy,
     /// Who may connect, and approve.
     pub allowlist: Allowlist,
     /// The directory for durable state.
-    pub state_dir: PathBuf,
+    pub(crate) state_dir: PathBuf,
     /// `host:port` to listen on.
-    pub listen: String,
+    pub(crate) listen: String,
     /// `host:port` of the HTTP endpoint for load balancers; `None` if it is disabled.
-    pub http: Option<String>,
+    pub(crate) http: Option<String>,
     /// `host:port` of the plane; several are separated by commas.
-    pub plane: Option<String>,
+    pub(crate) plane: Option<String>,
     /// Its certificate.
-    pub tls: TlsFiles,
+    pub(crate) tls: TlsFiles,
     /// The kind of database that it manages.
-    pub resource: ResourceKind,
+    pub(crate) resource: ResourceKind,
     /// For PostgreSQL and the simulated database.
     pub postgres: Option<PostgresConfig>,
     /// `None` if the node runs no Redis.
-    pub redis: Option<RedisConfig>,
+    pub(crate) redis: Option<RedisConfig>,
     /// `None` if the agent does not answer Sentinel clients.
-    pub sentinel: Option<SentinelConfig>,
+    pub(crate) sentinel: Option<SentinelConfig>,
     /// The passwords that come from a variable or a command.
-    pub passwords: Vec<super::passwords::Password>,
+    pub(crate) passwords: Vec<super::passwords::Password>,
     /// The addresses of each peer.
-    pub routes: BTreeMap<NodeId, Route>,
+    pub(crate) routes: BTreeMap<NodeId, Route>,
     /// The interval between reports; `None` derives it from the lease.
-    pub heartbeat: Option<Span>,
+    pub(crate) heartbeat: Option<Span>,
     /// The files that all this was read from.
-    pub sources: Sources,
+    pub(crate) sources: Sources,
 }
 
 /// The directory in `state_dir` for the encryption of replication.
@@ -330,7 +330,7 @@ impl PostgresConfig {
 
     /// Whether `directory` is the socket directory, after resolving links such as `/var/run` to
     /// `/run`.
-    pub fn is_socket_dir(&self, directory: &str) -> bool {
+    pub(crate) fn is_socket_dir(&self, directory: &str) -> bool {
         let whole = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         whole(Path::new(directory)) == whole(&self.socket_dir)
     }
@@ -405,7 +405,7 @@ impl File {
 
 impl AgentConfig {
     /// The directory of the node's database, PostgreSQL's if it has two; `None` on a witness.
-    pub fn data_dir(&self) -> Option<&Path> {
+    pub(crate) fn data_dir(&self) -> Option<&Path> {
         let redis = self.redis.as_ref().map(|redis| redis.data_dir.as_path());
         self.postgres.as_ref().map(|postgres| postgres.data_dir.as_path()).or(redis)
     }

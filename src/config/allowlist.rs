@@ -17,7 +17,7 @@ use crate::model::text::counted;
 /// The built-in roles. [`Allowlist::may`] also covers those of `rbac.yaml`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Permission {
+pub(crate) enum Permission {
     /// An agent.
     Node,
     /// The control plane.
@@ -151,7 +151,7 @@ impl Allowlist {
     ///
     /// # Errors
     /// A [`Problem`] with file, line and column.
-    pub fn read(path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
         Self::read_with_rbac(path, None)
     }
 
@@ -160,7 +160,7 @@ impl Allowlist {
     ///
     /// # Errors
     /// As [`Allowlist::read`].
-    pub fn read_with_rbac(path: &Path, rbac: Option<&Path>) -> Result<Self, Problem> {
+    pub(crate) fn read_with_rbac(path: &Path, rbac: Option<&Path>) -> Result<Self, Problem> {
         let rbac = rbac.map(Rbac::read).transpose()?.unwrap_or_default();
         Self::check(path, super::read(path)?, rbac, None)
     }
@@ -169,7 +169,7 @@ impl Allowlist {
     ///
     /// # Errors
     /// As [`Allowlist::read`].
-    pub fn read_for(
+    pub(crate) fn read_for(
         path: &Path,
         rbac: Option<&Path>,
         cluster: &ClusterId,
@@ -193,7 +193,7 @@ impl Allowlist {
     ///
     /// # Errors
     /// As [`Allowlist::read`].
-    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
         Self::parse_with_rbac(path, text, Rbac::default())
     }
 
@@ -201,7 +201,7 @@ impl Allowlist {
     ///
     /// # Errors
     /// As [`Allowlist::read`].
-    pub fn parse_with_rbac(path: &Path, text: &str, rbac: Rbac) -> Result<Self, Problem> {
+    pub(crate) fn parse_with_rbac(path: &Path, text: &str, rbac: Rbac) -> Result<Self, Problem> {
         Self::check(path, super::parse(path, text)?, rbac, None)
     }
 
@@ -371,27 +371,27 @@ impl Allowlist {
 
     /// Identifies the workflows and the keys that can satisfy them; empty if there are none. The
     /// control plane compares it with each agent's.
-    pub fn workflow_digest(&self) -> &str {
+    pub(crate) fn workflow_digest(&self) -> &str {
         &self.workflow_digest
     }
 
     /// The requirements for TLS connections.
-    pub fn pins(&self) -> &Pins {
+    pub(crate) fn pins(&self) -> &Pins {
         &self.pins
     }
 
     /// The identity that a bearer token belongs to, given the token's [`token::hash`].
-    pub fn holder_of_hash(&self, hash: &str) -> Option<&str> {
+    pub(crate) fn holder_of_hash(&self, hash: &str) -> Option<&str> {
         self.tokens.get(hash).map(String::as_str)
     }
 
     /// The roles and workflows.
-    pub fn rbac(&self) -> &Rbac {
+    pub(crate) fn rbac(&self) -> &Rbac {
         &self.rbac
     }
 
     /// Whether `name` has one of these built-in roles (an admin has all that users have).
-    pub fn allows(&self, name: &str, permissions: &[Permission]) -> bool {
+    pub(crate) fn allows(&self, name: &str, permissions: &[Permission]) -> bool {
         let has = |role: &&str| self.identities.get(name).is_some_and(|m| m.roles.contains(*role));
         permissions.iter().any(|permission| {
             let roles: &[&str] = match permission {
@@ -408,7 +408,7 @@ impl Allowlist {
     }
 
     /// Whether one of the user's roles has this permission.
-    pub fn may(&self, name: &str, privilege: Privilege) -> bool {
+    pub(crate) fn may(&self, name: &str, privilege: Privilege) -> bool {
         self.identities.get(name).is_some_and(|member| member.privileges.contains(&privilege))
     }
 
@@ -420,13 +420,13 @@ impl Allowlist {
 
     /// Whether the user may execute a plan that has its approvals. The built-in `operator` may,
     /// although it may not execute a plan alone.
-    pub fn may_execute_approved(&self, name: &str) -> bool {
+    pub(crate) fn may_execute_approved(&self, name: &str) -> bool {
         self.may(name, Privilege::TriggerManualFailover)
             || self.allows(name, &[Permission::Operator])
     }
 
     /// Whether there is any plan that the user may execute.
-    pub fn may_sign(&self, name: &str) -> bool {
+    pub(crate) fn may_sign(&self, name: &str) -> bool {
         self.may(name, Privilege::TriggerManualFailover)
             || self.rbac.workflows().next().is_some() && self.may_execute_approved(name)
             || self.has_role(name, &self.rbac.break_glass)
@@ -438,17 +438,17 @@ impl Allowlist {
     }
 
     /// Whether `name` has any role at all.
-    pub fn is_member(&self, name: &str) -> bool {
+    pub(crate) fn is_member(&self, name: &str) -> bool {
         self.identities.get(name).is_some_and(|member| !member.roles.is_empty())
     }
 
     /// Whether `name` has one of these roles.
-    pub fn has_role(&self, name: &str, roles: &BTreeSet<String>) -> bool {
+    pub(crate) fn has_role(&self, name: &str, roles: &BTreeSet<String>) -> bool {
         self.identities.get(name).is_some_and(|member| !member.roles.is_disjoint(roles))
     }
 
     /// The roles of `name`.
-    pub fn roles(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn roles(&self, name: &str) -> impl Iterator<Item = &str> {
         self.identities.get(name).into_iter().flat_map(|member| &member.roles).map(String::as_str)
     }
 
@@ -469,22 +469,25 @@ impl Allowlist {
     }
 
     /// Every identity's name.
-    pub fn users(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn users(&self) -> impl Iterator<Item = &str> {
         self.identities.keys().map(String::as_str)
     }
 
     /// The users who have one of these roles and an approval key.
-    pub fn signers<'a>(&'a self, roles: &'a BTreeSet<String>) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn signers<'a>(
+        &'a self,
+        roles: &'a BTreeSet<String>,
+    ) -> impl Iterator<Item = &'a str> {
         self.users().filter(|name| self.has_role(name, roles) && self.approval_key(name).is_some())
     }
 
     /// Whether two names are one user, or share an approval key.
-    pub fn is_same_signer(&self, one: &str, other: &str) -> bool {
+    pub(crate) fn is_same_signer(&self, one: &str, other: &str) -> bool {
         one == other || self.approval_key(one).is_some_and(|k| self.approval_key(other) == Some(k))
     }
 
     /// The key with which `name` approves.
-    pub fn approval_key(&self, name: &str) -> Option<[u8; 32]> {
+    pub(crate) fn approval_key(&self, name: &str) -> Option<[u8; 32]> {
         self.identities.get(name)?.key
     }
 }

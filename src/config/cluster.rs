@@ -235,9 +235,9 @@ pub const NODES_MAX: usize = 50;
 /// The largest capacity, low enough that sums of capacities stay exact.
 const CAPACITY_MAX: f64 = 1e9;
 /// The shortest lease, in milliseconds, that leaves time to renew it or to kill the server.
-pub const LEASE_MS_MIN: u64 = 1_000;
+const LEASE_MS_MIN: u64 = 1_000;
 /// The longest lease, in milliseconds. Losing the primary's host costs about one lease of downtime.
-pub const LEASE_MS_MAX: u64 = 300_000;
+const LEASE_MS_MAX: u64 = 300_000;
 
 /// Reads `cluster.yaml`.
 ///

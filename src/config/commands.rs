@@ -63,7 +63,7 @@ enum WorkflowName {
 
 /// The commands that one cluster's runbooks may run.
 #[derive(Clone, Debug, Default)]
-pub struct Commands(BTreeMap<String, Command>);
+pub(crate) struct Commands(BTreeMap<String, Command>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Command {

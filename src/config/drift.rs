@@ -60,7 +60,7 @@ const WARNING: [&str; 10] = [
 ];
 
 /// A value as it may leave its process. `may_hold_secret` is what the caller knows beyond the key.
-pub fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
+pub(crate) fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
     if !may_hold_secret && !SECRET.iter().any(|word| key.contains(word)) {
         return Setting::Text(value.to_owned());
     }
@@ -69,7 +69,7 @@ pub fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
 }
 
 /// The settings in a process's files. An absent file is an empty section, except for `agent.yaml`.
-pub fn settings(texts: &Texts) -> Settings {
+pub(crate) fn settings(texts: &Texts) -> Settings {
     let section = |name: &str| {
         let text = texts.get(&format!("{name}.yaml"));
         let mut keys = BTreeMap::new();
@@ -107,7 +107,7 @@ fn flatten(key: String, value: &Value, into: &mut BTreeMap<String, Setting>) {
 
 /// One process of a cluster.
 #[derive(Clone, Debug)]
-pub struct Process {
+pub(crate) struct Process {
     /// A node's name, or `plane`.
     pub name: String,
     /// Its region; empty for the plane.
@@ -174,7 +174,7 @@ pub(crate) fn of_link(
 }
 
 /// Compares each process with the first that has the same section. The most severe come first.
-pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
+pub(crate) fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
     let shown = |value: Option<&Setting>| {
         value.map(|value| match value {
             Setting::Text(text) => text.clone(),

@@ -66,9 +66,9 @@ pub struct Identity {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     /// The label; empty for none.
-    pub word: String,
+    pub(crate) word: String,
     /// The label's background as RGB; `None` uses the colour of environment labels.
-    pub colour: Option<(u8, u8, u8)>,
+    pub(crate) colour: Option<(u8, u8, u8)>,
 }
 
 impl Identity {

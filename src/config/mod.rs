@@ -10,17 +10,17 @@
 
 pub(crate) mod access_rules;
 pub mod agent;
-pub mod allowlist;
+pub(crate) mod allowlist;
 mod backup;
 pub mod cluster;
-pub mod commands;
+pub(crate) mod commands;
 pub(crate) mod conninfo;
 mod constraints;
-pub mod drift;
+pub(crate) mod drift;
 mod driver_urls;
 mod erased;
 pub(crate) mod hba;
-pub mod identity;
+pub(crate) mod identity;
 mod layers;
 mod layout;
 mod links;
@@ -29,33 +29,33 @@ mod names;
 pub mod notifications;
 mod number;
 pub(crate) mod owners_rules;
-pub mod passwords;
-pub mod pins;
+pub(crate) mod passwords;
+pub(crate) mod pins;
 pub mod plane;
 mod planes;
 pub mod policy;
-pub mod probes;
-pub mod problem;
-pub mod rbac;
+pub(crate) mod probes;
+pub(crate) mod problem;
+pub(crate) mod rbac;
 pub mod redis;
 mod residency;
 pub(crate) mod revisions;
 mod routes;
 pub(crate) mod schedules;
-pub mod secret;
+pub(crate) mod secret;
 mod silence;
 pub mod sources;
 pub(crate) mod staleness;
 pub mod store;
-pub mod supervisor;
-pub mod token;
+pub(crate) mod supervisor;
+pub(crate) mod token;
 mod yaml;
 
 pub use agent::AgentConfig;
-pub use allowlist::Allowlist;
+pub(crate) use allowlist::Allowlist;
 pub use identity::Identity;
 pub use plane::PlaneConfig;
-pub use problem::Problem;
+pub(crate) use problem::Problem;
 pub(crate) use yaml::parse;
 
 use std::path::{Component, Path, PathBuf};
@@ -64,7 +64,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 /// The largest configuration, scenario, plan or signed request, in bytes.
-pub const FILE_BYTES_MAX: u64 = 4 << 20;
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Reads and parses one YAML file.
 fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Problem> {
@@ -164,7 +164,7 @@ fn watched_rbac(rbac: Option<&Path>, allowlist: &Path) -> PathBuf {
 }
 
 /// The path with symbolic links resolved. The path itself need not exist.
-pub fn real(path: &Path) -> PathBuf {
+pub(crate) fn real(path: &Path) -> PathBuf {
     let found = path.ancestors().find_map(|above| Some((above, above.canonicalize().ok()?)));
     let rest = |above| path.strip_prefix(above).unwrap_or(Path::new(""));
     found.map_or_else(|| path.to_owned(), |(above, real)| real.iter().chain(rest(above)).collect())
@@ -182,7 +182,7 @@ pub(crate) fn relative_to(file: &Path, path: &Path) -> PathBuf {
 
 /// Makes a path absolute. Leading `..` components are resolved, so that the result does not pass
 /// through the working directory, which a rebuild may remove.
-pub fn whole(path: &Path) -> PathBuf {
+pub(crate) fn whole(path: &Path) -> PathBuf {
     let Some(mut whole) = std::env::current_dir().ok().filter(|_| path.is_relative()) else {
         return path.components().collect();
     };

@@ -18,7 +18,7 @@ use crate::model::notification::{EventKind, Severity};
 const CHANNELS_MAX: usize = 32;
 const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
 /// The name under which the heartbeat is listed with the channels.
-pub const HEARTBEAT: &str = "heartbeat";
+pub(crate) const HEARTBEAT: &str = "heartbeat";
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -167,7 +167,7 @@ struct BudgetEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum MailTls {
+pub(crate) enum MailTls {
     /// With STARTTLS, which the server has to offer.
     Starttls,
     /// From the start, as on port 465.
@@ -180,7 +180,7 @@ pub enum MailTls {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum SyslogTransport {
+pub(crate) enum SyslogTransport {
     /// TCP with octet counting (RFC 6587).
     Tcp,
     /// The same over TLS (RFC 5425).
@@ -191,7 +191,7 @@ pub enum SyslogTransport {
 
 /// An HTTP or HTTPS URL.
 #[derive(Clone, Debug)]
-pub enum Endpoint {
+pub(crate) enum Endpoint {
     /// Written in the file.
     Plain(Url),
     /// Kept secret.
@@ -200,7 +200,7 @@ pub enum Endpoint {
 
 /// A host and a port.
 #[derive(Clone, Debug)]
-pub struct Server {
+pub(crate) struct Server {
     /// A name or an IP address, without brackets.
     pub host: String,
     /// The TCP or UDP port.
@@ -209,7 +209,7 @@ pub struct Server {
 
 /// An SMTP server and the addresses.
 #[derive(Clone, Debug)]
-pub struct Mail {
+pub(crate) struct Mail {
     /// The server.
     pub server: Server,
     /// How the connection is encrypted.
@@ -224,7 +224,7 @@ pub struct Mail {
 
 /// Where a channel delivers.
 #[derive(Clone, Debug)]
-pub enum Target {
+pub(crate) enum Target {
     /// A receiver of quorate's own JSON.
     Webhook {
         /// Where to post.
@@ -250,7 +250,7 @@ pub enum Target {
 
 impl Target {
     /// The kind of channel.
-    pub fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match self {
             Self::Webhook { .. } => "webhook",
             Self::Slack(_) => "slack",
@@ -263,7 +263,7 @@ impl Target {
     }
 
     /// Every secret that it uses.
-    pub fn secrets(&self) -> Vec<&Secret> {
+    pub(crate) fn secrets(&self) -> Vec<&Secret> {
         let (url, others) = match self {
             Self::Webhook { url, signing_key, authorization } => {
                 (Some(url), signing_key.iter().chain(authorization).collect())
@@ -285,11 +285,11 @@ impl Target {
 #[derive(Clone, Debug)]
 pub struct Channel {
     /// Identifies it and its cursor.
-    pub name: String,
+    pub(crate) name: String,
     /// Where it delivers.
-    pub target: Target,
+    pub(crate) target: Target,
     /// The CA certificates to trust; `None` for the system's.
-    pub ca: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     /// The paths of a client certificate and its key.
     pub(crate) certificate: Option<(PathBuf, PathBuf)>,
     events: Option<BTreeSet<EventKind>>,
@@ -299,12 +299,12 @@ pub struct Channel {
 
 impl Channel {
     /// Whether it forwards the whole audit log.
-    pub fn forwards_audit(&self) -> bool {
+    pub(crate) fn forwards_audit(&self) -> bool {
         self.events.as_ref().is_some_and(|events| events.contains(&EventKind::Audit))
     }
 
     /// Whether its route includes such an event.
-    pub fn wants(&self, cluster: &str, kind: EventKind, severity: Severity) -> bool {
+    pub(crate) fn wants(&self, cluster: &str, kind: EventKind, severity: Severity) -> bool {
         use EventKind::*;
         let listed = match (&self.events, &self.target, kind) {
             (_, Target::Otlp(..), kind) => kind == FailoverFinished,
@@ -326,7 +326,7 @@ impl Channel {
 
 /// How much downtime is acceptable.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct ErrorBudget {
+pub(crate) struct ErrorBudget {
     /// The objective, in percent.
     pub availability: f64,
     /// The length of the sliding window, in days.
@@ -339,7 +339,7 @@ pub struct Notifications {
     /// The channels, followed by the heartbeat if there is one.
     pub channels: Vec<Channel>,
     /// The availability objective.
-    pub error_budget: Option<ErrorBudget>,
+    pub(crate) error_budget: Option<ErrorBudget>,
 }
 
 impl Notifications {
@@ -347,7 +347,7 @@ impl Notifications {
     ///
     /// # Errors
     /// A [`Problem`] with file, line and column.
-    pub fn read(path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
         Self::parse(path, &super::read_text(path)?)
     }
 
@@ -355,7 +355,7 @@ impl Notifications {
     ///
     /// # Errors
     /// As [`Notifications::read`].
-    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
         let file: File = super::yaml::parse_list(path, text, "channels")?;
         let mut channels: Vec<Channel> = vec![];
         for entry in &file.channels {
@@ -519,7 +519,7 @@ fn endpoint<T>(
 }
 
 /// Parses an HTTP or HTTPS URL.
-pub fn http_url(text: &str) -> Option<Url> {
+pub(crate) fn http_url(text: &str) -> Option<Url> {
     Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
 }
 
@@ -538,7 +538,7 @@ fn server(path: &Path, text: &Spanned<String>) -> Result<Server, Problem> {
 }
 
 /// Whether a host name or address means this machine.
-pub fn is_loopback(host: &str) -> bool {
+pub(crate) fn is_loopback(host: &str) -> bool {
     let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }

@@ -51,7 +51,7 @@ struct LinkPassword {
 
 /// A password of which the agent keeps a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Password {
+pub(crate) struct Password {
     /// Such as `redis` or `routes.pooler.client`.
     pub(crate) name: String,
     pub(crate) source: Secret,

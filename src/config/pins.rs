@@ -36,7 +36,7 @@ pub(super) struct SecuritySettings {
 
 /// The pins and cipher suites that planes and agents enforce.
 #[derive(Clone, Debug, Default)]
-pub struct Pins {
+pub(crate) struct Pins {
     /// The SHA-256 digests of the certificates that each pinned name may use.
     digests: BTreeMap<String, Vec<[u8; 32]>>,
     /// Empty if every suite is permitted.
@@ -49,10 +49,10 @@ pub struct Pins {
 }
 
 /// The organizational unit of a certificate that is limited to one cluster begins with this.
-pub const CLUSTER_UNIT: &str = "quorate-cluster:";
+pub(crate) const CLUSTER_UNIT: &str = "quorate-cluster:";
 
 /// The cluster that a DER certificate is limited to.
-pub fn cluster_of(der: &[u8]) -> Option<ClusterId> {
+pub(crate) fn cluster_of(der: &[u8]) -> Option<ClusterId> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let mut units = certificate.subject().iter_organizational_unit();
     units.find_map(|unit| unit.as_str().ok()?.strip_prefix(CLUSTER_UNIT)).map(ClusterId::new)
@@ -64,7 +64,7 @@ pub(crate) fn subject_of(der: &[u8]) -> Option<String> {
 }
 
 /// A DER certificate's fingerprint, as `allowlist.yaml` has it.
-pub fn fingerprint(der: &[u8]) -> String {
+pub(crate) fn fingerprint(der: &[u8]) -> String {
     format!("sha256:{}", hex::encode(Sha256::digest(der)))
 }
 
@@ -129,7 +129,7 @@ impl Pins {
     }
 
     /// Why `name` may not use this DER certificate; `None` if it may.
-    pub fn refuses_certificate(&self, name: &str, der: &[u8]) -> Option<String> {
+    pub(crate) fn refuses_certificate(&self, name: &str, der: &[u8]) -> Option<String> {
         if let Some((own, other)) =
             self.cluster.as_ref().and_then(|own| Some((own, cluster_of(der)?)))
             && *own != other
@@ -161,12 +161,12 @@ impl Pins {
 
     /// Only the cipher suites, for a handshake whose cluster is not known yet.
     #[must_use]
-    pub fn suites_only(&self) -> Self {
+    pub(crate) fn suites_only(&self) -> Self {
         Self { suites: self.suites.clone(), ..Self::default() }
     }
 
     /// Whether `name` is tied to particular certificates.
-    pub fn is_pinned(&self, name: &str) -> bool {
+    pub(crate) fn is_pinned(&self, name: &str) -> bool {
         self.digests.contains_key(name)
     }
 
@@ -175,7 +175,7 @@ impl Pins {
     }
 
     /// Why a connection may not use this cipher suite; `None` if it may.
-    pub fn refuses_suite(&self, suite: &str) -> Option<String> {
+    pub(crate) fn refuses_suite(&self, suite: &str) -> Option<String> {
         let permitted = self.suites.is_empty() || self.suites.iter().any(|own| own == suite);
         (!permitted).then(|| format!("{suite} is not among the cipher_suites in allowlist.yaml"))
     }

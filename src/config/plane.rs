@@ -88,11 +88,11 @@ pub struct Http {
     pub monitoring: Option<String>,
     /// The `host:port` of the [HTTP API](api.md) over TLS, such as `0.0.0.0:7432`. Default: disabled.
     #[serde(default, deserialize_with = "super::names::may_listen")]
-    pub api: Option<String>,
+    pub(crate) api: Option<String>,
     /// The same API without TLS, which is allowed on loopback only, such as `127.0.0.1:7433`.
     /// Default: disabled.
     #[serde(default, deserialize_with = "super::names::may_listen")]
-    pub api_plain: Option<String>,
+    pub(crate) api_plain: Option<String>,
 }
 
 /// A plane's configuration.
@@ -101,37 +101,37 @@ pub struct PlaneConfig {
     /// The cluster it watches.
     pub cluster: Cluster,
     /// The failover policy.
-    pub policy: Policy,
+    pub(crate) policy: Policy,
     /// Who may connect.
-    pub allowlist: Allowlist,
+    pub(crate) allowlist: Allowlist,
     /// The directory of the user's own runbooks, if there is one.
-    pub runbooks: Option<PathBuf>,
+    pub(crate) runbooks: Option<PathBuf>,
     /// What those runbooks may run.
-    pub commands: Commands,
+    pub(crate) commands: Commands,
     /// Its channels.
     pub notifications: Notifications,
     /// Its probes.
     pub probes: Vec<Probe>,
     /// Where records, journal and plans are kept.
-    pub state_dir: PathBuf,
+    pub(crate) state_dir: PathBuf,
     /// How they are stored.
-    pub store: StoreConfig,
+    pub(crate) store: StoreConfig,
     /// The region that it runs in; `None` if that is unknown.
-    pub region: Option<String>,
+    pub(crate) region: Option<String>,
     /// The host that it shares with a node; `None` if it has its own.
-    pub host: Option<String>,
+    pub(crate) host: Option<String>,
     /// `host:port` to listen on.
     pub listen: String,
     /// Its HTTP endpoints.
-    pub http: Http,
+    pub(crate) http: Http,
     /// Its certificate.
     pub tls: TlsFiles,
     /// Whether the databases are simulated, which every screen shows.
-    pub simulated: bool,
+    pub(crate) simulated: bool,
     /// The files that all this was read from.
-    pub sources: Sources,
+    pub(crate) sources: Sources,
     /// Whether it is one of a directory of clusters.
-    pub in_directory: bool,
+    pub(crate) in_directory: bool,
 }
 
 fn check_http(path: &Path, http: Option<&Spanned<Http>>) -> Result<Http, Problem> {
@@ -151,7 +151,7 @@ const CLUSTERS_MAX: usize = 1_000;
 
 /// What concerns a directory of clusters as a whole.
 #[derive(Clone, Debug)]
-pub struct Directory {
+pub(crate) struct Directory {
     /// The path of `plane.yaml`.
     pub file: PathBuf,
     /// The identities that are not limited to clusters.
@@ -164,21 +164,21 @@ pub struct Directory {
 #[derive(Clone, Debug)]
 pub struct PlaneFiles {
     /// The path of `plane.yaml`.
-    pub file: PathBuf,
+    pub(crate) file: PathBuf,
     /// The state directory of all clusters.
-    pub state_dir: PathBuf,
+    pub(crate) state_dir: PathBuf,
     /// How the state is stored.
-    pub store: StoreConfig,
+    pub(crate) store: StoreConfig,
     /// `host:port` to listen on.
-    pub listen: String,
+    pub(crate) listen: String,
     /// The HTTP endpoints.
     pub http: Http,
     /// The plane's certificate.
-    pub tls: TlsFiles,
+    pub(crate) tls: TlsFiles,
     /// `None` if the file names a single cluster.
-    pub directory: Option<Directory>,
+    pub(crate) directory: Option<Directory>,
     /// Each cluster. In a directory, one with an error does not stop the others.
-    pub clusters: BTreeMap<ClusterId, Result<PlaneConfig, Problem>>,
+    pub(crate) clusters: BTreeMap<ClusterId, Result<PlaneConfig, Problem>>,
 }
 
 impl From<PlaneConfig> for PlaneFiles {
@@ -506,7 +506,7 @@ impl PlaneConfig {
     ///
     /// # Errors
     /// As [`PlaneConfig::read`].
-    pub fn read_cluster(path: &Path, id: &ClusterId) -> Result<Self, Problem> {
+    pub(crate) fn read_cluster(path: &Path, id: &ClusterId) -> Result<Self, Problem> {
         let file: File = super::read(path)?;
         let directory =
             file.directory(path)?.ok_or_else(|| Problem::file(path, "no longer has clusters"))?;

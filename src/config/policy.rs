@@ -236,7 +236,7 @@ fn without_location<T>(value: T) -> Spanned<T> {
 ///
 /// # Errors
 /// A [`Problem`] with file, line, column and the nearest valid word.
-pub fn read(path: &Path, cluster: &Cluster) -> Result<Policy, Problem> {
+pub(crate) fn read(path: &Path, cluster: &Cluster) -> Result<Policy, Problem> {
     let merged = super::layers::Merged::read(path, cluster)?;
     parse(path, &merged.text, cluster).map_err(|problem| merged.locate(problem))
 }

@@ -121,7 +121,7 @@ struct PrometheusEntry {
 
 /// A GET request.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Request {
+pub(crate) struct Request {
     /// The URL, without credentials.
     pub url: Url,
     /// The `Authorization` header.
@@ -132,7 +132,7 @@ pub struct Request {
 
 /// What a probe asks.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Check {
+pub(crate) enum Check {
     /// A request, and the JSON pointer to the value, if any.
     Http(Request, Option<String>),
     /// A host and a port.
@@ -145,7 +145,7 @@ pub enum Check {
 
 impl Check {
     /// Its kind, as in the file.
-    pub fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match self {
             Self::Http(..) => "http",
             Self::Tcp(..) => "tcp",
@@ -159,30 +159,30 @@ impl Check {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Probe {
     /// Unique in its file.
-    pub name: String,
+    pub(crate) name: String,
     /// The region whose health it counts in, if any.
-    pub region: Option<String>,
+    pub(crate) region: Option<String>,
     /// What it asks.
-    pub check: Check,
+    pub(crate) check: Check,
     /// The password of an SQL check, unless it is in the file of its login.
-    pub password: Option<Secret>,
+    pub(crate) password: Option<Secret>,
     /// The limits for its value.
-    pub limits: Limits,
+    pub(crate) limits: Limits,
     /// The time between checks.
-    pub interval: Span,
+    pub(crate) interval: Span,
     /// The limit for one check.
-    pub timeout: Span,
+    pub(crate) timeout: Span,
     /// How many consecutive results make its state worse, and how many make it better.
-    pub thresholds: (u64, u64),
+    pub(crate) thresholds: (u64, u64),
     /// How slow its checks may be.
-    pub budget: Option<LatencyBudget>,
+    pub(crate) budget: Option<LatencyBudget>,
 }
 
 /// Reads `probes.yaml`. With `cluster`, every region must be one of that cluster's.
 ///
 /// # Errors
 /// A [`Problem`] with file, line and column.
-pub fn read(path: &Path, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Problem> {
+pub(crate) fn read(path: &Path, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Problem> {
     parse(path, &super::read_text(path)?, cluster)
 }
 
@@ -190,7 +190,11 @@ pub fn read(path: &Path, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Proble
 ///
 /// # Errors
 /// As [`read`].
-pub fn parse(path: &Path, text: &str, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Problem> {
+pub(crate) fn parse(
+    path: &Path,
+    text: &str,
+    cluster: Option<&Cluster>,
+) -> Result<Vec<Probe>, Problem> {
     let (file, mut probes): (File, Vec<Probe>) =
         (super::yaml::parse_list(path, text, "probes")?, vec![]);
     for entry in &file.probes {

@@ -17,13 +17,13 @@ thread_local! {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The file's path.
-    pub file: PathBuf,
+    pub(crate) file: PathBuf,
     /// Line and column, from 1; `None` if the error concerns the whole file.
-    pub place: Option<(u64, u64)>,
+    pub(crate) place: Option<(u64, u64)>,
     /// What is wrong and what was expected.
-    pub what: String,
+    pub(crate) what: String,
     /// A suggested correction; empty if no valid word is close.
-    pub hint: String,
+    pub(crate) hint: String,
 }
 
 /// A value and its place in a file. Unlike the YAML library's type, it can have a JSON Schema.
@@ -51,7 +51,7 @@ impl<'de, T: serde::de::DeserializeOwned> Deserialize<'de> for Spanned<T> {
 
 impl Problem {
     /// An error that concerns the whole file.
-    pub fn file(file: &Path, what: impl Into<String>) -> Self {
+    pub(crate) fn file(file: &Path, what: impl Into<String>) -> Self {
         Self { file: file.to_owned(), place: None, what: what.into(), hint: String::new() }
     }
     /// An error at the position of `value`.
@@ -180,7 +180,10 @@ fn place(location: Location) -> Option<(u64, u64)> {
 }
 
 /// The valid word nearest to `wrong`, if one is near.
-pub fn nearest<'a>(wrong: &str, valid: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(
+    wrong: &str,
+    valid: impl IntoIterator<Item = &'a str>,
+) -> Option<&'a str> {
     let wrong = wrong.to_lowercase();
     let distance = |word: &str| strsim::damerau_levenshtein(&wrong, &word.to_lowercase());
     let scored = valid.into_iter().map(|word| (distance(word), word));

@@ -15,20 +15,20 @@ use crate::model::Span;
 use crate::model::text::counted;
 
 /// The largest `rbac.yaml`, in bytes.
-pub const FILE_MAX: u64 = 256 * 1024;
+pub(crate) const FILE_MAX: u64 = 256 * 1024;
 
 macro_rules! privileges {
     ($($(#[$doc:meta])* $name:ident $word:literal,)*) => {
         /// One of the `permissions` of a role.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Privilege { $($(#[$doc])* $name,)* }
+        pub(crate) enum Privilege { $($(#[$doc])* $name,)* }
 
         impl Privilege {
             /// All of them: `continuity:*`.
-            pub const ALL: &[Privilege] = &[$(Self::$name),*];
+            pub(crate) const ALL: &[Privilege] = &[$(Self::$name),*];
 
             /// Its name in `rbac.yaml`.
-            pub fn word(self) -> &'static str {
+            pub(crate) fn word(self) -> &'static str {
                 match self { $(Self::$name => concat!("continuity:", $word),)* }
             }
         }
@@ -186,7 +186,7 @@ struct BreakGlassEntry {
 
 /// Who has to approve a plan, and how soon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Workflow {
+pub(crate) struct Workflow {
     /// `manual_failover`, `emergency_override` or `policy_change`.
     pub name: &'static str,
     /// How many approvers have to sign, besides the executor. At least 1.
@@ -201,7 +201,7 @@ pub struct Workflow {
 
 /// The contents of `rbac.yaml`. The default has only the built-in roles and needs no approvals.
 #[derive(Clone, Debug, Default)]
-pub struct Rbac {
+pub(crate) struct Rbac {
     pub(super) file: PathBuf,
     roles: BTreeMap<String, BTreeSet<Privilege>>,
     /// The workflow for every plan that an operator executes.
@@ -221,7 +221,7 @@ impl Rbac {
     ///
     /// # Errors
     /// A [`Problem`] with file, line, column and the nearest valid word.
-    pub fn read(path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
         Self::parse(path, &super::read_limited(path, FILE_MAX)?)
     }
 
@@ -229,7 +229,7 @@ impl Rbac {
     ///
     /// # Errors
     /// As [`Rbac::read`].
-    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
         let File { rbac: section } = super::parse(path, text)?;
         refuse_empty(path, &section)?;
         let file = section.value;
@@ -330,17 +330,17 @@ impl Rbac {
     }
 
     /// What a role may do.
-    pub fn privileges(&self, role: &str) -> BTreeSet<Privilege> {
+    pub(crate) fn privileges(&self, role: &str) -> BTreeSet<Privilege> {
         self.roles.get(role).cloned().unwrap_or_else(|| built_in(role))
     }
 
     /// The workflows that are configured for plans.
-    pub fn workflows(&self) -> impl Iterator<Item = &Workflow> {
+    pub(crate) fn workflows(&self) -> impl Iterator<Item = &Workflow> {
         self.manual_failover.iter().chain(&self.emergency_override)
     }
 
     /// The workflow for a plan; `None` if it needs no approval.
-    pub fn workflow_for(&self, accepts_unknown_loss: bool) -> Option<&Workflow> {
+    pub(crate) fn workflow_for(&self, accepts_unknown_loss: bool) -> Option<&Workflow> {
         let emergency = self.emergency_override.as_ref().filter(|_| accepts_unknown_loss);
         emergency.or(self.manual_failover.as_ref())
     }

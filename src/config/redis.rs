@@ -32,7 +32,7 @@ pub(super) struct RedisEntry {
 
 /// A Redis or Valkey server.
 #[derive(Clone, Debug)]
-pub struct RedisConfig {
+pub(crate) struct RedisConfig {
     /// The directory of its RDB and AOF files.
     pub data_dir: PathBuf,
     /// The user's `redis.conf`, if any.
@@ -71,7 +71,7 @@ impl RedisEntry {
 #[derive(Clone, Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct SentinelConfig {
+pub(crate) struct SentinelConfig {
     /// The `host:port` to listen on, such as `0.0.0.0:26379`. Required.
     #[serde(deserialize_with = "super::names::listen")]
     pub listen: String,

@@ -22,7 +22,7 @@ pub(super) struct SecretEntry {
 
 /// The source of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Secret {
+pub(crate) enum Secret {
     /// The contents of a file.
     File(PathBuf),
     /// An environment variable.

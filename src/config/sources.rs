@@ -22,11 +22,11 @@ const DIFF_TIME_MAX: Duration = Duration::from_millis(200);
 const READ_AT_START: [&str; 3] = ["agent.yaml", "plane.yaml", "cluster.yaml"];
 
 /// File contents by standard name, such as `policy.yaml`. An absent file has no entry.
-pub type Texts = BTreeMap<String, Arc<str>>;
+pub(crate) type Texts = BTreeMap<String, Arc<str>>;
 
 /// Configuration files, each with its contents when it was read.
 #[derive(Clone, Debug, Default)]
-pub struct Sources {
+pub(crate) struct Sources {
     paths: BTreeMap<&'static str, PathBuf>,
     texts: Texts,
     /// The cluster that selects the layers of `policy.yaml`.
@@ -169,22 +169,22 @@ impl Sources {
     }
 
     /// Adds a text that was read elsewhere, such as a runbook.
-    pub fn add(&mut self, name: String, text: &str) {
+    pub(crate) fn add(&mut self, name: String, text: &str) {
         self.texts.insert(name, text.into());
     }
 
     /// The path of the file with this standard name; empty if the process reads no such file.
-    pub fn path(&self, name: &str) -> &Path {
+    pub(crate) fn path(&self, name: &str) -> &Path {
         self.paths.get(name).map_or(Path::new(""), PathBuf::as_path)
     }
 
     /// The contents as they were read.
-    pub fn texts(&self) -> &Texts {
+    pub(crate) fn texts(&self) -> &Texts {
         &self.texts
     }
 
     /// The paths of the files that have changed since they were read.
-    pub fn changed(&self) -> Vec<String> {
+    pub(crate) fn changed(&self) -> Vec<String> {
         let changed = self
             .paths
             .iter()
@@ -207,7 +207,7 @@ impl Sources {
 
     /// What a process is running with after it has reloaded `new`.
     #[must_use]
-    pub fn after_reload(&self, mut new: Self) -> Self {
+    fn after_reload(&self, mut new: Self) -> Self {
         let kept = self.texts.iter().filter(|(name, _)| is_read_at_start(name));
         new.texts.extend(kept.map(|(name, text)| (name.clone(), Arc::clone(text))));
         new
@@ -234,12 +234,12 @@ pub(crate) fn is_same(name: &str, one: Option<&Arc<str>>, other: Option<&Arc<str
 }
 
 /// Whether a change of this file may need a restart.
-pub fn is_read_at_start(name: &str) -> bool {
+pub(crate) fn is_read_at_start(name: &str) -> bool {
     READ_AT_START.contains(&name)
 }
 
 /// A unified diff of each file that differs.
-pub fn diff(old: &Texts, new: &Texts) -> Vec<FileChange> {
+pub(crate) fn diff(old: &Texts, new: &Texts) -> Vec<FileChange> {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let changed = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
     let one = |name: &String| {

@@ -83,7 +83,7 @@ enum Regions {
 
 /// How a plane stores its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoreConfig {
+pub(crate) struct StoreConfig {
     /// `None` for the embedded store alone.
     pub etcd: Option<EtcdConfig>,
     /// The key for new data; `None` stores it unencrypted.
@@ -96,7 +96,7 @@ pub struct StoreConfig {
 
 /// How a plane reaches etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EtcdConfig {
+pub(crate) struct EtcdConfig {
     /// The members' URLs; at least one.
     pub endpoints: Vec<String>,
     /// The region of each endpoint, or one for all; empty if unknown.

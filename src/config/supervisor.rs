@@ -10,7 +10,7 @@ use crate::model::supervised::{Supervisor, Tool};
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn check(file: &Path, mut section: Supervisor) -> Result<Supervisor, String> {
+pub(crate) fn check(file: &Path, mut section: Supervisor) -> Result<Supervisor, String> {
     let is_sentinel = section.tool == Tool::Sentinel;
     let is_redis = is_sentinel || section.tool == Tool::RedisCluster;
     let is_postgres = section.tool == Tool::Postgres;

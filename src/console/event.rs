@@ -131,9 +131,9 @@ pub struct Proved {
 #[derive(Clone, Debug)]
 pub struct CallFailed {
     /// The error message.
-    pub why: String,
+    pub(crate) why: String,
     /// Whether the other side may have acted.
-    pub outcome_unknown: bool,
+    pub(crate) outcome_unknown: bool,
 }
 
 /// The state of a connection.

@@ -28,6 +28,7 @@ pub mod view;
 #[cfg(test)]
 mod tests;
 
-pub use output::screenshot::still;
+pub(crate) use output::screenshot::still;
+pub(crate) use runner::Source;
 pub(crate) use runner::{Local, run_with};
-pub use runner::{Options, Source, Step, run};
+pub(crate) use runner::{Options, Step, run};

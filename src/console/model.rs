@@ -63,7 +63,7 @@ pub enum Screen {
 
 impl Screen {
     /// Every screen, in declaration order.
-    pub const ALL: [Screen; 25] = [
+    pub(crate) const ALL: [Screen; 25] = [
         Screen::Fleet,
         Screen::Cluster,
         Screen::Node,
@@ -91,7 +91,7 @@ impl Screen {
         Screen::Incidents,
     ];
     /// Its name in the help.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Screen::Plan => "plan",
             Screen::Run => "run",
@@ -116,7 +116,7 @@ pub enum Access {
 
 impl Access {
     /// The access level of an identity, before the plane restricts it.
-    pub fn of(identity: &Identity, read_only: bool) -> Self {
+    pub(crate) fn of(identity: &Identity, read_only: bool) -> Self {
         match &identity.approval_key {
             _ if read_only => Access::ReadOnly,
             Some(_) => Access::Approver,
@@ -125,7 +125,7 @@ impl Access {
     }
 
     /// Parses the access level that a plane reports. A plane that reports none checks each call.
-    pub fn granted(word: Option<&str>) -> Self {
+    pub(crate) fn granted(word: Option<&str>) -> Self {
         match word {
             Some("look") => Access::ReadOnly,
             Some("operate") => Access::Operator,
@@ -136,7 +136,7 @@ impl Access {
 
 /// A dialog or input line drawn over the panels.
 #[derive(Clone, Debug)]
-pub enum Overlay {
+pub(crate) enum Overlay {
     /// Keys and commands.
     Help {
         /// First line shown.
@@ -182,16 +182,16 @@ pub enum Overlay {
 #[derive(Clone, Debug)]
 pub struct Verified {
     /// When the result arrived, formatted for display.
-    pub at: String,
+    pub(crate) at: String,
     /// Each check's name, whether it passed, and its finding.
-    pub parts: Vec<Part>,
+    pub(crate) parts: Vec<Part>,
     /// The confidence score, from 0 to 100.
-    pub confidence: u64,
+    pub(crate) confidence: u64,
 }
 
 impl Verified {
     /// The result as text for the clipboard.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let part = |(name, held, found): &Part| {
             format!("{name}: {}: {found}", if *held { "passed" } else { "FAILED" })
         };
@@ -202,7 +202,7 @@ impl Verified {
 
 /// A cluster view and the time it was received.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub(crate) struct Seen {
     /// The cluster view.
     pub view: Arc<ClusterView>,
     /// When it was received, by the console's clock.
@@ -216,14 +216,14 @@ pub struct Seen {
 
 impl Seen {
     /// The age of the view.
-    pub fn age(&self, now: Timestamp) -> Span {
+    pub(crate) fn age(&self, now: Timestamp) -> Span {
         Span(now.since(self.at).0.saturating_add(self.older.0))
     }
 }
 
 /// A connection to one plane, and the user's identity on it.
 #[derive(Clone, Debug)]
-pub struct Door {
+pub(crate) struct Door {
     /// The user's name.
     pub who: String,
     /// The plane's address.
@@ -244,7 +244,7 @@ pub struct Door {
 
 impl Door {
     /// Creates an idle connection without an address.
-    pub fn new(who: String, access: Access) -> Self {
+    pub(crate) fn new(who: String, access: Access) -> Self {
         Self {
             who,
             plane: String::new(),
@@ -258,7 +258,7 @@ impl Door {
     }
 
     /// Creates an idle connection for an identity.
-    pub fn of(identity: &Identity, read_only: bool) -> Self {
+    pub(crate) fn of(identity: &Identity, read_only: bool) -> Self {
         Self {
             plane: identity.plane.clone(),
             context: identity.context.clone(),
@@ -267,7 +267,7 @@ impl Door {
     }
 
     /// The display name: the context, or else the address.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         if self.context.word.is_empty() { &self.plane } else { &self.context.word }
     }
 }
@@ -276,13 +276,13 @@ impl Door {
 #[derive(Clone, Debug)]
 pub struct Told {
     /// The message text.
-    pub text: String,
+    pub(crate) text: String,
     /// Whether it is an error, which stays until a key is pressed.
-    pub bad: bool,
+    pub(crate) bad: bool,
     /// When it was shown, by the console's clock.
-    pub at: Timestamp,
+    pub(crate) at: Timestamp,
     /// When it was shown, by the wall clock.
-    pub wall: crate::model::WallTime,
+    pub(crate) wall: crate::model::WallTime,
 }
 
 /// Number of messages kept for the Messages screen.
@@ -292,52 +292,52 @@ const LOG_MAX: usize = 50;
 #[derive(Clone, Debug)]
 pub struct Model {
     /// The time of the latest event.
-    pub moment: Moment,
+    pub(crate) moment: Moment,
     /// The terminal's size, as (columns, rows).
-    pub size: (u16, u16),
+    pub(crate) size: (u16, u16),
     /// The connections to planes; at least one.
-    pub doors: Vec<Door>,
+    pub(crate) doors: Vec<Door>,
     /// The newest view of each cluster.
-    pub clusters: BTreeMap<ClusterId, Seen>,
+    pub(crate) clusters: BTreeMap<ClusterId, Seen>,
     /// The current cluster; `None` until one is known.
-    pub cluster: Option<ClusterId>,
+    pub(crate) cluster: Option<ClusterId>,
     /// Whether the current cluster was chosen or seen live, so that no other replaces it.
-    pub settled: bool,
+    pub(crate) settled: bool,
     /// The id or name of the cluster requested at startup, until its first view arrives.
-    pub wanted: Option<String>,
+    pub(crate) wanted: Option<String>,
     /// The recent lag of each node, in bytes.
-    pub lags: BTreeMap<(ClusterId, NodeId), Trace>,
+    pub(crate) lags: BTreeMap<(ClusterId, NodeId), Trace>,
     /// The recent figures of each cluster.
     pub(super) charts: super::state::charts::Charts,
     /// The recent φ × 1000 of each node's heartbeat.
-    pub phis: BTreeMap<(ClusterId, NodeId), Trace>,
+    pub(crate) phis: BTreeMap<(ClusterId, NodeId), Trace>,
     /// The frozen view, and how many views have arrived since.
-    pub frozen: Option<(Seen, u32)>,
+    pub(crate) frozen: Option<(Seen, u32)>,
     /// The current screen.
     pub screen: Screen,
     /// The previous screen.
-    pub before: Screen,
+    pub(crate) before: Screen,
     /// The open dialog, if any.
-    pub overlay: Option<Overlay>,
+    pub(crate) overlay: Option<Overlay>,
     /// The node shown on the Node screen.
     pub node: Option<NodeId>,
     /// The key of the selected row in each panel of each screen.
-    pub selected: BTreeMap<(Screen, &'static str), String>,
+    pub(crate) selected: BTreeMap<(Screen, &'static str), String>,
     /// The focused panel of each screen.
-    pub focus: BTreeMap<Screen, &'static str>,
+    pub(crate) focus: BTreeMap<Screen, &'static str>,
     /// First line shown of each panel that was scrolled.
-    pub scroll: BTreeMap<(Screen, &'static str), usize>,
+    pub(crate) scroll: BTreeMap<(Screen, &'static str), usize>,
     /// The active filter of each screen.
-    pub filters: BTreeMap<Screen, String>,
+    pub(crate) filters: BTreeMap<Screen, String>,
     /// The message shown in the footer, if any.
-    pub told: Option<Told>,
+    pub(crate) told: Option<Told>,
     /// Recent messages, oldest first.
-    pub log: VecDeque<Told>,
+    pub(crate) log: VecDeque<Told>,
     /// When the call in progress started; `None` if there is none.
-    pub calling: Option<Timestamp>,
+    pub(crate) calling: Option<Timestamp>,
     /// The cluster and plan that this console executed. Until its run is reported, other runs are
     /// not shown.
-    pub awaited: Option<(ClusterId, Digest)>,
+    pub(crate) awaited: Option<(ClusterId, Digest)>,
     /// Whether the last call got no reply, so that its outcome is unknown.
     pub(super) unsure: bool,
     /// The action behind the call in progress, where the reply alone does not identify it.
@@ -351,23 +351,23 @@ pub struct Model {
     /// The prompt's history, and the cursor of a dialog.
     pub(super) typing: super::input::line::Typing,
     /// Progress messages from a lab that is starting.
-    pub starting: Vec<String>,
+    pub(crate) starting: Vec<String>,
     /// The keys of an incomplete sequence, and when it began.
-    pub prefix: Option<(Vec<Key>, Timestamp)>,
+    pub(crate) prefix: Option<(Vec<Key>, Timestamp)>,
     /// The settings saved between sessions.
-    pub settings: Settings,
+    pub(crate) settings: Settings,
     /// The active theme.
-    pub theme: Arc<Theme>,
+    pub(crate) theme: Arc<Theme>,
     /// Whether the terminal's background is light; `None` if the terminal has not reported it.
-    pub on_light: Option<bool>,
+    pub(crate) on_light: Option<bool>,
     /// The active keymap.
-    pub keymap: Arc<Keymap>,
+    pub(crate) keymap: Arc<Keymap>,
     /// The active glyph set.
-    pub glyphs: Glyphs,
+    pub(crate) glyphs: Glyphs,
     /// The local offset from UTC, in seconds.
-    pub zone: i32,
+    pub(crate) zone: i32,
     /// The time of the last key and the number of keys in its burst, used to detect pasting.
-    pub burst: (Timestamp, u32),
+    pub(crate) burst: (Timestamp, u32),
 }
 
 impl Model {
@@ -437,19 +437,19 @@ impl Model {
     }
 
     /// The index of the current cluster's connection.
-    pub fn door_number(&self) -> usize {
+    pub(crate) fn door_number(&self) -> usize {
         self.seen().map_or(0, |seen| seen.door)
     }
     /// The current cluster's connection.
-    pub fn door(&self) -> &Door {
+    pub(crate) fn door(&self) -> &Door {
         &self.doors[self.door_number()]
     }
     /// The name `plane/cluster`, which distinguishes clusters of the same name.
-    pub fn whole_name(&self, seen: &Seen) -> String {
+    pub(crate) fn whole_name(&self, seen: &Seen) -> String {
         format!("{}/{}", self.doors[seen.door].name(), seen.view.name)
     }
     /// The clusters whose id, name or `plane/cluster` name is `name`.
-    pub fn meant(&self, name: &str) -> Vec<&Seen> {
+    pub(crate) fn meant(&self, name: &str) -> Vec<&Seen> {
         let is = |seen: &&Seen| {
             seen.view.cluster.as_str() == name
                 || seen.view.name == name
@@ -459,7 +459,7 @@ impl Model {
     }
 
     /// The screen that is drawn.
-    pub fn place(&self) -> Screen {
+    pub(crate) fn place(&self) -> Screen {
         match self.screen {
             Screen::Node if self.node_view().is_none() => Screen::Cluster,
             Screen::Runbook if self.runbook_run().is_none() => Screen::Runbooks,
@@ -467,14 +467,14 @@ impl Model {
         }
     }
     /// The newest view of the current cluster.
-    pub fn seen(&self) -> Option<&Seen> {
+    pub(crate) fn seen(&self) -> Option<&Seen> {
         self.cluster
             .as_ref()
             .and_then(|id| self.clusters.get(id))
             .or_else(|| self.clusters.values().next())
     }
     /// The view on the screen with its receive time: the frozen one, or else the newest.
-    pub fn shown(&self) -> Option<&Seen> {
+    pub(crate) fn shown(&self) -> Option<&Seen> {
         self.frozen.as_ref().map(|(seen, _)| seen).or_else(|| self.seen())
     }
     /// The view on the screen.
@@ -482,47 +482,47 @@ impl Model {
         self.shown().map(|s| &*s.view)
     }
     /// The age of the view on the screen; zero while it is frozen or simulated.
-    pub fn since(&self) -> Span {
+    pub(crate) fn since(&self) -> Span {
         match (&self.frozen, self.seen()) {
             (None, Some(seen)) if self.screen != Screen::Simulation => seen.age(self.moment.now),
             _ => Span::ZERO,
         }
     }
     /// The end time of charts: now, or the time of the frozen view.
-    pub fn charts_end(&self) -> Timestamp {
+    pub(crate) fn charts_end(&self) -> Timestamp {
         self.frozen.as_ref().map_or(self.moment.now, |(seen, _)| seen.at)
     }
     /// The current or last run, as last reported by a plane. `None` while a run started from this
     /// console has not been reported yet.
-    pub fn run(&self) -> Option<&RunView> {
+    pub(crate) fn run(&self) -> Option<&RunView> {
         let view = self.view()?;
         let before = || self.screens.run.get(&view.cluster).filter(|_| view.source != Maker::Plane);
         let run = view.run.as_ref().or_else(before)?;
         self.awaited(&view.cluster).is_none_or(|plan| *plan == run.plan).then_some(run)
     }
     /// The plan that this console executed in `cluster`, if its run has not been reported yet.
-    pub fn awaited(&self, cluster: &ClusterId) -> Option<&Digest> {
+    pub(crate) fn awaited(&self, cluster: &ClusterId) -> Option<&Digest> {
         self.awaited.as_ref().filter(|(of, _)| of == cluster).map(|(_, plan)| plan)
     }
     /// The node shown on the Node screen.
-    pub fn node_view(&self) -> Option<&crate::model::view::NodeView> {
+    pub(crate) fn node_view(&self) -> Option<&crate::model::view::NodeView> {
         let id = self.node.as_ref()?;
         self.view()?.nodes.iter().find(|n| n.node == *id)
     }
     /// The age of the newest view; `None` if there is none.
-    pub fn age(&self) -> Option<Span> {
+    pub(crate) fn age(&self) -> Option<Span> {
         self.seen().map(|s| s.age(self.moment.now))
     }
     /// Whether the screen shows stale data. On the Fleet screen, one silent plane among several
     /// makes only its own rows stale.
-    pub fn is_old(&self) -> bool {
+    pub(crate) fn is_old(&self) -> bool {
         let fresh =
             self.screens.fleet.ages(self.moment.now).is_some_and(|(newest, _)| newest <= STALE);
         let of_others = self.place() == Screen::Fleet && fresh;
         self.frozen.is_none() && self.stale().is_some() && !of_others
     }
     /// Why the data cannot be acted on; `None` while it is fresh.
-    pub fn stale(&self) -> Option<String> {
+    pub(crate) fn stale(&self) -> Option<String> {
         match self.age() {
             None => Some("no status received yet".into()),
             Some(age) if age > STALE => Some(format!(
@@ -534,7 +534,7 @@ impl Model {
         }
     }
     /// The key of the row that the user selected in a panel of this screen.
-    pub fn chosen(&self, panel: &'static str) -> Option<&str> {
+    pub(crate) fn chosen(&self, panel: &'static str) -> Option<&str> {
         self.selected.get(&(self.place(), panel)).map(String::as_str)
     }
     /// This screen's filter; empty if it has none.
@@ -542,15 +542,15 @@ impl Model {
         self.filters.get(&self.place()).map_or("", |filter| filter.trim())
     }
     /// First line shown of a panel.
-    pub fn scrolled(&self, panel: &'static str) -> usize {
+    pub(crate) fn scrolled(&self, panel: &'static str) -> usize {
         self.scroll.get(&(self.place(), panel)).copied().unwrap_or(0)
     }
     /// The panel that the user focused on this screen.
-    pub fn focus(&self) -> Option<&'static str> {
+    pub(crate) fn focus(&self) -> Option<&'static str> {
         self.focus.get(&self.place()).copied()
     }
     /// Shows a message in the footer and adds it to the message log. `bad` marks an error.
-    pub fn tell(&mut self, text: impl Into<String>, bad: bool) {
+    pub(crate) fn tell(&mut self, text: impl Into<String>, bad: bool) {
         let told = Told { text: text.into(), bad, at: self.moment.now, wall: self.moment.wall };
         self.log.push_back(told.clone());
         if self.log.len() > LOG_MAX {
@@ -559,7 +559,7 @@ impl Model {
         self.told = Some(told);
     }
     /// Formats a time in the configured zone, with the date if it is not today.
-    pub fn clock(&self, wall: WallTime) -> String {
+    pub(crate) fn clock(&self, wall: WallTime) -> String {
         if self.settings.local {
             let shifted = self.local(wall);
             let (hours, minutes) = (self.zone / 3_600, self.zone.abs() / 60 % 60);
@@ -579,7 +579,7 @@ impl Model {
         }
     }
     /// The width of a column of times, given the oldest one.
-    pub fn clock_cells(&self, oldest: WallTime) -> usize {
+    pub(crate) fn clock_cells(&self, oldest: WallTime) -> usize {
         let cells = |wall| self.clock(wall).chars().count();
         cells(oldest).max(cells(self.moment.wall))
     }

@@ -39,7 +39,7 @@ use crate::presentation::votes::HEARD;
 use crate::supervised::Servers;
 
 /// Where cluster views come from.
-pub enum Source {
+pub(crate) enum Source {
     /// Planes, or their agents, each with the identity to connect as.
     Identities(Vec<Identity>),
     /// A lab that is still starting. It sends progress messages, then the identity or an error.
@@ -52,7 +52,7 @@ pub enum Source {
 }
 
 /// Progress of a lab that is starting.
-pub enum Step {
+pub(crate) enum Step {
     /// A progress message.
     Said(String),
     /// The lab is running and accepts this identity.
@@ -62,7 +62,7 @@ pub enum Step {
 }
 
 /// How the console looks and behaves.
-pub struct Options {
+pub(crate) struct Options {
     /// Name and text of the theme; `None` uses the settings, or else what suits the terminal. A
     /// name that is not built in is a file, which is reloaded when it changes.
     pub theme: Option<(String, String)>,
@@ -123,7 +123,7 @@ struct Runner {
 ///
 /// # Errors
 /// If the theme or keymap is invalid, or there is no terminal.
-pub async fn run(source: Source, options: Options) -> Result<(), String> {
+pub(crate) async fn run(source: Source, options: Options) -> Result<(), String> {
     run_with(source, options, Local::default()).await
 }
 

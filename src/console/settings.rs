@@ -19,22 +19,22 @@ pub enum Bell {
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
     /// The theme's name; if empty, chosen to suit the terminal.
-    pub theme: String,
+    pub(crate) theme: String,
     /// The keymap's name; if empty, the default.
-    pub keymap: String,
+    pub(crate) keymap: String,
     /// `full`, `blocks` or `ascii`; if empty, chosen to suit the terminal.
-    pub glyphs: String,
+    pub(crate) glyphs: String,
     /// Show local time instead of UTC.
-    pub local: bool,
+    pub(crate) local: bool,
     /// Use the mouse to select and scroll. It never confirms.
-    pub mouse: bool,
+    pub(crate) mouse: bool,
     /// When the bell rings.
-    pub bell: Bell,
+    pub(crate) bell: Bell,
 }
 
 impl Settings {
     /// The path of the settings file; `None` without a home directory.
-    pub fn path() -> Option<std::path::PathBuf> {
+    pub(crate) fn path() -> Option<std::path::PathBuf> {
         let directories = directories::ProjectDirs::from("", "", "quorate")?;
         Some(directories.config_dir().join("console.toml"))
     }
@@ -42,11 +42,11 @@ impl Settings {
     ///
     /// # Errors
     /// A message with the line number, if the text is invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         toml::from_str(text).map_err(|e| e.to_string().trim().to_owned())
     }
     /// Serialises the settings as TOML.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         // Plain strings and booleans serialise without failing.
         toml::to_string(self).unwrap_or_default()
     }

@@ -27,7 +27,7 @@ const REQUEST_BYTES_MAX: usize = 256 << 10;
 
 /// Why a request is not admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rejection {
+pub(crate) enum Rejection {
     /// The requester's roles do not permit it.
     Denied(String),
     /// A signature, an approval or a precondition is missing.
@@ -53,7 +53,12 @@ impl Controller {
     ///
     /// # Errors
     /// The first check that fails.
-    pub fn admit(&self, who: &str, request: &CallRequest, wall: WallTime) -> Result<(), Rejection> {
+    pub(crate) fn admit(
+        &self,
+        who: &str,
+        request: &CallRequest,
+        wall: WallTime,
+    ) -> Result<(), Rejection> {
         if matches!(request, CallRequest::View)
             && self.allowlist.is_host_of(self.engine.cluster(), who)
         {

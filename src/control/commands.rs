@@ -95,7 +95,7 @@ impl Controller {
         digest: &Digest,
         ended: (Exit, Vec<String>),
     ) -> Decision {
-        let mut transaction = Transaction::new(now, wall, super::runbooks::KIND);
+        let mut transaction = Transaction::new(now, wall);
         let surroundings = self.surroundings();
         self.runs.command_ended(digest, ended, surroundings.facts(wall));
         self.advance_runs(&mut transaction);

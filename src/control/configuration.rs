@@ -17,7 +17,7 @@ impl Controller {
     ///
     /// # Errors
     /// While a plan is being executed.
-    pub fn reconfigure(
+    pub(crate) fn reconfigure(
         &mut self,
         now: Timestamp,
         wall: WallTime,
@@ -28,7 +28,7 @@ impl Controller {
             let why = format!("plan {} is running; reload when it has ended", run.digest.short());
             return Err(NotDone::new("plan", why));
         }
-        let mut transaction = Transaction::new(now, wall, KIND);
+        let mut transaction = Transaction::new(now, wall);
         let actor = if change.author == SIGHUP { "plane" } else { &change.author };
         let text = visible(&format!("the plane reloaded {change}")).into_owned();
         self.record(&mut transaction, RULE, actor, text, json!({ "change": change }));
@@ -44,27 +44,27 @@ impl Controller {
     }
 
     /// Records a change that an agent reports.
-    pub fn record_agent_change(
+    pub(crate) fn record_agent_change(
         &self,
         now: Timestamp,
         wall: WallTime,
         node: &NodeId,
         change: &AppliedChange,
     ) -> Decision {
-        let mut transaction = Transaction::new(now, wall, KIND);
+        let mut transaction = Transaction::new(now, wall);
         let text = visible(&format!("{node} reloaded {change}")).into_owned();
         self.record(&mut transaction, RULE, node.as_str(), text, json!({ "change": change }));
         transaction.decision
     }
 
     /// Records that the plane started with other files than it last ran with.
-    pub fn record_offline_change(
+    pub(crate) fn record_offline_change(
         &self,
         now: Timestamp,
         wall: WallTime,
         files: &[FileChange],
     ) -> Decision {
-        let mut transaction = Transaction::new(now, wall, KIND);
+        let mut transaction = Transaction::new(now, wall);
         let names = file_names(files);
         let text = format!("a restart of the plane applied {names}, with no author or sign-off");
         self.record(&mut transaction, RULE, "plane", text, json!({"change": {"files": files}}));
@@ -72,14 +72,14 @@ impl Controller {
     }
 
     /// Records that the caller refused a request which [`Controller::request`] had permitted.
-    pub fn record_refusal(
+    pub(crate) fn record_refusal(
         &mut self,
         now: Timestamp,
         wall: WallTime,
         (who, request): (&str, &CallRequest),
         refusal: NotDone,
     ) -> Decision {
-        let mut transaction = Transaction::new(now, wall, "person");
+        let mut transaction = Transaction::new(now, wall);
         self.reject(&mut transaction, who, request, refusal.into());
         transaction.decision
     }

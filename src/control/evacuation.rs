@@ -105,21 +105,21 @@ impl Controller {
     }
 
     /// Whether [`Controller::observe_others`] has anything to do.
-    pub fn needs_others(&self) -> bool {
+    pub(crate) fn needs_others(&self) -> bool {
         self.runs.any_open()
             || self.evacuation.as_ref().is_some_and(|own| !own.part.standing.has_ended())
     }
 
     /// Advances the cluster's part of an evacuation, given the plane's other clusters. The caller does
     /// this on a timer.
-    pub fn observe_others(
+    pub(crate) fn observe_others(
         &mut self,
         now: Timestamp,
         wall: WallTime,
         others: &[&ClusterView],
     ) -> Decision {
         let own = self.engine.view();
-        let mut transaction = Transaction::new(now, wall, EVACUATION);
+        let mut transaction = Transaction::new(now, wall);
         let primaries = others.iter().filter_map(|other| regions::primary_region(other));
         self.stranded = primaries.filter(|region| regions::has_failed(own, region)).count();
         let open = self.evacuation.clone().filter(|own| !own.part.standing.has_ended());

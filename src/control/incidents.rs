@@ -33,36 +33,36 @@ fn observation<'a>(
 
 impl Controller {
     /// The number of the last record that [`Controller::observe`] has been given.
-    pub fn observed(&self) -> Option<u64> {
+    pub(crate) fn observed(&self) -> Option<u64> {
         self.incidents.seen()
     }
 
     /// The open incident, if there is one.
-    pub fn open_incident(&self) -> Option<&Incident> {
+    pub(crate) fn open_incident(&self) -> Option<&Incident> {
         self.incidents.open()
     }
 
-    /// Opens, follows and resolves incidents, given the stored records since the last call. The
-    /// caller does this on a timer, which keeps it off the path of a failover.
-    pub fn observe(
+    #[cfg(test)]
+    pub(crate) fn assess_and_observe(
         &mut self,
         now: Timestamp,
         wall: WallTime,
         records: &[ChainedRecord],
     ) -> Decision {
         let view = self.assess();
-        self.observe_in(&view, now, wall, records)
+        self.observe(&view, now, wall, records)
     }
 
-    /// The same with the current result of `assess`.
-    pub(crate) fn observe_in(
+    /// Opens, follows and resolves incidents, given the current result of `assess` and the stored records
+    /// since the last call. The caller does this on a timer, which keeps it off the path of a failover.
+    pub(crate) fn observe(
         &mut self,
         view: &ClusterView,
         now: Timestamp,
         wall: WallTime,
         records: &[ChainedRecord],
     ) -> Decision {
-        let mut transaction = Transaction::new(now, wall, incident::KIND);
+        let mut transaction = Transaction::new(now, wall);
         let now = observation(view, &self.engine, self.drill.as_ref(), wall);
         let events = self.incidents.observe(now, records);
         self.record_incidents(&mut transaction, events, None);

@@ -26,9 +26,9 @@ mod rollouts;
 mod runbooks;
 mod schedule;
 
-pub use admit::Rejection;
-pub use approvals::Approvals;
-pub use requests::Answer;
+pub(crate) use admit::Rejection;
+pub(crate) use approvals::Approvals;
+pub(crate) use requests::Answer;
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ const EVACUATION: &str = "evacuation";
 
 /// The configuration of one cluster.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// The declared topology: nodes, regions and quorum size.
     pub cluster: Cluster,
     /// Its failover policy.
@@ -150,7 +150,7 @@ impl Saved {
 
 /// The engine, approvals, runbook runs and incidents of one cluster.
 #[derive(Clone, Debug)]
-pub struct Controller {
+pub(crate) struct Controller {
     engine: Engine,
     approvals: Approvals,
     runs: Runs,
@@ -185,14 +185,14 @@ struct Transaction {
 }
 
 impl Transaction {
-    fn new(now: Timestamp, wall: WallTime, cause: &'static str) -> Self {
-        Self { wall, decision: Decision::empty(now, cause) }
+    fn new(now: Timestamp, wall: WallTime) -> Self {
+        Self { wall, decision: Decision::empty(now) }
     }
 }
 
 impl Controller {
     /// Starts afresh, or continues from what was stored.
-    pub fn start(
+    pub(crate) fn start(
         setup: Setup,
         saved: Option<Saved>,
         now: Timestamp,
@@ -200,7 +200,7 @@ impl Controller {
     ) -> (Self, Decision) {
         let Setup { cluster, policy, allowlist, library, sends_messages, jobs } = setup;
         let entries = saved.as_ref().map(|saved| saved.jobs.clone()).unwrap_or_default();
-        let mut transaction = Transaction::new(now, wall, "restart");
+        let mut transaction = Transaction::new(now, wall);
         let evacuation = saved.as_ref().and_then(|saved| saved.evacuation.clone());
         let (engine, approvals, mut runs, incidents, drill) = match saved {
             Some(Saved { engine, approvals, runs, incidents, drill, .. }) => {
@@ -241,23 +241,23 @@ impl Controller {
 
     /// From now on, keeps the engine's inputs for [`Controller::take_journal`], beginning with a
     /// checkpoint. Call it again after lines were lost.
-    pub fn restart_journal(&mut self, build: &str) {
+    pub(crate) fn restart_journal(&mut self, build: &str) {
         self.journal = Some(Writer::new(build));
     }
 
     /// Makes the journal's next input begin with a checkpoint.
-    pub fn checkpoint_journal(&mut self) {
+    pub(crate) fn checkpoint_journal(&mut self) {
         self.journal.iter_mut().for_each(Writer::checkpoint);
     }
 
     /// The journal's lines since the last call.
-    pub fn take_journal(&mut self) -> Vec<String> {
+    pub(crate) fn take_journal(&mut self) -> Vec<String> {
         self.journal.as_mut().map(Writer::take).unwrap_or_default()
     }
 
     /// One input from the cluster. Users' orders go to [`Controller::request`] instead.
-    pub fn input(&mut self, now: Timestamp, wall: WallTime, input: Input) -> Decision {
-        let mut transaction = Transaction::new(now, wall, input.cause());
+    pub(crate) fn input(&mut self, now: Timestamp, wall: WallTime, input: Input) -> Decision {
+        let mut transaction = Transaction::new(now, wall);
         self.feed(&mut transaction, input);
         transaction.decision
     }
@@ -282,15 +282,15 @@ impl Controller {
     }
 
     /// When [`Controller::wake`] is due.
-    pub fn next_wakeup(&self) -> Timestamp {
+    pub(crate) fn next_wakeup(&self) -> Timestamp {
         let (engine, _) = self.engine.next_wakeup();
         if self.runs.any_open() { engine.min(self.runbooks_at) } else { engine }
     }
 
     /// Time has passed. Runs advance here and after requests, not after every report, which keeps
     /// them off the path of an automatic failover.
-    pub fn wake(&mut self, now: Timestamp, wall: WallTime) -> Decision {
-        let mut transaction = Transaction::new(now, wall, Input::Wakeup.cause());
+    pub(crate) fn wake(&mut self, now: Timestamp, wall: WallTime) -> Decision {
+        let mut transaction = Transaction::new(now, wall);
         let runs_due = self.runs.any_open() && self.runbooks_at <= now;
         if !runs_due || self.engine.next_wakeup().0 <= now {
             self.feed(&mut transaction, Input::Wakeup);
@@ -325,7 +325,7 @@ impl Controller {
     }
 
     /// A decision that only records something that the caller found out about the audit log.
-    pub fn note(
+    pub(crate) fn note(
         &self,
         now: Timestamp,
         wall: WallTime,
@@ -338,7 +338,7 @@ impl Controller {
     }
 
     /// Like [`Controller::note`], for a record of any kind.
-    pub fn note_as(
+    pub(crate) fn note_as(
         &self,
         now: Timestamp,
         wall: WallTime,
@@ -347,7 +347,7 @@ impl Controller {
         text: String,
         data: serde_json::Value,
     ) -> Decision {
-        let mut transaction = Transaction::new(now, wall, kind);
+        let mut transaction = Transaction::new(now, wall);
         self.record(&mut transaction, (rule, kind), actor, text, data);
         transaction.decision
     }
@@ -375,7 +375,7 @@ impl Controller {
     }
 
     /// The documents to store with a decision that has records, as (name, contents).
-    pub fn documents(&self, decision: &Decision) -> Vec<(&'static str, String)> {
+    pub(crate) fn documents(&self, decision: &Decision) -> Vec<(&'static str, String)> {
         let mut documents =
             vec![(ENGINE, json(self.engine.snapshot())), (APPROVALS, json(&self.approvals))];
         documents.push((WATCH, json(&self.incidents.watch)));
@@ -401,7 +401,7 @@ impl Controller {
     }
 
     /// Whether a decision changed a runbook run.
-    pub fn advances_runs(decision: &Decision) -> bool {
+    pub(crate) fn advances_runs(decision: &Decision) -> bool {
         decision
             .records()
             .iter()
@@ -409,7 +409,7 @@ impl Controller {
     }
 
     /// The same state as [`Controller::documents`], without serialising it.
-    pub fn saved(&self) -> Saved {
+    pub(crate) fn saved(&self) -> Saved {
         Saved {
             engine: self.engine.snapshot().clone(),
             approvals: self.approvals.clone(),
@@ -422,12 +422,12 @@ impl Controller {
     }
 
     /// The engine, for reading.
-    pub fn engine(&self) -> &Engine {
+    pub(crate) fn engine(&self) -> &Engine {
         &self.engine
     }
 
     /// Shows the simulator's forecast of a primary failure.
-    pub fn show_forecast(&mut self, forecast: ForecastView) {
+    pub(crate) fn show_forecast(&mut self, forecast: ForecastView) {
         self.engine.show_forecast(forecast);
     }
 
@@ -436,17 +436,17 @@ impl Controller {
     }
 
     /// Sets the probes' states, for the view, runbooks and rollouts. No failover depends on them.
-    pub fn show_probes(&mut self, probes: Vec<ProbeStatus>) {
+    pub(crate) fn show_probes(&mut self, probes: Vec<ProbeStatus>) {
         self.probes = probes;
     }
 
     /// Shows the simulation of the pending plan.
-    pub fn show_simulation(&mut self, simulation: Option<Rehearsed>) {
+    pub(crate) fn show_simulation(&mut self, simulation: Option<Rehearsed>) {
         self.engine.show_rehearsal(simulation);
     }
 
     /// The engine's view, with findings, approvals, runbooks and incidents.
-    pub fn view(&self) -> ClusterView {
+    pub(crate) fn view(&self) -> ClusterView {
         self.complete(self.assessed(), true)
     }
 

@@ -10,7 +10,7 @@ use crate::wire::message::{CallReply, CallRequest};
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// It was done or refused. The reply may leave once the decision is stored.
     Reply(CallReply),
     /// It is permitted, and concerns data that the caller keeps, such as the audit log.
@@ -21,14 +21,14 @@ pub enum Answer {
 
 impl Controller {
     /// One request from the user whom the caller has authenticated as `who`.
-    pub fn request(
+    pub(crate) fn request(
         &mut self,
         now: Timestamp,
         wall: WallTime,
         who: &str,
         request: &CallRequest,
     ) -> (Answer, Decision) {
-        let mut transaction = Transaction::new(now, wall, "person");
+        let mut transaction = Transaction::new(now, wall);
         // Runs see the state before and after each change, so they miss no short-lived plan.
         if request.is_change() {
             self.advance_runs(&mut transaction);

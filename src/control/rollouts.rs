@@ -29,13 +29,13 @@ impl Controller {
 
     /// Tells the engine what the running rollout's gates say; `None` if it already knows. The caller does
     /// this on a timer, after [`Controller::show_probes`].
-    pub fn observe_gates(&mut self, now: Timestamp, wall: WallTime) -> Option<Decision> {
+    pub(crate) fn observe_gates(&mut self, now: Timestamp, wall: WallTime) -> Option<Decision> {
         let rollout =
             self.engine.rollout().filter(|rollout| rollout.state == RolloutState::Running)?;
         let gates =
             Some(rollout.schedule.judge(&self.probes)).filter(|gates| *gates != rollout.gates)?;
         let input = Input::Gates(gates);
-        let mut transaction = Transaction::new(now, wall, input.cause());
+        let mut transaction = Transaction::new(now, wall);
         self.feed(&mut transaction, input);
         Some(transaction.decision)
     }

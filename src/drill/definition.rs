@@ -15,7 +15,9 @@ macro_rules! files {
 }
 
 /// The built-in drills, easiest first, checked against the runbooks of `library`.
-pub fn built_in(library: &Library) -> impl Iterator<Item = (&'static str, Result<Drill, Problem>)> {
+pub(crate) fn built_in(
+    library: &Library,
+) -> impl Iterator<Item = (&'static str, Result<Drill, Problem>)> {
     let all = files![
         "first-failover",
         "primary-host-lost",
@@ -32,42 +34,42 @@ pub fn built_in(library: &Library) -> impl Iterator<Item = (&'static str, Result
 #[derive(Clone, Debug)]
 pub struct Drill {
     /// Its name on the command line.
-    pub id: String,
+    pub(crate) id: String,
     /// Its heading.
-    pub title: String,
+    pub(crate) title: String,
     /// What it sets out to show.
-    pub hypothesis: String,
+    pub(crate) hypothesis: String,
     /// What the participant is told before the first fault.
-    pub briefing: String,
+    pub(crate) briefing: String,
     /// Where it runs.
-    pub place: Place,
+    pub(crate) place: Place,
     /// The runbook that it exercises.
-    pub runbook: Arc<Runbook>,
+    pub(crate) runbook: Arc<Runbook>,
     /// The steps that the participant is expected to take, as indexes into the runbook's.
-    pub path: Vec<usize>,
+    pub(crate) path: Vec<usize>,
     /// The step after which it ends; `None` if it ends with the run.
-    pub ends_after: Option<usize>,
+    pub(crate) ends_after: Option<usize>,
     /// The longest that its clock runs.
-    pub duration: Span,
+    pub(crate) duration: Span,
     /// What has to hold before the first fault and after the last has been healed.
-    pub steady_state: Expression,
+    pub(crate) steady_state: Expression,
     /// What ends it at once.
-    pub abort_when: Option<Expression>,
+    pub(crate) abort_when: Option<Expression>,
     /// Its faults.
-    pub injects: Vec<Inject>,
+    pub(crate) injects: Vec<Inject>,
     /// Its objectives, whose points total 100.
-    pub objectives: Vec<Objective>,
+    pub(crate) objectives: Vec<Objective>,
     /// The hints, in the order in which they are shown.
-    pub hints: Vec<String>,
+    pub(crate) hints: Vec<String>,
     /// The score needed to pass.
-    pub pass: u32,
+    pub(crate) pass: u32,
     /// The text of its file.
-    pub source: String,
+    pub(crate) source: String,
 }
 
 /// Where a drill runs.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub(crate) enum Place {
     /// In a lab that it builds with these options.
     Lab(Options),
     /// On the existing cluster with this id or name.
@@ -78,16 +80,16 @@ pub enum Place {
 #[derive(Clone, Debug)]
 pub struct Inject {
     /// When it is due.
-    pub trigger: Trigger,
+    pub(crate) trigger: Trigger,
     /// What is done.
-    pub fault: Fault,
+    pub(crate) fault: Fault,
     /// The node that it is done to; `None` for a cue, or to heal all nodes.
-    pub node: Option<Template>,
+    pub(crate) node: Option<Template>,
 }
 
 /// When a fault is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trigger {
+pub(crate) enum Trigger {
     /// This long after the drill has started.
     At(Span),
     /// When this step of the runbook has ended.
@@ -97,7 +99,7 @@ pub enum Trigger {
 /// What an inject does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fault {
+pub(crate) enum Fault {
     /// Kills processes with SIGKILL.
     Kill(What),
     /// Stops processes with SIGSTOP.
@@ -114,7 +116,7 @@ pub enum Fault {
 
 impl Fault {
     /// The fault as a phrase for reports.
-    pub fn describe(&self, node: Option<&str>) -> String {
+    pub(crate) fn describe(&self, node: Option<&str>) -> String {
         let node = node.unwrap_or("all nodes");
         let part = |what: &What| match what {
             What::Postgres => "the database server",
@@ -135,7 +137,7 @@ impl Fault {
 
 /// Something that earns points.
 #[derive(Clone, Debug)]
-pub struct Objective {
+pub(crate) struct Objective {
     /// What the participant is shown.
     pub title: String,
     /// What it is worth.
@@ -148,7 +150,7 @@ pub struct Objective {
 
 /// How an objective is met.
 #[derive(Clone, Debug)]
-pub enum Goal {
+pub(crate) enum Goal {
     /// By completing this step of the runbook.
     Step(usize),
     /// By answering correctly at the first attempt.

@@ -27,7 +27,7 @@ pub(super) struct Journal {
 }
 
 /// Whether `dir` is the directory of a drill.
-pub fn is_drill(dir: &Path) -> bool {
+pub(crate) fn is_drill(dir: &Path) -> bool {
     dir.join("drill.json").exists()
 }
 

@@ -12,7 +12,7 @@
 
 mod debrief;
 mod definition;
-pub mod faults;
+pub(crate) mod faults;
 mod lessons;
 mod parse;
 mod penalties;
@@ -20,11 +20,11 @@ pub(crate) mod random;
 mod runner;
 mod score;
 mod script;
-mod session;
+pub(crate) mod session;
 
 #[cfg(test)]
 mod tests;
 
-pub use definition::{Drill, Fault, Goal, Inject, Objective, Place, Trigger, built_in};
-pub use runner::{DrillError, Runner, Setup, end};
-pub use session::{Effect, Ending, Measured, Session};
+pub(crate) use definition::built_in;
+pub(crate) use definition::{Drill, Fault, Objective, Place};
+pub(crate) use runner::{DrillError, Runner, Setup, end};

@@ -108,7 +108,7 @@ impl Drill {
     ///
     /// # Errors
     /// A [`Problem`] with file, line, column and the nearest valid word.
-    pub fn read(path: &Path, library: &Library) -> Result<Self, Problem> {
+    pub(crate) fn read(path: &Path, library: &Library) -> Result<Self, Problem> {
         Self::parse(path, &config::read_limited(path, FILE_MAX)?, library)
     }
 
@@ -116,7 +116,7 @@ impl Drill {
     ///
     /// # Errors
     /// As [`Drill::read`].
-    pub fn parse(path: &Path, text: &str, library: &Library) -> Result<Self, Problem> {
+    pub(crate) fn parse(path: &Path, text: &str, library: &Library) -> Result<Self, Problem> {
         let file: File = config::parse(path, text)?;
         let checker = Checker::without_steps(path, text, false);
         if !is_name(&file.id.value, "-_") {

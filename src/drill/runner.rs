@@ -36,7 +36,7 @@ const SCRIPT_LEAD: Span = Span::secs(2);
 
 /// Why a drill could not be started or ended.
 #[derive(Debug, thiserror::Error)]
-pub enum DrillError {
+pub(crate) enum DrillError {
     /// The plane, or the state of the cluster, does not allow it.
     #[error("{0}")]
     Refused(String),
@@ -51,7 +51,7 @@ fn failed(error: impl std::fmt::Display) -> DrillError {
 
 /// How a drill is run.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// The directory for the lab and the journal of faults.
     pub dir: PathBuf,
     /// The `quorate` program that the lab runs.
@@ -72,7 +72,7 @@ pub struct Setup {
 
 /// A drill's directory, owned until [`Runner::close`].
 #[derive(Debug)]
-pub struct Runner {
+pub(crate) struct Runner {
     setup: Setup,
     journal: Journal,
     lock: File,
@@ -83,7 +83,7 @@ impl Runner {
     ///
     /// # Errors
     /// If it is in use, or cannot be created.
-    pub fn claim(setup: Setup, drill: &Drill) -> Result<Self, DrillError> {
+    pub(crate) fn claim(setup: Setup, drill: &Drill) -> Result<Self, DrillError> {
         use std::os::unix::fs::DirBuilderExt as _;
         let dir = setup.dir.display();
         // The directory is removed at the end, so it has to be a new one.
@@ -107,7 +107,7 @@ impl Runner {
     ///
     /// # Errors
     /// If the lab cannot be built, or the steady state does not hold.
-    pub async fn prepare(
+    pub(crate) async fn prepare(
         &self,
         drill: &Drill,
         mut progress: impl FnMut(&str),
@@ -166,7 +166,7 @@ impl Runner {
     ///
     /// # Errors
     /// If it cannot be started. Later failures abort it, and are in the report.
-    pub async fn play(
+    pub(crate) async fn play(
         &mut self,
         drill: Drill,
         identity: &Identity,
@@ -312,7 +312,7 @@ impl Runner {
     ///
     /// # Errors
     /// If a process survives, or the directory cannot be removed.
-    pub fn close(self) -> Result<(), DrillError> {
+    pub(crate) fn close(self) -> Result<(), DrillError> {
         // `quorate drill end` may have removed the directory, and another drill taken its name.
         let is_ours = faults::is_locked_by(&self.setup.dir, &self.lock);
         if !is_ours || self.setup.keep && self.setup.dir.join("lab.json").exists() {
@@ -406,7 +406,7 @@ async fn take_over(dir: &Path) -> Result<Option<File>, DrillError> {
 ///
 /// # Errors
 /// If there is no drill, or its lab cannot be removed.
-pub async fn end(
+pub(crate) async fn end(
     dir: &Path,
     keep: bool,
     identity: impl FnOnce() -> Result<Identity, String>,

@@ -25,7 +25,7 @@ const REFUSALS_MAX: usize = 10;
 
 /// What the runner has to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// Inject a fault on a node, or heal all nodes.
     Inject(Fault, Option<String>),
     /// Tell the plane that the runbook may be started.
@@ -34,7 +34,7 @@ pub enum Effect {
 
 /// Why a drill ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub(crate) enum Ending {
     /// The runbook was followed to the end of the drill.
     Completed,
     /// Its `duration` has passed.
@@ -45,7 +45,7 @@ pub enum Ending {
 
 /// What the runner measured after it had healed the faults.
 #[derive(Clone, Debug, Default)]
-pub struct Measured {
+pub(crate) struct Measured {
     /// What the write load counted; `None` without a lab.
     pub load: Option<LoadResult>,
     /// What could not be restored.
@@ -54,7 +54,7 @@ pub struct Measured {
 
 /// The state of a drill that is being played.
 #[derive(Clone, Debug)]
-pub struct Session {
+pub(crate) struct Session {
     drill: Drill,
     /// The fields that never change, and the hints, faults and refusals so far.
     report: DrillReport,
@@ -84,7 +84,7 @@ pub struct Session {
 
 impl Session {
     /// Starts a drill on the cluster of `view`.
-    pub fn new(drill: Drill, participant: &str, scripted: bool, view: ClusterView) -> Self {
+    pub(crate) fn new(drill: Drill, participant: &str, scripted: bool, view: ClusterView) -> Self {
         let report = DrillReport {
             drill: drill.id.clone(),
             title: drill.title.clone(),
@@ -120,23 +120,23 @@ impl Session {
     }
 
     /// The drill that is being played.
-    pub fn drill(&self) -> &Drill {
+    pub(crate) fn drill(&self) -> &Drill {
         &self.drill
     }
     /// The newest cluster view.
-    pub fn view(&self) -> &ClusterView {
+    pub(crate) fn view(&self) -> &ClusterView {
         &self.view
     }
     /// The participant's run, once there is one.
-    pub fn run(&self) -> Option<&RunbookRun> {
+    pub(crate) fn run(&self) -> Option<&RunbookRun> {
         self.run.as_ref()
     }
     /// Whether the runbook may be started.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.ready
     }
     /// Why it ended; `None` while it runs.
-    pub fn ending(&self) -> Option<&Ending> {
+    pub(crate) fn ending(&self) -> Option<&Ending> {
         self.ending.as_ref()
     }
 
@@ -150,7 +150,7 @@ impl Session {
 
     /// Advances to `now`. `view` is `None` if the plane did not answer, and `gap` is the load's
     /// longest gap so far.
-    pub fn advance(
+    pub(crate) fn advance(
         &mut self,
         now: Span,
         view: Option<ClusterView>,
@@ -276,7 +276,7 @@ impl Session {
     }
 
     /// Takes the participant's input. One that does not apply is ignored.
-    pub fn input(&mut self, input: DrillInput) {
+    pub(crate) fn input(&mut self, input: DrillInput) {
         match (input, self.question()) {
             _ if self.ending.is_some() => {}
             (DrillInput::Pick(option), Some((at, _, options, answer)))
@@ -303,7 +303,7 @@ impl Session {
     }
 
     /// Ends the drill, unless it has ended already.
-    pub fn end(&mut self, ending: Ending) {
+    pub(crate) fn end(&mut self, ending: Ending) {
         if self.ending.is_none() {
             (self.ending, self.ended_writable) = (Some(ending), self.writable());
             self.waiting.clear();
@@ -383,7 +383,7 @@ impl Session {
     }
 
     /// What the participant may see now.
-    pub fn progress(&self) -> DrillProgress {
+    pub(crate) fn progress(&self) -> DrillProgress {
         let question = self.question();
         let awaits = self.run.as_ref().and_then(|run| Some(run.current.as_ref()?.awaits));
         let instruction = match (&self.cue, awaits) {
@@ -415,7 +415,11 @@ impl Session {
     }
 
     /// The final report. `view` is the cluster after the faults were healed.
-    pub fn finish(&self, view: &ClusterView, Measured { load, left }: Measured) -> DrillReport {
+    pub(crate) fn finish(
+        &self,
+        view: &ClusterView,
+        Measured { load, left }: Measured,
+    ) -> DrillReport {
         let last = view.run.as_ref().filter(|run| run.body.made >= self.report.started);
         let outage = load.map(|load| Span::millis(load.outage_ms)).or_else(|| last?.rto);
         let report = self.scored(Some((&evaluator(view, load), outage)));
@@ -456,7 +460,7 @@ impl Session {
 
 impl Drill {
     /// When the first timed fault is due; `None` if there is none, and the clock starts at once.
-    pub fn first_fault(&self) -> Option<Span> {
+    pub(crate) fn first_fault(&self) -> Option<Span> {
         let timed = self.injects.iter().filter_map(|inject| match inject.trigger {
             Trigger::At(time) => Some(time),
             Trigger::After(_) => None,
@@ -465,7 +469,7 @@ impl Drill {
     }
 
     /// Whether the steady state holds in `view`.
-    pub fn is_steady(&self, view: &ClusterView) -> bool {
+    pub(crate) fn is_steady(&self, view: &ClusterView) -> bool {
         self.steady_state.holds(&evaluator(view, None)) == Some(true)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::session::{Effect, Ending, Measured, Session};
 use super::*;
 use crate::model::drill::{DrillInput, DrillReport, LoadResult, ObjectiveState};
 use crate::model::runbook::{Progress, RunState, RunbookRun, RunbookStep};

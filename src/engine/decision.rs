@@ -13,7 +13,7 @@ pub type RuleId = u16;
 
 /// An action for the plane to carry out. Effects are idempotent, so they may be sent twice.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// Send a command to an agent.
     Command {
         /// The node whose agent receives the command.
@@ -29,10 +29,10 @@ pub enum Effect {
 
 /// Upper bound on the effects of one decision. The largest is an override, which goes to every
 /// remaining voter.
-pub const EFFECTS_PER_DECISION_MAX: usize = 64;
+const EFFECTS_PER_DECISION_MAX: usize = 64;
 
 /// Proof that the records of one decision are durable, such as the store's `Receipt`.
-pub trait Durable {
+pub(crate) trait Durable {
     /// The timestamp of the decision that was made durable.
     fn at(&self) -> Timestamp;
 }
@@ -42,15 +42,14 @@ pub trait Durable {
 #[must_use = "make the records durable, then release the effects"]
 pub struct Decision {
     at: Timestamp,
-    cause: &'static str,
     records: Vec<Record>,
     effects: Vec<Effect>,
 }
 
 impl Decision {
     /// A decision without records or effects, to which others can be appended.
-    pub(crate) fn empty(at: Timestamp, cause: &'static str) -> Self {
-        Self { at, cause, records: vec![], effects: vec![] }
+    pub(crate) fn empty(at: Timestamp) -> Self {
+        Self { at, records: vec![], effects: vec![] }
     }
     /// Adds a later decision, so that both are stored in one batch and released by one receipt.
     pub(crate) fn append(&mut self, mut later: Decision) {
@@ -67,27 +66,23 @@ impl Decision {
     }
 
     /// When the decision was made, on the monotonic clock.
-    pub fn at(&self) -> Timestamp {
+    pub(crate) fn at(&self) -> Timestamp {
         self.at
     }
-    /// The kind of input that caused the decision.
-    pub fn cause(&self) -> &'static str {
-        self.cause
-    }
     /// The audit records to make durable.
-    pub fn records(&self) -> &[Record] {
+    pub(crate) fn records(&self) -> &[Record] {
         &self.records
     }
     /// SHA-256 over its records and effects.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         digest_of(&(&self.records, &self.effects))
     }
     /// Whether the decision has neither records nor effects.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty() && self.effects.is_empty()
     }
     /// Returns the effects. Panics unless `proof` belongs to this decision.
-    pub fn release(self, proof: &impl Durable) -> Vec<Effect> {
+    pub(crate) fn release(self, proof: &impl Durable) -> Vec<Effect> {
         assert_eq!(proof.at(), self.at, "the receipt belongs to another decision");
         self.effects
     }
@@ -103,8 +98,8 @@ pub(crate) struct DecisionBuilder {
 }
 
 impl DecisionBuilder {
-    pub(super) fn new(at: Timestamp, wall: WallTime, cause: &'static str) -> Self {
-        Self { wall, decision: Decision::empty(at, cause), repeats: 0 }
+    pub(super) fn new(at: Timestamp, wall: WallTime) -> Self {
+        Self { wall, decision: Decision::empty(at), repeats: 0 }
     }
 
     #[expect(

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::PersonOrder;
-pub use crate::model::evacuation::{FleetKind, Move, Standing, Terms};
+pub use crate::model::evacuation::Standing;
+pub(crate) use crate::model::evacuation::Terms;
+pub(crate) use crate::model::evacuation::{FleetKind, Move};
 
 use crate::model::evacuation::EvacuationPart;
 use crate::model::plan::{Plan, Proposal, digest_of};
@@ -20,7 +22,7 @@ use crate::model::{ClusterId, Digest, NodeId, WallTime};
 
 impl Move {
     /// The request to send to the cluster's control plane.
-    pub fn order(&self, reason: &str) -> PersonOrder {
+    pub(crate) fn order(&self, reason: &str) -> PersonOrder {
         let away =
             if self.to.is_some() || self.peer.is_some() { vec![] } else { self.from.clone() };
         PersonOrder::Propose(Proposal {
@@ -38,34 +40,34 @@ impl Move {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetPlan {
     /// The requested goal and limits.
-    pub terms: Terms,
+    pub(crate) terms: Terms,
     /// When the plan was made.
-    pub made: WallTime,
+    pub(crate) made: WallTime,
     /// The user who requested it.
-    pub requested_by: String,
+    pub(crate) requested_by: String,
     /// The reason that the user gave.
-    pub reason: String,
+    pub(crate) reason: String,
     /// The role changes, grouped in waves. A wave starts when all of the previous wave has ended.
-    pub waves: Vec<Vec<Move>>,
+    pub(crate) waves: Vec<Vec<Move>>,
     /// Clusters that need not move, each with the reason.
-    pub stay: Vec<(ClusterId, String)>,
+    pub(crate) stay: Vec<(ClusterId, String)>,
     /// Clusters that should move and cannot, and why.
-    pub cannot: Vec<(ClusterId, String)>,
+    pub(crate) cannot: Vec<(ClusterId, String)>,
     /// Side effects to warn about, such as voters that stay in the region.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl FleetPlan {
     /// SHA-256 over the canonical JSON.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// Every move, in order.
-    pub fn moves(&self) -> impl Iterator<Item = &Move> {
+    pub(crate) fn moves(&self) -> impl Iterator<Item = &Move> {
         self.waves.iter().flatten()
     }
     /// Each cluster's part, in order, without its plan yet.
-    pub fn parts(&self) -> Vec<EvacuationPart> {
+    pub(crate) fn parts(&self) -> Vec<EvacuationPart> {
         let id = self.digest();
         let total = self.moves().count();
         let mut parts = vec![];
@@ -98,7 +100,7 @@ enum Considered {
 }
 
 /// Builds the plan from each cluster's view, in the order given.
-pub fn plan<'a>(
+pub(crate) fn plan<'a>(
     views: impl IntoIterator<Item = &'a ClusterView>,
     terms: &Terms,
     made: WallTime,
@@ -302,7 +304,7 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
 }
 
 /// Regions that any of the clusters has nodes in.
-pub fn regions<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> BTreeSet<String> {
+pub(crate) fn regions<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> BTreeSet<String> {
     views.into_iter().flat_map(|v| v.nodes.iter().map(|n| region(&n.place).to_owned())).collect()
 }
 
@@ -311,7 +313,7 @@ pub fn regions<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> BTreeSet
 ///
 /// # Errors
 /// A description of the difference.
-pub fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
+pub(crate) fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
     let demoted = plan.demoted().ok_or("the plan demotes no node")?;
     if shown.peer.as_ref().map(Some)
         != plan.diversion.as_ref().map(|diversion| diversion.to.as_ref())
@@ -349,7 +351,7 @@ pub fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
 /// # Errors
 /// If too many of the earlier role changes failed. A part that an operator stopped ends no other,
 /// because that operator may have no role in the other clusters.
-pub fn is_due(part: &EvacuationPart, others: &[&EvacuationPart]) -> Result<bool, String> {
+pub(crate) fn is_due(part: &EvacuationPart, others: &[&EvacuationPart]) -> Result<bool, String> {
     let others = || others.iter().filter(|other| other.belongs_with(part));
     let earlier = || others().filter(|other| other.wave < part.wave);
 
@@ -367,7 +369,7 @@ fn too_many_failures(failed: usize, total: usize, limit: usize) -> String {
 }
 
 /// The parts of the newest evacuation of a region, in order.
-pub fn newest<'a>(
+pub(crate) fn newest<'a>(
     views: impl IntoIterator<Item = &'a ClusterView>,
     region: &str,
 ) -> Vec<&'a EvacuationPart> {
@@ -381,7 +383,7 @@ pub fn newest<'a>(
 }
 
 /// The views in the order of an evacuation's waves, so that resuming it keeps that order.
-pub fn in_stored_order<'a>(
+pub(crate) fn in_stored_order<'a>(
     mut views: Vec<&'a ClusterView>,
     parts: &[&EvacuationPart],
 ) -> Vec<&'a ClusterView> {
@@ -392,7 +394,7 @@ pub fn in_stored_order<'a>(
 }
 
 /// Whether the plane is still carrying it out. It is not if some clusters never got their parts.
-pub fn is_in_progress(parts: &[&EvacuationPart]) -> bool {
+pub(crate) fn is_in_progress(parts: &[&EvacuationPart]) -> bool {
     let is_whole =
         parts.first().is_some_and(|first| first.after == 0 && first.total == parts.len());
     is_whole && !parts.iter().all(|part| part.standing.has_ended())
@@ -400,7 +402,7 @@ pub fn is_in_progress(parts: &[&EvacuationPart]) -> bool {
 
 /// The progress of a fleet plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct FleetRun {
+pub(crate) struct FleetRun {
     /// The fleet plan being carried out; it does not change during the run.
     pub plan: FleetPlan,
     /// The status of each cluster.
@@ -411,13 +413,13 @@ pub struct FleetRun {
 
 impl FleetRun {
     /// Creates a run in which every cluster is waiting.
-    pub fn new(plan: FleetPlan) -> Self {
+    pub(crate) fn new(plan: FleetPlan) -> Self {
         let standing = plan.moves().map(|m| (m.cluster.clone(), Standing::Waiting)).collect();
         Self { plan, standing, stopped: None }
     }
 
     /// The run that stored parts describe; `None` if there are none.
-    pub fn of(parts: &[&EvacuationPart]) -> Option<Self> {
+    pub(crate) fn of(parts: &[&EvacuationPart]) -> Option<Self> {
         let first = parts.first()?;
         let moves =
             |wave: &[&EvacuationPart]| wave.iter().map(|part| part.change.clone()).collect();
@@ -441,7 +443,7 @@ impl FleetRun {
 
     /// The role changes to start now: those of the next wave, once all earlier waves have ended.
     /// Empty if the run was stopped.
-    pub fn due(&self) -> Vec<Move> {
+    pub(crate) fn due(&self) -> Vec<Move> {
         if self.stopped.is_some() {
             return vec![];
         }
@@ -456,17 +458,17 @@ impl FleetRun {
     }
 
     /// Records that the request was sent to the cluster's control plane.
-    pub fn began(&mut self, cluster: &ClusterId) {
+    pub(crate) fn began(&mut self, cluster: &ClusterId) {
         self.standing.insert(cluster.clone(), Standing::Running);
     }
 
     /// Records that the request was refused, or that its progress can no longer be observed.
-    pub fn failed(&mut self, cluster: &ClusterId, why: String) {
+    pub(crate) fn failed(&mut self, cluster: &ClusterId, why: String) {
         self.ended(cluster, Standing::Failed { why });
     }
 
     /// Records the outcome of the cluster's plan, if it has ended.
-    pub fn ran(&mut self, cluster: &ClusterId, run: &RunView) {
+    pub(crate) fn ran(&mut self, cluster: &ClusterId, run: &RunView) {
         if let Some(standing) = Standing::of(run, self.plan.terms.least_confidence) {
             self.ended(cluster, standing);
         }
@@ -483,7 +485,7 @@ impl FleetRun {
     }
 
     /// Starts no more role changes. Those already running continue.
-    pub fn stop(&mut self, why: String) {
+    pub(crate) fn stop(&mut self, why: String) {
         self.stopped = Some(why);
         for standing in self.standing.values_mut().filter(|s| **s == Standing::Waiting) {
             *standing = Standing::NotBegun;
@@ -491,11 +493,11 @@ impl FleetRun {
     }
 
     /// Whether every role change has ended or been skipped.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.standing.values().all(Standing::has_ended)
     }
     /// Whether every cluster that had to leave the region has left it.
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.plan.cannot.is_empty()
             && self.standing.values().all(|s| matches!(s, Standing::Moved { .. }))
     }

@@ -25,7 +25,7 @@ const AT_ONCE: Span = Span::secs(60);
 
 /// Why the plane should suspect its own network, given each cluster's
 /// [`Engine::unexplained_silence`]; `None` if it should not.
-pub fn suspicion(clusters: impl Iterator<Item = (usize, usize)>) -> Option<String> {
+pub(crate) fn suspicion(clusters: impl Iterator<Item = (usize, usize)>) -> Option<String> {
     let (silent, nodes, clusters) = clusters
         .fold((0, 0, 0), |(silent, nodes, clusters), (s, n)| {
             (silent + s, nodes + n, clusters + usize::from(s > 0))
@@ -62,7 +62,7 @@ impl Engine {
     /// The number of nodes that the plane has recently stopped hearing, and the number of all nodes.
     /// A node does not count if its peers report that they have lost it too, because then the plane's
     /// network is not the cause.
-    pub fn unexplained_silence(&self, now: Timestamp) -> (usize, usize) {
+    pub(crate) fn unexplained_silence(&self, now: Timestamp) -> (usize, usize) {
         let unexplained = |(node, evidence): &(&NodeId, &NodeEvidence)| {
             let is_silent = evidence.age(now).is_some_and(|age| age < AT_ONCE)
                 && evidence.detector.silence(now) >= Silence::Suspect;
@@ -91,18 +91,6 @@ impl Fleet {
         let id = engine.cluster().cluster_id.clone();
         self.wakeups.insert((engine.next_wakeup().0, id.clone()));
         self.engines.insert(id, engine);
-    }
-    /// The engine of `cluster`; `None` if it is not in the fleet.
-    pub fn engine(&self, cluster: &ClusterId) -> Option<&Engine> {
-        self.engines.get(cluster)
-    }
-    /// All engines, ordered by cluster id.
-    pub fn engines(&self) -> impl Iterator<Item = &Engine> {
-        self.engines.values()
-    }
-    /// Whether automatic role changes are paused for the whole fleet.
-    pub fn is_paused(&self) -> bool {
-        self.paused
     }
 
     /// Which engine has to be woken next, and when.

@@ -74,31 +74,9 @@ pub enum Input {
     Peers(crate::model::link::Peers),
 }
 
-impl Input {
-    /// The kind of input, used as the cause of its decision.
-    pub fn cause(&self) -> &'static str {
-        match self {
-            Input::Report(_) => "report",
-            Input::Reply { .. } => "reply",
-            Input::Person { .. } | Input::Authorized { .. } => "person",
-            Input::Deadline { .. } => "deadline",
-            Input::Fleet(_) => "fleet",
-            Input::Refused(_) => "refused",
-            Input::Certificates(_) => "certificates",
-            Input::Room(_) => "room",
-            Input::Differences(_) => "settings",
-            Input::Supervisor(_) => "supervisor",
-            Input::Gates(_) => "probes",
-            Input::PlaneHost { .. } => "planes",
-            Input::Peers(_) => "links",
-            Input::Wakeup => "time",
-        }
-    }
-}
-
 impl PersonOrder {
     /// Describes the request as a noun phrase, for audit records.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         match self {
             PersonOrder::Propose(what) => what.words(),
             PersonOrder::Execute { plan, .. } => format!("the execution of plan {}", plan.short()),

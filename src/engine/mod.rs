@@ -18,7 +18,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod backup;
-pub mod decision;
+pub(crate) mod decision;
 pub mod evacuation;
 pub mod evidence;
 mod execution;
@@ -29,10 +29,10 @@ pub mod journal;
 pub(crate) mod links;
 mod pace;
 mod parts;
-pub mod planning;
+pub(crate) mod planning;
 mod procedure;
 pub mod regions;
-pub mod requests;
+pub(crate) mod requests;
 pub mod rules;
 mod sharing;
 pub mod status;
@@ -41,12 +41,12 @@ mod supervised;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use backup::BackupFailures;
-pub use decision::{Decision, Durable, Effect, RuleId};
-pub use execution::verification::confidence;
+pub(crate) use backup::BackupFailures;
+pub(crate) use decision::{Decision, Durable, Effect, RuleId};
+pub(crate) use execution::verification::confidence;
 pub use input::{Input, PersonOrder};
-pub use requests::refused::{RefusedRequest, Strangers};
-pub use sharing::Traffic;
+pub(crate) use requests::refused::{RefusedRequest, Strangers};
+pub(crate) use sharing::Traffic;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,17 +72,17 @@ use parts::{Attempts, PendingPlanState, PlaneState, PrimaryHistory, Simulated, T
 use supervised::Supervision;
 
 /// The evaluation interval while the cluster is not steady or a heartbeat is overdue.
-pub const JUDGE_INTERVAL: Span = Span::millis(50);
+pub(crate) const JUDGE_INTERVAL: Span = Span::millis(50);
 /// The longest interval between two evaluations.
-pub const JUDGE_INTERVAL_CALM: Span = Span::secs(1);
+pub(crate) const JUDGE_INTERVAL_CALM: Span = Span::secs(1);
 /// The longest wait for the standbys' final WAL positions before a target is chosen.
-pub const GATHER_MAX: Span = Span::millis(60);
+pub(crate) const GATHER_MAX: Span = Span::millis(60);
 /// A gap between inputs longer than this means that the plane itself was stalled.
-pub const STALL: Span = Span::secs(1);
+pub(crate) const STALL: Span = Span::secs(1);
 /// The delay before an automatic switchover or failback is tried again.
-pub const RETRY_PLANNED: Span = Span::secs(10);
+pub(crate) const RETRY_PLANNED: Span = Span::secs(10);
 /// The delay before a failed failover attempt is repeated.
-pub const RETRY_AFTER: Span = Span::millis(500);
+pub(crate) const RETRY_AFTER: Span = Span::millis(500);
 
 /// A plan that waits for an operator.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -92,147 +92,147 @@ pub struct Pending {
     /// The digest of `plan`, which approvals sign.
     pub digest: Digest,
     /// When the plan started waiting.
-    pub since: Timestamp,
+    pub(crate) since: Timestamp,
     /// The deadline of its approval workflow, which a restart does not move. Without one, the
     /// policy's `approval_timeout` counts from `since`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires: Option<WallTime>,
+    pub(crate) expires: Option<WallTime>,
 }
 
 /// A plan being carried out.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     /// The plan as it was authorized.
-    pub plan: Plan,
+    pub(crate) plan: Plan,
     /// The digest of `plan`, which identifies it in commands and approvals.
-    pub digest: Digest,
+    pub(crate) digest: Digest,
     /// Signatures over it.
-    pub approvals: Vec<Approval>,
+    pub(crate) approvals: Vec<Approval>,
     /// The progress of each step, in execution order.
-    pub steps: Vec<StepView>,
+    pub(crate) steps: Vec<StepView>,
     /// When the current step started.
-    pub step_since: Timestamp,
+    pub(crate) step_since: Timestamp,
     /// When the run started.
-    pub since: Timestamp,
+    pub(crate) since: Timestamp,
     /// When the former primary was last seen accepting writes.
-    pub outage_from: Timestamp,
+    pub(crate) outage_from: Timestamp,
     /// When the primary was declared failed or, for a planned role change, when the plan was made.
     #[serde(default)]
-    pub known_from: Timestamp,
+    pub(crate) known_from: Timestamp,
     /// How many commands were sent for the current step.
-    pub attempts: u32,
+    pub(crate) attempts: u32,
     /// When the last command was sent.
-    pub sent: Timestamp,
+    pub(crate) sent: Timestamp,
     /// Since when the plan's preconditions have not held; `None` while they do.
     #[serde(default)]
-    pub doubted: Option<Timestamp>,
+    pub(crate) doubted: Option<Timestamp>,
     /// The bytes of WAL that the candidate must replay before promotion, and when that number last
     /// changed. `None` until it reports one.
     #[serde(default)]
-    pub replays: Option<(u64, Timestamp)>,
+    pub(crate) replays: Option<(u64, Timestamp)>,
     /// Who requested, approved and executed it; `None` if the policy runs it automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authority: Option<Authority>,
+    pub(crate) authority: Option<Authority>,
     /// The logical slots that the source had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub slots: Option<SlotsBefore>,
+    pub(crate) slots: Option<SlotsBefore>,
     /// What the role change loses besides commits, as last known before the fence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub avoidable: Vec<AvoidableLoss>,
+    pub(crate) avoidable: Vec<AvoidableLoss>,
     /// The candidate's report of its victory. Its agent forgets that when it restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub won: Option<Box<ArmedFacts>>,
+    pub(crate) won: Option<Box<ArmedFacts>>,
 }
 
 /// The engine's durable state, written with every decision that has records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Snapshot {
     /// The timestamp of the last decision.
-    pub at: Timestamp,
+    pub(crate) at: Timestamp,
     /// The highest epoch known.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The winner of that epoch; `None` if no primary is known yet.
-    pub holder: Option<Member>,
+    pub(crate) holder: Option<Member>,
     /// The number of plans made so far.
-    pub plans: u64,
+    pub(crate) plans: u64,
     /// The plan that waits for an operator, if any.
     pub pending: Option<Pending>,
     /// The plan that is running, if any.
-    pub run: Option<Run>,
+    pub(crate) run: Option<Run>,
     /// The last finished run, for display.
-    pub last_run: Option<RunView>,
+    pub(crate) last_run: Option<RunView>,
     /// The current phase of the role-change state machine.
-    pub phase: Phase,
+    pub(crate) phase: Phase,
     /// When the current phase began.
-    pub phase_since: Timestamp,
+    pub(crate) phase_since: Timestamp,
     /// Past role changes, oldest first, at most [`REMEMBERED_MAX`].
     #[serde(default)]
-    pub moves: Vec<Moved>,
+    pub(crate) moves: Vec<Moved>,
     /// Past primary failures, oldest first, at most `REMEMBERED_MAX`.
     #[serde(default)]
-    pub fallen: Vec<Fallen>,
+    pub(crate) fallen: Vec<Fallen>,
     /// When an operator last acknowledged. Earlier events do not count towards the cooldown, rate
     /// limit or crash-loop limit.
     #[serde(default)]
-    pub acknowledged: WallTime,
+    pub(crate) acknowledged: WallTime,
     /// Whether the engine was restored from a snapshot.
     #[serde(default)]
-    pub restarted: bool,
+    pub(crate) restarted: bool,
     /// The newest traffic shares, if several nodes accept writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shares: Option<Shares>,
+    pub(crate) shares: Option<Shares>,
     /// Finished plans of this plane, oldest first, at most [`REMEMBERED_MAX`].
     #[serde(default)]
-    pub ended: Vec<Digest>,
+    pub(crate) ended: Vec<Digest>,
     /// Nodes that an operator switched over from. Automatic failback skips them until a failback is
     /// run.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub drained: BTreeSet<NodeId>,
+    pub(crate) drained: BTreeSet<NodeId>,
     /// Drained nodes, whose hosts are about to be stopped.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub draining: BTreeMap<NodeId, Drained>,
+    pub(crate) draining: BTreeMap<NodeId, Drained>,
     /// An operator's hold on automatic role changes, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<AutomationOff>,
     /// For each node, the time of the newest unexpected change that is in the audit log.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub found: BTreeMap<NodeId, WallTime>,
+    pub(crate) found: BTreeMap<NodeId, WallTime>,
     /// Refused requests from unknown identities that are not in the audit log yet.
     #[serde(default)]
-    pub strangers: Strangers,
+    pub(crate) strangers: Strangers,
     /// The rollout, and the change of shares that is due.
     #[serde(default, skip_serializing_if = "Traffic::is_empty")]
-    pub traffic: Traffic,
+    pub(crate) traffic: Traffic,
     /// For each node, the id of the backup task whose result is not in the audit log yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub backup_tasks: BTreeMap<NodeId, String>,
+    pub(crate) backup_tasks: BTreeMap<NodeId, String>,
     /// The backup tasks that have failed.
     #[serde(default, skip_serializing_if = "BackupFailures::is_empty")]
-    pub backup_failures: BackupFailures,
+    pub(crate) backup_failures: BackupFailures,
     /// The logical slots that role changes have lost since an operator last acknowledged.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub lost_slots: BTreeSet<String>,
+    pub(crate) lost_slots: BTreeSet<String>,
 }
 
 /// How many role changes and failures are kept for the cooldown, rate limit and crash-loop checks.
-pub const REMEMBERED_MAX: usize = 64;
+pub(crate) const REMEMBERED_MAX: usize = 64;
 
 /// A past role change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Moved {
     /// When the role change ended.
-    pub at: WallTime,
+    pub(crate) at: WallTime,
     /// The former primary, if there was one.
-    pub from: Option<NodeId>,
+    pub(crate) from: Option<NodeId>,
     /// The plan's target.
-    pub to: NodeId,
+    pub(crate) to: NodeId,
     /// Whether it ran automatically, without an operator's approval.
-    pub by_itself: bool,
+    pub(crate) by_itself: bool,
 }
 
 /// A past failure of a primary.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Fallen {
+pub(crate) struct Fallen {
     /// When the failure was recorded.
     pub at: WallTime,
     /// The node that was primary.
@@ -306,7 +306,7 @@ impl Engine {
     ///
     /// Suspicions and detector samples are not restored: after a start, a node is unknown, never
     /// failed, until there are samples.
-    pub fn restore(
+    pub(crate) fn restore(
         cluster: Cluster,
         policy: Policy,
         snapshot: Snapshot,
@@ -332,7 +332,7 @@ impl Engine {
         }
         durable.at = now;
         let mut engine = Self::with(cluster, policy, durable, now, wall);
-        let mut builder = DecisionBuilder::new(now, wall, "restart");
+        let mut builder = DecisionBuilder::new(now, wall);
         let what = engine.durable.run.as_ref().map_or_else(
             || "control plane restarted; no plan was running".to_owned(),
             |run| format!("control plane restarted and continues plan {}", run.digest.short()),
@@ -397,7 +397,7 @@ impl Engine {
         self.now = now;
         self.wall = wall;
         self.view.take();
-        let mut decision = DecisionBuilder::new(now, wall, input.cause());
+        let mut decision = DecisionBuilder::new(now, wall);
         // A heartbeat with nothing new waits for the next evaluation, unless a role change is in
         // progress.
         let mut judge = now >= self.judge_at
@@ -491,7 +491,7 @@ impl Engine {
     }
 
     /// Replaces the policy.
-    pub fn adopt(&mut self, policy: Policy) {
+    pub(crate) fn adopt(&mut self, policy: Policy) {
         for evidence in self.nodes.values_mut() {
             evidence.detector.adopt(policy.detection.clone());
         }
@@ -509,7 +509,7 @@ impl Engine {
 
     /// Sets the simulator's forecast for the current state. It is only displayed; no decision
     /// depends on it.
-    pub fn show_forecast(&mut self, forecast: ForecastView) {
+    pub(crate) fn show_forecast(&mut self, forecast: ForecastView) {
         self.simulated.forecast = Some(forecast);
         self.view.take();
     }
@@ -520,13 +520,13 @@ impl Engine {
     }
 
     /// Sets the simulation result of the pending plan, also for display only.
-    pub fn show_rehearsal(&mut self, rehearsed: Option<Rehearsed>) {
+    pub(crate) fn show_rehearsal(&mut self, rehearsed: Option<Rehearsed>) {
         self.simulated.plan_simulation = rehearsed;
         self.view.take();
     }
 
     /// When the engine next needs an `Input::Wakeup`, and what for.
-    pub fn next_wakeup(&self) -> (Timestamp, &'static str) {
+    pub(crate) fn next_wakeup(&self) -> (Timestamp, &'static str) {
         (self.judge_at, "check heartbeats and deadlines")
     }
 
@@ -536,23 +536,13 @@ impl Engine {
     }
 
     /// The cluster's topology.
-    pub fn cluster(&self) -> &Cluster {
+    pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
     /// The policy in effect.
-    pub fn policy(&self) -> &Policy {
+    pub(crate) fn policy(&self) -> &Policy {
         &self.policy
-    }
-
-    /// The number of nodes that are unusually silent, and the total number of nodes.
-    pub fn silent(&self, now: Timestamp) -> (usize, usize) {
-        let silent = |m: &&NodeEvidence| {
-            m.heard.is_some()
-                && m.detector.due() < now
-                && m.detector.silence(now) >= evidence::detector::Silence::Suspect
-        };
-        (self.nodes.values().filter(silent).count(), self.nodes.len())
     }
 
     /// The state that must survive a restart.

@@ -16,13 +16,13 @@ use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{NodeId, Span};
 
 /// How many clusters an evacuation moves at a time, unless the operator chooses otherwise.
-pub const WAVE: usize = 2;
+pub(crate) const WAVE: usize = 2;
 
 /// When the applications are checked after a failover between regions.
 pub(crate) const WATCHED: std::ops::Range<Span> = Span::secs(60)..Span::secs(900);
 
 /// A node's health score in thousandths; `None` if it is unknown.
-pub fn score(node: &NodeView) -> Option<u64> {
+pub(crate) fn score(node: &NodeView) -> Option<u64> {
     node.health.as_ref().filter(|_| node.verdict != Verdict::Unknown).map(|health| health.score)
 }
 
@@ -31,18 +31,18 @@ fn region_of<'a>(view: &'a ClusterView, node: Option<&NodeId>) -> Option<&'a str
 }
 
 /// The region of the primary, or of the last one if there is none.
-pub fn primary_region(view: &ClusterView) -> Option<&str> {
+pub(crate) fn primary_region(view: &ClusterView) -> Option<&str> {
     region_of(view, view.primary.as_ref().or(view.last_primary.as_ref()))
 }
 
 /// Whether more than half of the cluster's nodes in a region have failed.
-pub fn has_failed(view: &ClusterView, region: &str) -> bool {
+pub(crate) fn has_failed(view: &ClusterView, region: &str) -> bool {
     let there = || view.nodes.iter().filter(|node| node.region() == region);
     2 * there().filter(|node| node.verdict == Verdict::Failed).count() > there().count()
 }
 
 /// The data that a cluster would lose if its primary failed now.
-pub fn loss(view: &ClusterView) -> Option<&LossAccount> {
+pub(crate) fn loss(view: &ClusterView) -> Option<&LossAccount> {
     let IfDied::Judged(death) = &view.outlook.if_primary_died else { return None };
     match &death.then {
         Then::Promotes { loss, .. } | Then::TooMuch { loss, .. } => Some(loss),

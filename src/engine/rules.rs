@@ -146,7 +146,7 @@ rules! {
 }
 
 /// The description of a rule; `None` if the number is unknown.
-pub fn sentence(rule: RuleId) -> Option<&'static str> {
+pub(crate) fn sentence(rule: RuleId) -> Option<&'static str> {
     RULES.iter().find(|(number, _)| *number == rule).map(|(_, text)| *text)
 }
 

@@ -99,7 +99,7 @@ impl World {
             reason: String::new(),
             break_glass: false,
         };
-        let mut builder = decision::DecisionBuilder::new(self.now, WallTime(0), "test");
+        let mut builder = decision::DecisionBuilder::new(self.now, WallTime(0));
         self.engine.runner().begin(&mut builder, plan, Some((authority, vec![approval])), None);
         let decision = self.engine.finish(builder);
         self.take(decision);
@@ -1004,7 +1004,7 @@ fn a_switchover_begins_after_the_primarys_checkpoint() {
     let asked = PersonOrder::Propose(what);
     world.input(Input::Person { who: "alice".into(), order: asked });
     let plan = world.engine.view().plan.clone().expect("it waits");
-    let mut builder = DecisionBuilder::new(world.now, WallTime(0), "test");
+    let mut builder = DecisionBuilder::new(world.now, WallTime(0));
     world.engine.runner().begin(&mut builder, plan, None, None);
     let decision = world.engine.finish(builder);
     world.take(decision);
@@ -1168,7 +1168,7 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     }
     let plan = world.engine.snapshot().pending.clone().unwrap().plan;
     let begun = world.now;
-    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test");
+    let mut decision = DecisionBuilder::new(world.now, WallTime(0));
     world.engine.runner().begin(&mut decision, plan.clone(), None, None);
     drop(world.engine.finish(decision));
     world.pass(600);
@@ -1179,7 +1179,7 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     let mut report = report("n2");
     report.holding =
         super::tests::report("n1").holding.map(|h| HoldingFacts { epoch: Epoch(3), ..h });
-    let mut decision = DecisionBuilder::new(world.now, WallTime(0), "test");
+    let mut decision = DecisionBuilder::new(world.now, WallTime(0));
     let decided = world.engine.nodes.get_mut(&"n2".into()).unwrap();
     decided.report = Some(report);
     world.engine.runner().conclude(&mut decision, run);

@@ -1,6 +1,5 @@
 //! Turns a view's findings into the conditions that raise and clear alerts.
 
-use crate::engine::Engine;
 use crate::model::Span;
 use crate::model::event::{AlertFacts, EventFacts};
 use crate::model::finding::{Alert, Answer, Code, Finding, Part};
@@ -121,21 +120,4 @@ pub(crate) fn facts(view: &ClusterView, condition: &Condition) -> Option<AlertFa
         problem: None,
         is_consequence: false,
     })
-}
-
-impl Engine {
-    /// What is known now about certificates, disks and backups. A node that does not report has no
-    /// conditions.
-    pub fn conditions(&self) -> Vec<Condition> {
-        use EventKind::{BackupTooOld, CertificateExpiry, LowDiskSpace};
-        let mut view = self.view().clone();
-        super::assess(&mut view, super::Sources { engine: Some(self), ..Default::default() });
-        let hosts = view.nodes.iter().map(|node| node.node.as_str()).chain(["plane"]);
-        let keys =
-            hosts.flat_map(|host| [(CertificateExpiry, host.into()), (LowDiskSpace, host.into())]);
-        let keys = keys.chain(view.backup.iter().map(|_| (BackupTooOld, "cluster".into())));
-        let mut found = conditions(&view, keys);
-        found.retain(|one| matches!(one.kind, BackupTooOld | CertificateExpiry | LowDiskSpace));
-        found
-    }
 }

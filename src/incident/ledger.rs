@@ -33,7 +33,7 @@ struct Evidence {
 
 /// What the audit log says about incidents, role changes, refusals and drills.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     began: Option<WallTime>,
     plans: RoleChanges,
     role_changes: Vec<RoleChange>,
@@ -54,7 +54,7 @@ pub struct Ledger {
 
 impl Ledger {
     /// Takes the next record.
-    pub fn read(&mut self, number: u64, record: &Contents<'_>) {
+    pub(crate) fn read(&mut self, number: u64, record: &Contents<'_>) {
         self.began.get_or_insert(record.wall);
         let change = self.plans.observe(number, record);
         self.changes.read(number, record, change);
@@ -116,7 +116,7 @@ impl Ledger {
 
     /// Replaces an incident with a newer state. `record` is the record that has that state; the
     /// open incident also changes between records.
-    pub fn update(&mut self, mut incident: Incident, record: Option<u64>) {
+    pub(crate) fn update(&mut self, mut incident: Incident, record: Option<u64>) {
         let Some(number) = Incident::number_of(&incident.id) else { return };
         let known = self.incidents.get(&number);
         if record.is_none() && known.is_some_and(|known| known.resolved.is_some()) {
@@ -128,7 +128,7 @@ impl Ledger {
     }
 
     /// An incident by its id, or the newest.
-    pub fn incident(&self, id: Option<&str>) -> Option<&Incident> {
+    pub(crate) fn incident(&self, id: Option<&str>) -> Option<&Incident> {
         match id {
             Some(id) => self.incidents.get(&Incident::number_of(id)?),
             None => self.incidents.values().next_back(),
@@ -136,7 +136,12 @@ impl Ledger {
     }
 
     /// The summary of a period, which is limited to the time that the log covers.
-    pub fn summary(&self, from: Option<WallTime>, to: Option<WallTime>, now: WallTime) -> History {
+    pub(crate) fn summary(
+        &self,
+        from: Option<WallTime>,
+        to: Option<WallTime>,
+        now: WallTime,
+    ) -> History {
         let to = to.unwrap_or(now).min(now);
         let from = from.max(self.began).unwrap_or(to).min(to);
         let within = |at: &WallTime| from <= *at && (*at < to || to == now);

@@ -14,14 +14,15 @@ mod changes;
 pub(crate) mod data_flows;
 mod ledger;
 mod partial;
-pub mod postmortem;
+pub(crate) mod postmortem;
 pub(crate) mod recovery_tests;
-pub mod report;
+pub(crate) mod report;
 mod requests;
 mod tracker;
 
-pub use ledger::Ledger;
-pub use tracker::{Event, Incidents, Observation, Watch};
+pub(crate) use ledger::Ledger;
+pub(crate) use tracker::Event;
+pub(crate) use tracker::{Incidents, Observation};
 
 /// The kind of the audit records of incidents.
-pub const KIND: &str = "incident";
+pub(crate) const KIND: &str = "incident";

@@ -9,7 +9,7 @@ use crate::model::text::visible;
 use crate::presentation::{events, number};
 
 /// Text that Markdown shows as it is, on one line.
-pub fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in visible(text).chars() {
         escaped.extend("\\`*_[]<>|&#~$".contains(c).then_some('\\'));
@@ -19,7 +19,7 @@ pub fn escaped(text: &str) -> String {
 }
 
 /// A Markdown table, followed by a blank line.
-pub fn table<const N: usize>(
+pub(crate) fn table<const N: usize>(
     head: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
@@ -31,12 +31,12 @@ pub fn table<const N: usize>(
 }
 
 /// Whether a record belongs in a timeline. Commands, steps and reminders would bury the rest.
-pub fn is_notable(record: &ChainedRecord) -> bool {
+pub(crate) fn is_notable(record: &ChainedRecord) -> bool {
     !matches!(record.record.kind(), RecordKind::Command | RecordKind::Step)
 }
 
 /// The facts of an incident at `now`, each with its label.
-pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> {
+pub(crate) fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> {
     let after = |at: WallTime| {
         format!("{} (after {})", at.seconds(), number::span(incident.opened.until(at)))
     };
@@ -114,7 +114,7 @@ fn role_change(plan: &ExecutedPlan) -> String {
 }
 
 /// The postmortem of an incident, with a timeline of its `records`.
-pub fn markdown(incident: &Incident, records: &[ChainedRecord], now: WallTime) -> String {
+pub(crate) fn markdown(incident: &Incident, records: &[ChainedRecord], now: WallTime) -> String {
     let Incident { id, cluster, title, .. } = incident;
     let mut text = format!("# {id} on {}: {}\n\n", escaped(cluster.as_str()), escaped(title));
     let rows = facts(incident, now).into_iter().map(|(label, value)| [label.to_owned(), value]);

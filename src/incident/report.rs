@@ -21,7 +21,7 @@ use crate::presentation::number;
 /// The result of a checklist item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Readiness {
+pub(crate) enum Readiness {
     /// The evidence supports it.
     Met,
     /// The evidence contradicts it.
@@ -32,7 +32,7 @@ pub enum Readiness {
 
 impl Readiness {
     /// The words for tables.
-    pub fn words(self) -> &'static str {
+    pub(crate) fn words(self) -> &'static str {
         match self {
             Self::Met => "met",
             Self::NotMet => "NOT MET",
@@ -45,11 +45,11 @@ impl Readiness {
 #[derive(Clone, Debug, Serialize)]
 pub struct Item {
     /// The item's name.
-    pub item: &'static str,
+    pub(crate) item: &'static str,
     /// Its result.
-    pub state: Readiness,
+    pub(crate) state: Readiness,
     /// What the result rests on.
-    pub evidence: String,
+    pub(crate) evidence: String,
 }
 
 pub(crate) const FINDING_COLUMNS: [&str; 4] = ["Finding", "Subject", "Severity", "Now"];
@@ -64,7 +64,7 @@ pub(crate) fn finding_row(finding: &Finding) -> [String; 4] {
 
 /// The report for one cluster and period.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     /// The cluster that it describes.
     pub cluster: ClusterId,
     /// The start of the time that it covers, in RFC 3339.
@@ -115,7 +115,7 @@ impl Report {
         clippy::cast_possible_truncation,
         reason = "milliseconds"
     )]
-    pub fn of(
+    pub(crate) fn of(
         history: &History,
         config: &Configuration,
         view: &ClusterView,
@@ -153,7 +153,7 @@ impl Report {
     }
 
     /// The figures, each with its label.
-    pub fn figures(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn figures(&self) -> Vec<(&'static str, String)> {
         let time = |ms| number::span(Span::millis(ms));
         let mean = |ms: Option<u64>| ms.map_or("no unplanned outage".into(), time);
         let Reliability { observed_ms, downtime_ms, unplanned_downtime_ms, .. } = self.measured;
@@ -192,7 +192,7 @@ impl Report {
     }
 
     /// The report as Markdown.
-    pub fn markdown(&self) -> String {
+    pub(crate) fn markdown(&self) -> String {
         let figures = self.figures().into_iter().map(|(label, value)| [label.to_owned(), value]);
         let item = |i: &Item| [i.item.to_owned(), i.state.words().to_owned(), i.evidence.clone()];
         format!(
@@ -215,7 +215,7 @@ pub(crate) fn percent(percent: f64) -> String {
 }
 
 /// An identity's name, its roles, and whether it has an approval key.
-pub fn access_row(holder: &RoleHolder) -> [String; 3] {
+pub(crate) fn access_row(holder: &RoleHolder) -> [String; 3] {
     let signs = if holder.approval_key.is_some() { "yes" } else { "no" };
     [holder.name.clone(), holder.roles.join(", "), signs.to_owned()]
 }

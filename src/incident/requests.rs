@@ -16,7 +16,7 @@ impl Incidents {
     ///
     /// # Errors
     /// If there is no such incident, or it is in the wrong stage. Nothing has changed then.
-    pub fn request(
+    pub(crate) fn request(
         &mut self,
         who: &str,
         request: &IncidentRequest,

@@ -35,7 +35,7 @@ const LISTED_MAX: usize = 50;
 
 /// A change to record in the audit log.
 #[derive(Clone, Debug)]
-pub struct Event {
+pub(crate) struct Event {
     /// The rule that describes it.
     pub rule: RuleId,
     /// A user's name, or `plane`.
@@ -48,7 +48,7 @@ pub struct Event {
 
 /// The cluster at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Observation<'a> {
+pub(crate) struct Observation<'a> {
     /// The engine's view.
     pub view: &'a ClusterView,
     /// The current time.
@@ -62,7 +62,7 @@ pub struct Observation<'a> {
 /// The part of the state that changes often, and is small enough to store with every decision.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Watch {
+pub(crate) struct Watch {
     pub(super) open: Option<Incident>,
     /// How many incidents there have been.
     count: u64,
@@ -96,9 +96,9 @@ pub struct Watch {
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     /// The open incident, and what has been observed.
-    pub watch: Watch,
+    pub(crate) watch: Watch,
     /// Resolved and closed incidents, oldest first.
-    pub past: Vec<Incident>,
+    pub(crate) past: Vec<Incident>,
 }
 
 /// Whether a region was taken out of service on purpose.
@@ -108,7 +108,7 @@ fn is_drained(view: &ClusterView, region: &str) -> bool {
 
 impl Incidents {
     /// The part of the cluster view.
-    pub fn view(&self) -> IncidentsView {
+    pub(crate) fn view(&self) -> IncidentsView {
         let all = self.watch.open.iter().chain(self.past.iter().rev());
         IncidentsView {
             recent: all.take(SHOWN).cloned().collect(),
@@ -119,18 +119,22 @@ impl Incidents {
     }
 
     /// The open incident, if there is one.
-    pub fn open(&self) -> Option<&Incident> {
+    pub(crate) fn open(&self) -> Option<&Incident> {
         self.watch.open.as_ref()
     }
 
     /// The number of the last record that was observed; `None` before the first observation.
-    pub fn seen(&self) -> Option<u64> {
+    pub(crate) fn seen(&self) -> Option<u64> {
         self.watch.seen.as_ref().map(|(number, _)| *number)
     }
 
     /// Takes the current state and the records after [`Incidents::seen`]. On the first call, the
     /// records only mark where observation begins.
-    pub fn observe(&mut self, now: Observation<'_>, records: &[ChainedRecord]) -> Vec<Event> {
+    pub(crate) fn observe(
+        &mut self,
+        now: Observation<'_>,
+        records: &[ChainedRecord],
+    ) -> Vec<Event> {
         let view = &*now.view.assessed();
         let now = Observation { view, ..now };
         let state = state(view);

@@ -11,7 +11,7 @@ use crate::wire::Client;
 use crate::wire::message::CallRequest;
 
 /// Approves requests as [`SCRIPTED_APPROVER`].
-pub struct ScriptedApprover {
+pub(crate) struct ScriptedApprover {
     client: Client,
     key: ApprovalKey,
     reading_time: Duration,
@@ -24,7 +24,7 @@ impl ScriptedApprover {
     ///
     /// # Errors
     /// If the lab has no scripted identity.
-    pub fn new(lab: &Lab, reading_time: Duration) -> Result<Self, LabError> {
+    pub(crate) fn new(lab: &Lab, reading_time: Duration) -> Result<Self, LabError> {
         let identity = Identity::read(&lab.identity(SCRIPTED_APPROVER))
             .map_err(|e| LabError(e.to_string()))?;
         let client = Client::of(&identity).map_err(|e| LabError(e.to_string()))?;
@@ -37,12 +37,12 @@ impl ScriptedApprover {
     }
 
     /// Its connection to the plane.
-    pub fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 
     /// Call this repeatedly with the current request.
-    pub async fn consider(&mut self, request: Option<&RequestView>) {
+    pub(crate) async fn consider(&mut self, request: Option<&RequestView>) {
         let Some(RequestView { plan, expires, .. }) = request.filter(|r| r.missing() > 0) else {
             return;
         };

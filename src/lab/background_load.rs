@@ -45,7 +45,7 @@ impl BackgroundLoad {
     }
 
     /// The longest time without an acknowledged write so far, as exact as the calls are frequent.
-    pub fn longest_gap(&mut self) -> Span {
+    pub(crate) fn longest_gap(&mut self) -> Span {
         let count = self.acknowledged.load(Ordering::Relaxed);
         if count > self.last.0 {
             self.last = (count, Instant::now());

@@ -142,7 +142,7 @@ async fn first(server: &Client, question: &str) -> Result<i64, LabError> {
 ///
 /// # Errors
 /// If it is not a kill or a switchover.
-pub fn is_for(event: Event) -> Result<(), LabError> {
+pub(crate) fn is_for(event: Event) -> Result<(), LabError> {
     match event {
         Event::Kill | Event::Switchover => Ok(()),
         other => Err(LabError(format!(

@@ -81,27 +81,27 @@ pub struct NodeState {
     /// The node's name.
     pub node_id: String,
     /// The state of its database: `primary`, `standby` (`replica` for Redis), `stopped` or `witness`.
-    pub role: String,
+    pub(crate) role: String,
     /// The address that its database listens on.
-    pub host: String,
+    pub(crate) host: String,
     /// The database's TCP port.
-    pub postgres_port: u16,
+    pub(crate) postgres_port: u16,
     /// The TCP port of its Redis, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redis_port: Option<u16>,
     /// The TCP port for Sentinel clients, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub sentinel_port: Option<u16>,
+    pub(crate) sentinel_port: Option<u16>,
     /// A superuser that needs no password on loopback.
-    pub user: String,
+    pub(crate) user: String,
     /// `host:port` of its agent.
-    pub agent_address: String,
+    pub(crate) agent_address: String,
     /// `host:port` of its HTTP health checks; empty if it has none.
-    pub http_address: String,
+    pub(crate) http_address: String,
     /// The pids of its agent, guard and postmaster.
     pub pids: crate::model::observation::Pids,
     /// Whether the node is partitioned.
-    pub cut: bool,
+    pub(crate) cut: bool,
 }
 
 /// A handle to a lab in its directory.
@@ -341,7 +341,7 @@ impl Lab {
         &self.dir
     }
     /// The names of the nodes.
-    pub fn nodes(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &String> {
         self.state.ports.agent.keys()
     }
     /// The identity directory of the user `operator`.
@@ -654,7 +654,7 @@ impl Lab {
     }
 
     /// The last three lines of a process's log, for error messages.
-    pub fn last_words(&self, log: &str) -> String {
+    pub(crate) fn last_words(&self, log: &str) -> String {
         let text = std::fs::read_to_string(self.dir.join(log)).unwrap_or_default();
         text.lines()
             .rev()

@@ -50,7 +50,7 @@ impl Engine {
     }
 
     /// The tool that takes the agents' place, if any.
-    pub fn supervisor(self) -> Option<Tool> {
+    pub(crate) fn supervisor(self) -> Option<Tool> {
         match self {
             Self::Patroni => Some(Tool::Patroni),
             Self::Sentinel => Some(Tool::Sentinel),

@@ -90,12 +90,12 @@ pub(super) const PASSWORD: &str = "password";
 pub(super) const PASSFILE: &str = "pgpass";
 
 /// The name of the identity that approves requests in the demo and in solo drills.
-pub const SCRIPTED_APPROVER: &str = "scripted-approver";
+pub(crate) const SCRIPTED_APPROVER: &str = "scripted-approver";
 
 impl Options {
     /// The identities besides `operator` that can approve. There is always one, because overrides
     /// take two users.
-    pub fn approvers(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn approvers(&self) -> impl Iterator<Item = &'static str> {
         let second = if self.scripted_approver { SCRIPTED_APPROVER } else { "second" };
         let names = [second, "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth"];
         names.into_iter().take(self.approvals.max(1))
@@ -145,7 +145,7 @@ impl Default for Options {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct User {
     /// The login name.
-    pub name: String,
+    pub(crate) name: String,
     /// The numeric id that the lab's processes run under.
     pub uid: u32,
     /// The numeric id of the user's primary group.

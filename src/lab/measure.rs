@@ -49,7 +49,7 @@ pub enum Event {
 #[derive(Clone, Debug, Serialize)]
 pub struct Figures {
     /// The measured event.
-    pub event: Event,
+    pub(crate) event: Event,
     /// The longest outage of each run in ms, sorted.
     pub outages_ms: Vec<f64>,
     /// The median of `outages_ms`.
@@ -61,17 +61,17 @@ pub struct Figures {
     /// Acknowledged inserts that were lost, over all runs.
     pub lost: u64,
     /// Rejected inserts, over all runs.
-    pub failed: u64,
+    pub(crate) failed: u64,
     /// Inserts with an unknown result, over all runs.
-    pub unknown: u64,
+    pub(crate) unknown: u64,
     /// Acknowledgements by a former primary after its successor's first, over all runs.
-    pub overlaps: u64,
+    pub(crate) overlaps: u64,
     /// Runs in which the final rows could not be counted.
-    pub unverified: u64,
+    pub(crate) unverified: u64,
     /// The outages of the baseline runs in ms, sorted; empty if no baseline was requested.
-    pub floors_ms: Vec<f64>,
+    pub(crate) floors_ms: Vec<f64>,
     /// The median of `floors_ms`; 0 without a baseline.
-    pub floor_median_ms: f64,
+    pub(crate) floor_median_ms: f64,
 }
 
 fn lab_error(error: impl std::fmt::Display) -> LabError {

@@ -10,7 +10,7 @@
 //! that production lacks.
 
 mod active_active;
-pub mod approver;
+pub(crate) mod approver;
 pub mod background_load;
 mod backups;
 mod baseline;
@@ -32,9 +32,10 @@ mod supervisors;
 pub(crate) mod workload;
 
 pub use client::Target;
-pub use cluster::{Lab, LabError, NodeState, State, What};
+pub(crate) use cluster::NodeState;
+pub use cluster::{Lab, LabError, State, What};
 pub use engine::Engine;
-pub use layout::{Options, SCRIPTED_APPROVER, User};
-pub use planes::PlaneState;
-pub use redis::RedisTarget;
-pub use regions::Layout;
+pub(crate) use layout::SCRIPTED_APPROVER;
+pub use layout::{Options, User};
+pub(crate) use planes::PlaneState;
+pub(crate) use regions::Layout;

@@ -20,7 +20,7 @@ type Cuts = BTreeMap<String, bool>;
 const CHUNKS_MAX: usize = 256;
 
 /// The path of the proxy's control socket.
-pub fn socket(dir: &Path) -> PathBuf {
+pub(crate) fn socket(dir: &Path) -> PathBuf {
     dir.join("net.sock")
 }
 
@@ -28,7 +28,7 @@ pub fn socket(dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// If a port or the control socket cannot be bound.
-pub async fn run(dir: &Path, links: Vec<Link>) -> std::io::Result<()> {
+pub(crate) async fn run(dir: &Path, links: Vec<Link>) -> std::io::Result<()> {
     let cut = Arc::new(watch::channel(Cuts::new()).0);
     for link in links {
         let listener = TcpListener::bind(("127.0.0.1", link.listen)).await?;

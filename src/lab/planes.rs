@@ -22,9 +22,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Serialize)]
 pub struct PlaneState {
     /// `plane-1` and so on.
-    pub name: String,
+    pub(crate) name: String,
     /// Its `host:port`.
-    pub address: String,
+    pub(crate) address: String,
     /// `None` if it is not running.
     pub pid: Option<u32>,
     /// Whether it manages the clusters.
@@ -65,7 +65,7 @@ impl Lab {
         self.planes().into_iter().find(|plane| plane.leads)?.pid
     }
     /// The pid of etcd, while it runs.
-    pub fn etcd_pid(&self) -> Option<u32> {
+    pub(crate) fn etcd_pid(&self) -> Option<u32> {
         self.state.etcd.filter(|pid| process::is_own_process(*pid, self.dir()))
     }
 

@@ -112,7 +112,7 @@ pub(super) struct PlanePorts {
 
 /// A one-way route through the proxy, from a node to another node or the plane.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Link {
+pub(crate) struct Link {
     /// The node that connects.
     pub from: String,
     /// The destination node, or `plane`.

@@ -17,11 +17,11 @@ const KEY: &str = "load";
 #[derive(Clone, Debug)]
 pub struct RedisTarget {
     /// The port of each node's Redis, by the node's port in `Target::nodes`.
-    pub ports: BTreeMap<u16, u16>,
+    pub(crate) ports: BTreeMap<u16, u16>,
     /// A write counts as acknowledged only if `WAIT 1` confirms it.
-    pub waits: bool,
+    pub(crate) waits: bool,
     /// The key in which the agents keep the primary's epoch.
-    pub marker: String,
+    pub(crate) marker: String,
 }
 
 pub(super) struct Writer(Connection, RedisTarget);

@@ -41,12 +41,12 @@ pub struct Win {
     /// The weakest fence among all former primaries.
     pub fence: FenceRung,
     /// The fence of the last primary alone. Earlier ones were assessed when their successor won.
-    pub last_fence: FenceRung,
+    pub(crate) last_fence: FenceRung,
     /// Former primaries that have not been seen stopped, and how each is fenced.
-    pub loose: Vec<(Member, FenceRung)>,
+    pub(crate) loose: Vec<(Member, FenceRung)>,
     /// Roles and databases that the policy lets commit asynchronously, which detaching the standbys
     /// does not fence.
-    pub not_fenced: Vec<String>,
+    pub(crate) not_fenced: Vec<String>,
     /// A voter that has more WAL than the claimant, and the end of that WAL.
     pub fetch: Option<(NodeId, Position)>,
     /// What would be lost once that is fetched.
@@ -58,7 +58,7 @@ const UNSTOPPED_PRIMARIES_MAX: usize = 16;
 
 impl Win {
     /// Describes the fence, and names the nodes if it concerns others than the last primary.
-    pub fn fence_words(&self) -> String {
+    pub(crate) fn fence_words(&self) -> String {
         let but = match &self.not_fenced[..] {
             [] => String::new(),
             names => format!(", except for {}", names.join(", ")),
@@ -84,7 +84,7 @@ impl Claim {
 
     /// A claim for a database with these capabilities, instead of PostgreSQL's.
     #[must_use]
-    pub fn of_database(self, database: Capabilities) -> Self {
+    pub(crate) fn of_database(self, database: Capabilities) -> Self {
         Self { assessment: self.assessment.of_database(database), ..self }
     }
 
@@ -93,7 +93,7 @@ impl Claim {
         &self.request
     }
     /// The voter set of this claim.
-    pub fn voters(&self) -> &VoterSet {
+    pub(crate) fn voters(&self) -> &VoterSet {
         self.assessment.voters()
     }
     /// When it was first sent: the claimant's lease counts from here.
@@ -114,7 +114,7 @@ impl Claim {
     }
 
     /// Another node that may have written in an epoch above `held`, the claimant's own.
-    pub fn overtakes(&self, held: Epoch) -> Option<Member> {
+    pub(crate) fn overtakes(&self, held: Epoch) -> Option<Member> {
         let others = |e: &EpochSync| e.epoch > held && e.holder != self.request.candidate;
         let written = |e: &EpochSync| !self.assessment.is_unwritten(e);
         let newer = self.assessment.open_epochs().into_iter().find(|e| others(e) && written(e));
@@ -238,7 +238,7 @@ impl Claim {
     }
 
     /// The end of the claimant's WAL, as reported in its own grant.
-    pub fn own_position(&self) -> Option<Position> {
+    pub(crate) fn own_position(&self) -> Option<Position> {
         self.assessment.own_position()
     }
 }

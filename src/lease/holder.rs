@@ -15,7 +15,7 @@ use crate::model::{
 };
 
 /// Rounds remembered while their answers are outstanding.
-pub const ROUNDS_MAX: usize = 64;
+const ROUNDS_MAX: usize = 64;
 
 /// A change of the voter set under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -93,11 +93,6 @@ impl Holder {
         self.sync.sets.last().cloned().unwrap_or_default()
     }
 
-    /// Updates the durability warning, and returns whether it changed. `backed` means that enough
-    /// standbys have the WAL from before this epoch.
-    pub fn doubts(&mut self, found: Option<&Suspicion>, excluded: &[String], backed: bool) -> bool {
-        self.warn(found, None, excluded, backed)
-    }
     /// Like [`Self::doubts`]. `late_in_boot` is the host's boot id if `found` is only a late poll.
     pub(crate) fn warn(
         &mut self,
@@ -134,7 +129,7 @@ impl Holder {
     }
     /// Warns that commits from before this epoch may exist only on this node. `until` is the end of
     /// the local WAL, if it is known and this epoch's commits are synchronous.
-    pub fn inherits(&mut self, why: String, until: Option<Lsn>) {
+    pub(crate) fn inherits(&mut self, why: String, until: Option<Lsn>) {
         if self.doubt.why.is_none() {
             (self.doubt.why, self.doubt.own_log) = (Some(why.clone()), false);
         }
@@ -142,7 +137,7 @@ impl Holder {
         self.doubt.number += 1;
     }
     /// Records the former primaries that had not been seen stopped when this epoch was won.
-    pub fn keep_loose(&mut self, loose: Vec<(Member, FenceRung)>) {
+    pub(crate) fn keep_loose(&mut self, loose: Vec<(Member, FenceRung)>) {
         if self.doubt.loose != loose {
             (self.doubt.loose, self.doubt.number) = (loose, self.doubt.number + 1);
         }
@@ -150,14 +145,14 @@ impl Holder {
     /// Continues the same epoch from the state on disk after an agent restart. Voters may have seen
     /// newer state, so numbering continues from a `number` that no earlier process used.
     #[must_use]
-    pub fn resumed(mut self, warning: Doubt, number: u64) -> Self {
+    pub(crate) fn resumed(mut self, warning: Doubt, number: u64) -> Self {
         self.sync.number = number.max(self.sync.number + 1);
         (self.doubt, self.unsaid) = (warning, Some(number));
         self
     }
     /// Carries the durability warning over an epoch bump. Voters forget the old epoch's warning, so
     /// any that an earlier process may have sent without saving it has to be assumed.
-    pub fn goes_on(&mut self, before: &Holder) {
+    pub(crate) fn goes_on(&mut self, before: &Holder) {
         self.doubt = before.doubt.clone();
         if before.unsaid.is_some() {
             let why = "the agent restarted and may not have saved an earlier durability warning";
@@ -166,12 +161,12 @@ impl Holder {
         }
     }
     /// Restores this holder's earlier warning, from this epoch or the one that it resumes from.
-    pub fn keep_doubt(&mut self, warning: Doubt) {
+    pub(crate) fn keep_doubt(&mut self, warning: Doubt) {
         self.doubt = warning;
     }
     /// Merges in the warning that was sent with the claim. It stands until a health check clears
     /// it.
-    pub fn foresaw(&mut self, claimed: &Doubt) {
+    pub(crate) fn foresaw(&mut self, claimed: &Doubt) {
         if claimed.number == 0 {
             return;
         }
@@ -185,7 +180,7 @@ impl Holder {
         }
     }
     /// The current durability warning.
-    pub fn doubt(&self) -> &Doubt {
+    pub(crate) fn doubt(&self) -> &Doubt {
         &self.doubt
     }
 
@@ -211,7 +206,7 @@ impl Holder {
         self.next.as_ref().map(|next| &next.set)
     }
     /// Since when a change is under way.
-    pub fn changing_since(&self) -> Option<Timestamp> {
+    pub(crate) fn changing_since(&self) -> Option<Timestamp> {
         self.next.as_ref().map(|next| next.since)
     }
     /// Whether this holder has put a voter set of its own into force. From then on, no set that
@@ -301,7 +296,7 @@ impl Holder {
     }
 
     /// When a round was sent, while its answers are outstanding.
-    pub fn sent(&self, round: u64) -> Option<Timestamp> {
+    pub(crate) fn sent(&self, round: u64) -> Option<Timestamp> {
         self.sent.get(&round).copied()
     }
 
@@ -342,7 +337,7 @@ impl Holder {
     }
 
     /// Whether this voter's grant is still valid at `now`.
-    pub fn is_promised_by(&self, voter: &Member, now: Timestamp) -> bool {
+    pub(crate) fn is_promised_by(&self, voter: &Member, now: Timestamp) -> bool {
         self.grants.get(voter).is_some_and(|until| now < *until)
     }
 

@@ -40,7 +40,7 @@ pub struct Account {
 
 impl Account {
     /// An empty assessment for a candidate that is collecting grants.
-    pub fn new(
+    pub(crate) fn new(
         voters: VoterSet,
         candidate: Member,
         has_data: bool,
@@ -66,7 +66,7 @@ impl Account {
 
     /// An empty assessment for a candidate that has not claimed yet. `known` lists the known
     /// epochs, including those reported by voters that are now unreachable.
-    pub fn forecast(
+    pub(crate) fn forecast(
         voters: VoterSet,
         candidate: Member,
         has_data: bool,
@@ -77,30 +77,30 @@ impl Account {
 
     /// Adds the primary's count of commits whose synchronous wait was cancelled; `None` if unknown.
     #[must_use]
-    pub fn counting(self, cancelled: Option<u32>) -> Self {
+    pub(crate) fn counting(self, cancelled: Option<u32>) -> Self {
         Self { unsynchronised: Excluded::Counted { cancelled }, ..self }
     }
 
     /// Assesses a database with these capabilities, instead of PostgreSQL's.
     #[must_use]
-    pub fn of_database(self, database: Capabilities) -> Self {
+    pub(crate) fn of_database(self, database: Capabilities) -> Self {
         Self { database, ..self }
     }
 
     /// Adds a voter's evidence. Non-members are ignored.
-    pub fn hear(&mut self, voter: Member, reply: Testimony) {
+    pub(crate) fn hear(&mut self, voter: Member, reply: Testimony) {
         if self.voters.contains(&voter) {
             self.testimonies.insert(voter, reply);
         }
     }
 
     /// The voter set.
-    pub fn voters(&self) -> &VoterSet {
+    pub(crate) fn voters(&self) -> &VoterSet {
         &self.voters
     }
 
     /// Each voter's evidence.
-    pub fn said(&self) -> &BTreeMap<Member, Testimony> {
+    pub(crate) fn said(&self) -> &BTreeMap<Member, Testimony> {
         &self.testimonies
     }
 
@@ -128,7 +128,7 @@ impl Account {
     /// The minimum number of members of `set` that have every commit that was acknowledged, or that
     /// becomes visible once the candidate is promoted. A commit that was still waiting when its
     /// server stopped is in the WAL, so a client that checks again finds it. `None` if unknown.
-    pub fn confirmed_on(&self, set: &SyncSet) -> Option<usize> {
+    pub(crate) fn confirmed_on(&self, set: &SyncSet) -> Option<usize> {
         if self.is_incomplete() || self.testimonies.values().any(|g| g.history_signed) {
             return None;
         }
@@ -270,7 +270,7 @@ impl Account {
 
     /// The data-loss assessment from the voters' evidence alone: the worst over all epochs that may
     /// have had writes.
-    pub fn loss(&self) -> LossAccount {
+    pub(crate) fn loss(&self) -> LossAccount {
         let reply = self.testimonies.len();
         let needed = self.voters.majority();
         if reply < needed {
@@ -507,7 +507,7 @@ impl Account {
     }
 
     /// The end of the claimant's WAL, as reported in its own grant.
-    pub fn own_position(&self) -> Option<Position> {
+    pub(crate) fn own_position(&self) -> Option<Position> {
         self.testimonies.get(&self.candidate).and_then(|g| g.position)
     }
 }

@@ -53,7 +53,7 @@ pub struct Renew {
 
 impl Renew {
     /// The history entry that a voter keeps. It is marked as won, because only a winner renews.
-    pub fn won(&self) -> EpochSync {
+    pub(crate) fn won(&self) -> EpochSync {
         EpochSync {
             epoch: self.epoch,
             holder: self.holder.clone(),
@@ -84,20 +84,20 @@ pub struct Ack {
     /// The granting voter.
     pub voter: Member,
     /// The holder. An acknowledgement for another incarnation does not count.
-    pub holder: Member,
+    pub(crate) holder: Member,
     /// The holder's epoch.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// Which round is answered.
-    pub round: u64,
+    pub(crate) round: u64,
     /// The granted lease duration, D.
-    pub duration: Span,
+    pub(crate) duration: Span,
     /// The write count of the voter's store. A decrease shows that the store was restored.
     #[serde(default)]
-    pub writes: u64,
+    pub(crate) writes: u64,
     /// Whether the voter's server is running on the data that its record describes. A winner may
     /// fetch WAL only from such a server. `None` if not reported.
     #[serde(default)]
-    pub serves: Option<bool>,
+    pub(crate) serves: Option<bool>,
 }
 
 /// A claim for an epoch. It is also sent as an ask, a dry run that binds no voter.
@@ -137,16 +137,16 @@ pub struct ClaimRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Answer {
     /// The answering voter.
-    pub voter: Member,
+    pub(crate) voter: Member,
     /// The highest epoch it knows.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The node that it voted for in that epoch.
-    pub holder: Option<Member>,
+    pub(crate) holder: Option<Member>,
     /// Why it would refuse the claim, and for how long; `None` if it would grant it now.
     pub refusal: Option<Refusal>,
     /// The evidence that it would send with its grant.
     #[serde(default)]
-    pub said: Testimony,
+    pub(crate) said: Testimony,
 }
 
 /// A voter's durable grant of a claim. It guarantees that the voter no longer supports the old
@@ -154,16 +154,16 @@ pub struct Answer {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
     /// The granting voter.
-    pub voter: Member,
+    pub(crate) voter: Member,
     /// The granted epoch.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The member that the epoch is granted to.
-    pub candidate: Member,
+    pub(crate) candidate: Member,
     /// The voter's evidence. The end of its WAL was read after it detached from its upstream.
-    pub said: Testimony,
+    pub(crate) said: Testimony,
     /// The write count of the voter's store. A decrease shows that the store was restored.
     #[serde(default)]
-    pub writes: u64,
+    pub(crate) writes: u64,
 }
 
 /// Why a voter refuses a claim or a renewal.

@@ -14,25 +14,26 @@
 //! powered off ([`crate::lease::Voter::remove_attested`]).
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub mod claim;
+pub(crate) mod claim;
 mod duplicate_agents;
-pub mod holder;
+pub(crate) mod holder;
 pub mod loss;
 pub mod message;
 pub(crate) mod upgrade;
-pub mod voter;
+pub(crate) mod voter;
 
 #[cfg(test)]
 mod tests;
 
 pub use claim::{Claim, Standing};
 pub use holder::Holder;
-pub use loss::Account;
+pub(crate) use loss::Account;
 pub use message::{Ack, Answer, ClaimRequest, Grant, Refusal, Renew, VoterChange};
 pub use voter::{Cut, Local, Voter, VoterRecord};
 
 use crate::model::Span;
-pub use crate::model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
+pub(crate) use crate::model::epoch_history::Testimony;
+pub use crate::model::epoch_history::{EpochSync, ReleaseNotice};
 
 /// The lease duration D, as the holder counts it, and the grace period G that a voter adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -46,15 +47,15 @@ pub struct Terms {
 impl Terms {
     /// The holder starts killing its server this long before the lease ends, so that the last
     /// process is gone by then.
-    pub const KILL_TIME: Span = Span::millis(200);
+    pub(crate) const KILL_TIME: Span = Span::millis(200);
     /// Bound on how late a timer fires on a loaded machine.
-    pub const TIMER_SLACK: Span = Span::millis(50);
+    pub(crate) const TIMER_SLACK: Span = Span::millis(50);
     /// ρ: bound on the drift of two clocks against each other, in parts per thousand.
-    pub const DRIFT_PER_MILLE: u64 = 1;
+    const DRIFT_PER_MILLE: u64 = 1;
 
     /// Terms for a lease of `duration`: G ≥ kill time + 2ρ(D+G) + timer slack, solved for G and
     /// rounded up.
-    pub fn for_duration(duration: Span) -> Terms {
+    pub(crate) fn for_duration(duration: Span) -> Terms {
         let fixed = Self::KILL_TIME.0 + Self::TIMER_SLACK.0;
         let numerator = fixed * 1_000 + 2 * Self::DRIFT_PER_MILLE * duration.0;
         let grace = numerator.div_ceil(1_000 - 2 * Self::DRIFT_PER_MILLE);
@@ -64,13 +65,13 @@ impl Terms {
     /// G for a lease whose duration differs from this voter's configuration. The holder counts with
     /// the granted duration, so a longer lease needs a longer G; a shorter one keeps the configured
     /// G.
-    pub fn grace_for(self, granted: Span) -> Span {
+    pub(crate) fn grace_for(self, granted: Span) -> Span {
         if granted <= self.duration { self.grace } else { Self::for_duration(granted).grace }
     }
 
     /// The renewal interval: a sixth of the lease, between 50 ms and 2 s. From a 5 s lease on it is
     /// at least 1 s, because renewals are most of an idle node's work.
-    pub fn renew_interval(self) -> Span {
+    pub(crate) fn renew_interval(self) -> Span {
         let least = if self.duration >= Span::secs(5) { Span::secs(1) } else { Span::millis(50) };
         Span(self.duration.0 / 6).clamp(least, Span::secs(2))
     }
@@ -81,7 +82,7 @@ impl Terms {
     }
 
     /// D+G: how long a grant binds the voter.
-    pub fn promise(self) -> Span {
+    pub(crate) fn promise(self) -> Span {
         self.duration + self.grace
     }
 }

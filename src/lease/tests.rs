@@ -834,12 +834,12 @@ fn a_later_epoch_does_not_prove_earlier_asynchronous_commits() {
     let new = || Holder::new(member(1), Epoch(2), set(), sync(&[2, 3], 1).into(), terms(), 1);
     let mut holder = new();
     holder.inherits("not on 1 of its standbys yet".into(), Some(Lsn(40)));
-    assert!(!holder.doubts(None, &[], false) && holder.doubt().why.is_some());
+    assert!(!holder.warn(None, None, &[], false) && holder.doubt().why.is_some());
     let wrong = crate::model::loss::Suspicion { why: "fsync = off".into(), own_log: true };
-    assert!(holder.doubts(Some(&wrong), &[], false) && holder.doubt().own_log);
-    assert!(holder.doubts(None, &[], false) && holder.doubt().why.is_some(), "still");
-    assert!(holder.doubts(None, &[], true) && holder.doubt().why.is_none());
-    assert!(!holder.doubts(None, &[], false), "over is over");
+    assert!(holder.warn(Some(&wrong), None, &[], false) && holder.doubt().own_log);
+    assert!(holder.warn(None, None, &[], false) && holder.doubt().why.is_some(), "still");
+    assert!(holder.warn(None, None, &[], true) && holder.doubt().why.is_none());
+    assert!(!holder.warn(None, None, &[], false), "over is over");
 }
 
 /// The previous process may have sent a warning that it never saved, and an epoch bump makes the
@@ -856,8 +856,11 @@ fn an_epoch_bump_after_a_restart_allows_for_an_unsaved_warning() {
     let mut restarted = new(2).resumed(Doubt::default(), 9);
     let mut holder = climbed(&restarted);
     assert!(holder.doubt().why.is_some());
-    assert!(holder.doubts(None, &[], true) && holder.doubt().why.is_none(), "until all is there");
-    assert!(restarted.doubts(None, &[], true));
+    assert!(
+        holder.warn(None, None, &[], true) && holder.doubt().why.is_none(),
+        "until all is there"
+    );
+    assert!(restarted.warn(None, None, &[], true));
     assert_eq!(climbed(&restarted).doubt().why, None, "it has said what it found");
 }
 

@@ -32,7 +32,7 @@ impl LossKind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum UnloggedPolicy {
+pub(crate) enum UnloggedPolicy {
     /// A planned change that would empty one is refused.
     #[default]
     Keep,

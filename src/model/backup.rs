@@ -14,38 +14,38 @@ pub(crate) const VERIFY_QUERY: &str = "SELECT count(*) FROM pg_catalog.pg_class"
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSettings {
     /// pgBackRest's name for the cluster.
-    pub stanza: String,
+    pub(crate) stanza: String,
     /// pgBackRest's configuration file; `None` for its default.
-    pub config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// The newest backup may be this old.
-    pub max_age: Span,
+    pub(crate) max_age: Span,
     /// The newest archived WAL may be this old.
-    pub max_wal_age: Span,
+    pub(crate) max_wal_age: Span,
     /// What a verification runs on the restored copy.
-    pub verify_query: String,
+    pub(crate) verify_query: String,
     /// The database for that query; `None` for the agent's.
-    pub verify_database: Option<String>,
+    pub(crate) verify_database: Option<String>,
     /// Where a verification restores to; `None` for beside the data directory.
-    pub scratch_dir: Option<PathBuf>,
+    pub(crate) scratch_dir: Option<PathBuf>,
     /// Standbys are created and rebuilt from the repository.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub rebuilds_standbys: bool,
+    pub(crate) rebuilds_standbys: bool,
     /// The number and the declared region of each repository.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub regions: Vec<(u32, String)>,
+    pub(crate) regions: Vec<(u32, String)>,
 }
 
 /// One backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     /// pgBackRest's name for it.
-    pub label: String,
+    pub(crate) label: String,
     /// `full`, `diff` or `incr`.
-    pub kind: String,
+    pub(crate) kind: String,
     /// When it was completed.
-    pub ended: WallTime,
+    pub(crate) ended: WallTime,
     /// The size of the database that it restores.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Repository {
@@ -65,25 +65,25 @@ pub struct Repository {
     /// The number of backups.
     pub count: usize,
     /// The last one; `None` if there is none.
-    pub newest: Option<Backup>,
+    pub(crate) newest: Option<Backup>,
     /// The earliest and the latest time that can be restored; `None` without a backup.
-    pub recoverable: Option<(WallTime, WallTime)>,
+    pub(crate) recoverable: Option<(WallTime, WallTime)>,
     /// Whether the end of that range comes from the primary's archiver, and not only from the last backup.
-    pub has_wal_time: bool,
+    pub(crate) has_wal_time: bool,
     /// The timeline of the newest archived WAL.
-    pub timeline: Option<u32>,
+    pub(crate) timeline: Option<u32>,
     /// The end of the first backup since the last upgrade. Earlier times than `recoverable` may restore, if their WAL is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub oldest: Option<WallTime>,
+    pub(crate) oldest: Option<WallTime>,
     /// The archive lacks WAL after the start of the newest backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_gap: bool,
+    pub(crate) has_gap: bool,
     /// What is missing, damaged or unreadable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fault: Option<String>,
+    pub(crate) fault: Option<String>,
     /// Each of pgBackRest's repositories.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub repos: Vec<RepoReport>,
+    pub(crate) repos: Vec<RepoReport>,
 }
 
 /// What an operator can ask an agent to do.
@@ -107,7 +107,7 @@ impl BackupTask {
     }
 
     /// A noun phrase for messages.
-    pub fn words(self) -> &'static str {
+    pub(crate) fn words(self) -> &'static str {
         match self {
             Self::Full => "a full backup",
             Self::Diff => "a differential backup",
@@ -119,7 +119,7 @@ impl BackupTask {
 
 /// An agent's current or last task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskReport {
+pub(crate) struct TaskReport {
     /// The id of the command that started it.
     pub id: String,
     /// What it does.
@@ -139,20 +139,20 @@ pub struct TaskReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupReport {
     /// The repository as last read; `None` before that, and on a witness.
-    pub repository: Option<Result<Repository, String>>,
+    pub(crate) repository: Option<Result<Repository, String>>,
     /// When that began, by the agent's clock; `None` from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub read_at: Option<WallTime>,
+    pub(crate) read_at: Option<WallTime>,
     /// On a standby: why it could not write to the repository when it last tried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unwritable: Option<String>,
+    pub(crate) unwritable: Option<String>,
     /// Its current or last task.
-    pub task: Option<TaskReport>,
+    pub(crate) task: Option<TaskReport>,
     /// Its part in the current or last restore.
     pub restore: Option<RestoreReport>,
     /// The read-only copy on this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copy: Option<CopyReport>,
+    pub(crate) copy: Option<CopyReport>,
 }
 
 /// The state of a cluster's backups.
@@ -161,7 +161,7 @@ pub struct BackupStatus {
     /// The repository; `None` if no agent could read it.
     pub repository: Option<Repository>,
     /// The node that read it, or failed to; `None` if no node has reported on it.
-    pub node: Option<NodeId>,
+    pub(crate) node: Option<NodeId>,
     /// What is too old or missing, or why the repository cannot be read.
     pub problem: Option<String>,
     /// Why the last backup and the last verification failed, if they did.
@@ -178,7 +178,7 @@ impl BackupStatus {
 
 impl Repository {
     /// What is missing, damaged or too old at `now`.
-    pub fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<String> {
+    pub(crate) fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<String> {
         if self.fault.is_some() {
             return self.fault.clone();
         }
@@ -213,7 +213,7 @@ impl Repository {
 
 /// A read-only copy of the cluster at an earlier time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyReport {
+pub(crate) struct CopyReport {
     /// The id of the command that started it.
     pub(crate) id: String,
     pub(crate) to_time: WallTime,
@@ -223,7 +223,7 @@ pub struct CopyReport {
 
 /// One of the repositories that pgBackRest is configured with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RepoReport {
+pub(crate) struct RepoReport {
     pub(crate) number: u32,
     /// Such as `aes-256-cbc` or `none`; `None` if the repository cannot be read.
     pub(crate) cipher: Option<String>,

@@ -9,7 +9,7 @@ use super::{ClusterId, Digest, Epoch, Member, VoterSet};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Command {
     /// Identifies the command across resends: `cluster/epoch/plan/step/attempt`.
-    pub id: String,
+    pub(crate) id: String,
     /// What the agent is to do.
     pub order: Order,
 }
@@ -168,24 +168,24 @@ pub enum Order {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterOrder {
     /// The cluster that it applies to.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The version of the voter set it was made for.
-    pub from_version: u64,
+    pub(crate) from_version: u64,
     /// The voter to remove, if any.
-    pub remove: Option<Member>,
+    pub(crate) remove: Option<Member>,
     /// The voter to add, if any.
-    pub add: Option<Member>,
+    pub(crate) add: Option<Member>,
     /// The operator's reason.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 impl VoterOrder {
     /// The digest that operators sign.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         match (&self.remove, &self.add) {
             (Some(old), Some(new)) if old.node == new.node => format!("readmit {}", new.node),
             (Some(old), Some(new)) => format!("replace {} with {}", old.node, new.node),
@@ -200,13 +200,13 @@ impl VoterOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AloneOrder {
     /// The cluster that it applies to.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The primary's epoch.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The number of the primary's synchronous stage.
-    pub stage: u64,
+    pub(crate) stage: u64,
     /// The operator's reason.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 impl AloneOrder {
@@ -223,27 +223,27 @@ impl AloneOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverrideOrder {
     /// The cluster that it applies to.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The resulting voter set.
-    pub left: VoterSet,
+    pub(crate) left: VoterSet,
     /// The voters that are powered off.
-    pub remove: Vec<Member>,
+    pub(crate) remove: Vec<Member>,
     /// What the removed voters acknowledged is unknown. If set, a former primary among the
     /// remaining nodes may resume anyway. Otherwise an operator must request a plan that accepts
     /// the loss.
     #[serde(default)]
-    pub accept_unknown_loss: bool,
+    pub(crate) accept_unknown_loss: bool,
     /// The operator's reason, including how the power-off was verified.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 impl OverrideOrder {
     /// The digest that operators sign.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         let names: Vec<&str> = self.remove.iter().map(|m| m.node.as_str()).collect();
         let accepts = if self.accept_unknown_loss { "; unknown data loss accepted" } else { "" };
         format!("{} removed as powered off (attested){accepts}: {}", names.join(", "), self.reason)
@@ -256,28 +256,28 @@ impl OverrideOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryOrder {
     /// The cluster that it applies to.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The node whose data is accepted.
-    pub member: Member,
+    pub(crate) member: Member,
     /// The system identifier of that data.
-    pub system: u64,
+    pub(crate) system: u64,
     /// The newest timeline in its WAL.
-    pub timeline: u32,
+    pub(crate) timeline: u32,
     /// The last epoch before this declaration. Enough voters were reachable that no later epoch
     /// could have been won without one of them. `None` if too few were reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub over: Option<Epoch>,
+    pub(crate) over: Option<Epoch>,
     /// How the operators verified it, for the audit log.
-    pub reason: String,
+    pub(crate) reason: String,
 }
 
 impl HistoryOrder {
     /// The digest that operators sign.
-    pub fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         format!(
             "the data on {} (system {}, timeline {}) is the history of {}: {}",
             self.member.node, self.system, self.timeline, self.cluster, self.reason
@@ -289,7 +289,7 @@ impl HistoryOrder {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommandReply {
     /// The command's id.
-    pub id: String,
+    pub(crate) id: String,
     /// `Ok` if the command was accepted, or the reason why it was refused.
-    pub outcome: Result<(), String>,
+    pub(crate) outcome: Result<(), String>,
 }

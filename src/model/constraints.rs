@@ -8,7 +8,7 @@ use super::{NodeId, Span, WallTime};
 
 /// The `constraints` section of `policy.yaml`. `Default` gives the values for an empty section.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Constraints {
+pub(crate) struct Constraints {
     /// Latency limits of the three health checks.
     pub health: HealthLimits,
     /// Health scores at which the plane acts.
@@ -70,7 +70,7 @@ impl Default for Constraints {
 
 /// Latency limits of the health checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HealthLimits {
+pub(crate) struct HealthLimits {
     /// Time to answer a query.
     pub live: Span,
     /// Time to confirm that the server is ready in its role.
@@ -87,7 +87,7 @@ impl Default for HealthLimits {
 
 /// Health-score thresholds, in thousandths.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DecisionClasses {
+pub(crate) struct DecisionClasses {
     /// A primary below this score is replaced immediately.
     pub immediate_below: u64,
     /// A primary that stays below this score for `graceful_after` is replaced by a switchover.
@@ -112,7 +112,7 @@ impl Default for DecisionClasses {
 /// What to do about a primary, by its score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum DecisionClass {
+pub(crate) enum DecisionClass {
     /// Replace it immediately.
     Immediate,
     /// Switch over while it still works.
@@ -123,7 +123,7 @@ pub enum DecisionClass {
 
 impl DecisionClasses {
     /// The class of a score.
-    pub fn of(&self, score: u64) -> DecisionClass {
+    pub(crate) fn of(&self, score: u64) -> DecisionClass {
         match score {
             s if s < self.immediate_below => DecisionClass::Immediate,
             s if s < self.graceful_below => DecisionClass::Graceful,
@@ -136,7 +136,7 @@ impl DecisionClasses {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Promotion {
+pub(crate) enum Promotion {
     /// Rank it before all other nodes.
     Prefer,
     /// Rank it by region, site and priority.
@@ -149,7 +149,7 @@ pub enum Promotion {
 
 impl Promotion {
     /// The word for files and screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Promotion::Prefer => "prefer",
             Promotion::Neutral => "neutral",
@@ -161,7 +161,7 @@ impl Promotion {
 
 /// One node's promotion rule and its expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PromotionRule {
+pub(crate) struct PromotionRule {
     /// Whether the node is preferred, avoided or excluded.
     pub rule: Promotion,
     /// When the node becomes neutral again; `None` if the rule does not expire.
@@ -185,16 +185,16 @@ impl PromotionRule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutomationOff {
     /// The operator responsible for it.
-    pub owner: String,
+    pub(crate) owner: String,
     /// The operator's reason.
-    pub reason: String,
+    pub(crate) reason: String,
     /// When it ends. A suspension cannot be indefinite.
-    pub until: WallTime,
+    pub(crate) until: WallTime,
 }
 
 /// A weekly maintenance window, in UTC.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Window {
+pub(crate) struct Window {
     /// Days on which it opens; Monday is 0.
     pub days: Vec<u8>,
     /// Start, in minutes after midnight.
@@ -207,7 +207,7 @@ const MINUTES_A_DAY: i64 = 1_440;
 
 impl Window {
     /// Whether `now` is inside the window.
-    pub fn contains(&self, now: WallTime) -> bool {
+    pub(crate) fn contains(&self, now: WallTime) -> bool {
         let minutes = now.0.div_euclid(60_000);
         // Day 0 of the epoch was a Thursday.
         let day = (minutes.div_euclid(MINUTES_A_DAY) + 3).rem_euclid(7);
@@ -221,7 +221,7 @@ impl Window {
         }
     }
     /// The window as text, with days and times spelled as in `policy.yaml`.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
         let days: Vec<&str> =
             self.days.iter().filter_map(|d| DAYS.get(usize::from(*d)).copied()).collect();
@@ -232,7 +232,7 @@ impl Window {
 
 /// The regions where each class of data may reside.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Residency {
+pub(crate) struct Residency {
     /// Allowed regions by data class.
     pub classes: BTreeMap<String, Vec<String>>,
     /// Time-limited exceptions for transfers to other regions.
@@ -247,7 +247,7 @@ pub struct Residency {
 
 /// What a country demands of the data classes that name it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Country {
+pub(crate) struct Country {
     pub(crate) regions: Vec<String>,
     pub(crate) classes: Vec<String>,
     pub(crate) retention_years: Option<u64>,
@@ -261,7 +261,7 @@ pub struct Country {
 
 /// Permission to transfer a class of data outside its allowed regions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TransferException {
+pub(crate) struct TransferException {
     /// The data class.
     pub class: String,
     /// The destination region.
@@ -278,7 +278,7 @@ pub struct TransferException {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum TransferBasis {
+pub(crate) enum TransferBasis {
     /// The data subjects gave explicit consent.
     ExplicitConsent,
     /// Standard contractual clauses.
@@ -289,7 +289,7 @@ pub enum TransferBasis {
 
 impl TransferBasis {
     /// The words for screens.
-    pub fn words(self) -> &'static str {
+    pub(crate) fn words(self) -> &'static str {
         match self {
             TransferBasis::ExplicitConsent => "explicit consent",
             TransferBasis::StandardContractualClauses => "standard contractual clauses",
@@ -300,7 +300,7 @@ impl TransferBasis {
 
 /// Whether data of one class may be in a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Resides {
+pub(crate) enum Resides {
     /// The class allows it.
     Allowed,
     /// Allowed only under this exception, which is recorded with the role change.
@@ -312,7 +312,7 @@ pub enum Resides {
 impl Residency {
     /// Whether data of `class` may be in `region` at `now`. A class without a rule is allowed
     /// nowhere.
-    pub fn of(&self, class: &str, region: &str, now: WallTime) -> Resides {
+    pub(crate) fn of(&self, class: &str, region: &str, now: WallTime) -> Resides {
         let allowed = self.classes.get(class).cloned().unwrap_or_default();
         if allowed.iter().any(|r| r == region) {
             return Resides::Allowed;
@@ -370,13 +370,13 @@ impl Residency {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failback {
     /// Whether to fail back without an operator.
-    pub automatic: bool,
+    pub(crate) automatic: bool,
     /// How long the preferred node must have been healthy.
-    pub healthy_for: Span,
+    pub(crate) healthy_for: Span,
     /// The health score that it needs throughout that time, in thousandths.
-    pub score_at_least: u64,
+    pub(crate) score_at_least: u64,
     /// The confidence that the verification afterwards must reach, 0 to 100.
-    pub verified_at_least: u64,
+    pub(crate) verified_at_least: u64,
 }
 
 impl Default for Failback {

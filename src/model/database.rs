@@ -32,16 +32,16 @@ pub struct Capabilities {
     /// A write is on the primary's disk before it is acknowledged, so a restarted server has it.
     pub durable_writes: bool,
     /// A detached standby can send another one the data that it lacks.
-    pub fetches: bool,
+    pub(crate) fetches: bool,
     /// A primary becomes a standby without a restart. It needs no checkpoint first.
-    pub demotes_in_place: bool,
+    pub(crate) demotes_in_place: bool,
     /// A second database follows this one's role changes, and reports as a [`Companion`].
     pub has_companion: bool,
 }
 
 /// The words that a database's own manual uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Vocabulary {
+pub(crate) struct Vocabulary {
     /// The product's name.
     pub product: &'static str,
     /// A server that replicates from the primary.
@@ -54,12 +54,12 @@ pub struct Vocabulary {
 
 impl DatabaseKind {
     /// Whether this is the kind that files and messages leave out.
-    pub fn is_default(&self) -> bool {
+    pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
     /// The value in `cluster.yaml`.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
             Self::Redis => "redis",
@@ -85,7 +85,7 @@ impl DatabaseKind {
     }
 
     /// Its terms.
-    pub fn vocabulary(self) -> Vocabulary {
+    pub(crate) fn vocabulary(self) -> Vocabulary {
         match self {
             Self::Postgres | Self::PostgresRedis => Vocabulary {
                 product: "PostgreSQL",
@@ -120,38 +120,38 @@ impl Default for Capabilities {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationId {
     /// `master_replid` in `INFO`.
-    pub id: String,
+    pub(crate) id: String,
     /// A random number, chosen at bootstrap, that identifies the cluster's data.
-    pub system: u64,
+    pub(crate) system: u64,
     /// The epoch of the promotion as a timeline, and the offsets at which the earlier ones ended.
-    pub history: TimelineHistory,
+    pub(crate) history: TimelineHistory,
     /// In a cluster's first epoch, the ID that the data had before. Redis itself forgets it when the
     /// first replica connects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub adopted: Option<String>,
+    pub(crate) adopted: Option<String>,
 }
 
 /// The Redis that runs beside a node's PostgreSQL.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Companion {
     /// Its state. The position's timeline is 0 if it has none of the cluster's data.
-    pub facts: ResourceFacts,
+    pub(crate) facts: ResourceFacts,
     /// Its process, while it runs.
-    pub pid: Option<u32>,
+    pub(crate) pid: Option<u32>,
     /// Its final position as primary, until it follows another node.
-    pub demoted: Option<Position>,
+    pub(crate) demoted: Option<Position>,
     /// On the primary, once that is decided: whether it is promoted too.
-    pub promotion: Option<RedisPromotion>,
+    pub(crate) promotion: Option<RedisPromotion>,
 }
 
 impl Companion {
     /// Whether it accepts writes.
-    pub fn is_primary(&self) -> bool {
+    pub(crate) fn is_primary(&self) -> bool {
         self.facts.state == ResourceState::Primary
     }
 
     /// Whether two reports differ in more than figures.
-    pub fn differs(a: Option<&Self>, b: Option<&Self>) -> bool {
+    pub(crate) fn differs(a: Option<&Self>, b: Option<&Self>) -> bool {
         let Some((a, b)) = a.zip(b) else { return a.is_some() != b.is_some() };
         let (x, y) = (&a.facts, &b.facts);
         (a.demoted, &a.promotion, x.state.word(), x.restarted)
@@ -163,14 +163,14 @@ impl Companion {
     }
 
     /// Why it is not promoted on the primary; `None` if it is, or that is not decided.
-    pub fn withheld(&self) -> Option<&str> {
+    pub(crate) fn withheld(&self) -> Option<&str> {
         self.promotion.as_ref()?.withheld.as_deref()
     }
 }
 
 /// What happened to Redis when the PostgreSQL beside it was promoted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RedisPromotion {
+pub(crate) struct RedisPromotion {
     /// The writes that it loses.
     pub loss: LossAccount,
     /// Why it stays read-only; `None` if it is promoted.
@@ -188,7 +188,7 @@ pub struct Losses {
 
 impl Losses {
     /// The worse of the two, with the grounds of both.
-    pub fn overall(&self) -> LossAccount {
+    pub(crate) fn overall(&self) -> LossAccount {
         use LossAccount::{AtMost, None, Unknown};
         let of = |loss: &LossAccount| match loss {
             None { .. } => "none".to_owned(),

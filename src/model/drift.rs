@@ -10,7 +10,7 @@ use super::notification::Severity;
 /// One setting's value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Setting {
+pub(crate) enum Setting {
     /// The value itself.
     Text(String),
     /// 16 bits of the hash of a value that may contain a secret: enough to notice a difference, and
@@ -22,17 +22,17 @@ pub enum Setting {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// By section (`policy`, `postgresql` and so on), and then by key.
-    pub sections: BTreeMap<String, BTreeMap<String, Setting>>,
+    pub(crate) sections: BTreeMap<String, BTreeMap<String, Setting>>,
     /// A PostgreSQL server's rules for network connections, in order; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hba: Option<Vec<HbaRule>>,
+    pub(crate) hba: Option<Vec<HbaRule>>,
     /// Why a section could not be read.
-    pub unknown: Option<String>,
+    pub(crate) unknown: Option<String>,
 }
 
 /// A line of `pg_hba.conf`, without its options, which may hold secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HbaRule {
+pub(crate) struct HbaRule {
     /// `host`, `hostssl` and so on.
     pub(crate) kind: String,
     pub(crate) databases: Vec<String>,
@@ -56,7 +56,7 @@ pub struct Difference {
 
 /// A setting that differs between two processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Drift {
+pub(crate) struct Drift {
     /// Their cluster.
     pub cluster: ClusterId,
     /// The section and the key, such as `postgresql.max_connections`.

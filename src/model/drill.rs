@@ -36,25 +36,25 @@ pub enum DrillRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveDrill {
     /// The drill's id.
-    pub drill: String,
+    pub(crate) drill: String,
     /// The drill's title.
-    pub title: String,
+    pub(crate) title: String,
     /// The runbook that it exercises.
-    pub runbook: String,
+    pub(crate) runbook: String,
     /// The operator who started it.
-    pub by: String,
+    pub(crate) by: String,
     /// When it started.
-    pub started: WallTime,
+    pub(crate) started: WallTime,
     /// When the plane ends it if its runner has not.
-    pub deadline: WallTime,
+    pub(crate) deadline: WallTime,
     /// Whether its runbook may be started.
-    pub ready: bool,
+    pub(crate) ready: bool,
 }
 
 /// The state of an objective.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ObjectiveState {
+pub(crate) enum ObjectiveState {
     /// Not decided yet.
     Open,
     /// Met in full.
@@ -67,7 +67,7 @@ pub enum ObjectiveState {
 
 /// An objective and its result so far.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectiveResult {
+pub(crate) struct ObjectiveResult {
     /// What the participant has to achieve.
     pub title: String,
     /// Its state.
@@ -90,16 +90,16 @@ pub struct LoadResult {
     /// Writes that the database acknowledged.
     pub acknowledged: u64,
     /// Acknowledged writes that are missing; `None` if the rows could not be counted.
-    pub lost: Option<u64>,
+    pub(crate) lost: Option<u64>,
     /// Times that two nodes acknowledged writes at once; `None` if that is unknown.
-    pub overlaps: Option<u64>,
+    pub(crate) overlaps: Option<u64>,
     /// The longest gap between acknowledged writes, in milliseconds.
-    pub outage_ms: u64,
+    pub(crate) outage_ms: u64,
 }
 
 /// A fault that was injected or healed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Injected {
+pub(crate) struct Injected {
     /// The drill's clock, in milliseconds.
     pub at_ms: u64,
     /// What was done.
@@ -108,7 +108,7 @@ pub struct Injected {
 
 /// One step of the debrief: what the runbook expects, and what the participant did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DebriefStep {
+pub(crate) struct DebriefStep {
     /// The step's id.
     pub step: String,
     /// The step's title.
@@ -128,69 +128,69 @@ pub struct DebriefStep {
 #[serde(default)]
 pub struct DrillReport {
     /// The drill's id.
-    pub drill: String,
+    pub(crate) drill: String,
     /// The drill's title.
-    pub title: String,
+    pub(crate) title: String,
     /// What the drill sets out to show.
-    pub hypothesis: String,
+    pub(crate) hypothesis: String,
     /// The runbook that it exercises.
-    pub runbook: String,
+    pub(crate) runbook: String,
     /// The operator who took part.
-    pub participant: String,
+    pub(crate) participant: String,
     /// Whether a script played the participant.
-    pub scripted: bool,
+    pub(crate) scripted: bool,
     /// Whether the databases were simulated.
-    pub simulated: bool,
+    pub(crate) simulated: bool,
     /// When it started.
-    pub started: WallTime,
+    pub(crate) started: WallTime,
     /// The time since the first fault, in milliseconds; `None` before it.
-    pub clock_ms: Option<u64>,
+    pub(crate) clock_ms: Option<u64>,
     /// Why it ended; empty while it runs.
-    pub ending: String,
+    pub(crate) ending: String,
     /// The points earned, less the penalties and 5 for each hint.
-    pub score: u32,
+    pub(crate) score: u32,
     /// The score needed to pass.
-    pub pass: u32,
+    pub(crate) pass: u32,
     /// Whether it passed.
-    pub passed: bool,
+    pub(crate) passed: bool,
     /// Why it did not pass.
-    pub failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
     /// The objectives, in the file's order.
-    pub objectives: Vec<ObjectiveResult>,
+    pub(crate) objectives: Vec<ObjectiveResult>,
     /// The hints that were shown.
-    pub hints: Vec<String>,
+    pub(crate) hints: Vec<String>,
     /// The mistakes that cost points, each with its cost.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub penalties: Vec<String>,
+    pub(crate) penalties: Vec<String>,
     /// The faults so far. The participant sees them only at the end.
-    pub injects: Vec<Injected>,
+    pub(crate) injects: Vec<Injected>,
     /// What the write load counted; `None` without a lab, or until the end.
-    pub load: Option<LoadResult>,
+    pub(crate) load: Option<LoadResult>,
     /// The runbook's steps, compared with those that the drill expects.
-    pub debrief: Vec<DebriefStep>,
+    pub(crate) debrief: Vec<DebriefStep>,
     /// The participant's requests that were refused.
-    pub refusals: Vec<String>,
+    pub(crate) refusals: Vec<String>,
     /// The faults that could not be healed, and why the steady state does not hold.
-    pub left: Vec<String>,
+    pub(crate) left: Vec<String>,
 }
 
 /// What the participant's console shows. It has no future faults and no answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrillProgress {
     /// The results so far.
-    pub report: DrillReport,
+    pub(crate) report: DrillReport,
     /// The longest that the clock runs.
-    pub duration: Span,
+    pub(crate) duration: Span,
     /// What the exercise is about.
-    pub briefing: String,
+    pub(crate) briefing: String,
     /// What to do now.
-    pub instruction: String,
+    pub(crate) instruction: String,
     /// The open question and its options.
-    pub question: Option<(String, Vec<String>)>,
+    pub(crate) question: Option<(String, Vec<String>)>,
     /// How many hints have not been shown.
-    pub hints_left: usize,
+    pub(crate) hints_left: usize,
     /// Commands for a second terminal, each with its purpose.
-    pub elsewhere: Vec<(String, String)>,
+    pub(crate) elsewhere: Vec<(String, String)>,
 }
 
 /// What the participant tells the drill's runner.

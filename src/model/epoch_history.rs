@@ -27,7 +27,7 @@ pub struct EpochSync {
 impl EpochSync {
     /// Merges another record of the same epoch. The newest stage and durability warning win (each
     /// stage was durable on a majority before the next was used); `won` and `promoted` stay set.
-    pub fn merge(&mut self, other: &EpochSync) {
+    pub(crate) fn merge(&mut self, other: &EpochSync) {
         self.won |= other.won;
         self.promoted |= other.promoted;
         if other.sync.number > self.sync.number {
@@ -65,7 +65,7 @@ pub struct ReleaseNotice {
 
 impl ReleaseNotice {
     /// Whether this notice also releases `epoch`, an older epoch of `holder` that had no writes.
-    pub fn covers(&self, epoch: Epoch, holder: &Member) -> bool {
+    pub(crate) fn covers(&self, epoch: Epoch, holder: &Member) -> bool {
         let after = |since: Epoch| since < epoch && epoch < self.epoch;
         self.holder == *holder && !self.promoted && self.since.is_some_and(after)
     }
@@ -73,7 +73,7 @@ impl ReleaseNotice {
 
 /// The evidence that one voter contributes to a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Testimony {
+pub(crate) struct Testimony {
     /// The end of its WAL; `None` for a witness, or if it is not known for certain.
     pub position: Option<Position>,
     /// The synchronous sets of every epoch that may have been won, as far as it knows.

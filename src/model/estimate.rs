@@ -18,9 +18,9 @@ pub(crate) const SAMPLE_AGE_MAX: Span = Span::secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LagLimits {
     /// The limit in time.
-    pub max_lag: Span,
+    pub(crate) max_lag: Span,
     /// The limit in bytes of WAL.
-    pub max_lag_bytes: u64,
+    pub(crate) max_lag_bytes: u64,
 }
 
 impl LagLimits {
@@ -56,9 +56,9 @@ impl fmt::Display for LagLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LagEstimate {
     /// For how long the primary had written what the standby lacks, rounded up to a sample.
-    pub lag: Span,
+    pub(crate) lag: Span,
     /// The WAL that the standby lacks.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl fmt::Display for LagEstimate {

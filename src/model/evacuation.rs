@@ -10,7 +10,7 @@ use super::{ClusterId, Digest, NodeId, Span, WallTime};
 /// The kind of fleet plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum FleetKind {
+pub(crate) enum FleetKind {
     /// All clusters leave a region, several at a time.
     RegionEvacuation,
     /// A site's clusters switch to a warm standby region one at a time, in dependency order. The
@@ -20,7 +20,7 @@ pub enum FleetKind {
 
 impl FleetKind {
     /// The label to display.
-    pub fn words(self) -> &'static str {
+    pub(crate) fn words(self) -> &'static str {
         match self {
             FleetKind::RegionEvacuation => "region evacuation",
             FleetKind::WarmStandby => "warm standby",
@@ -30,7 +30,7 @@ impl FleetKind {
 
 /// The goal and limits of a fleet plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub(crate) struct Terms {
     /// The kind of fleet plan.
     pub kind: FleetKind,
     /// The region to leave.
@@ -47,7 +47,7 @@ pub struct Terms {
 
 /// The role change of one cluster within a fleet plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
+pub(crate) struct Move {
     /// The cluster that moves.
     pub cluster: ClusterId,
     /// The current primary, or the nodes that give up their traffic shares.
@@ -63,7 +63,7 @@ pub struct Move {
 
 impl Terms {
     /// After how many failures no more role changes are started.
-    pub fn failure_limit(&self) -> usize {
+    pub(crate) fn failure_limit(&self) -> usize {
         match self.kind {
             FleetKind::RegionEvacuation => self.failures_max.max(1),
             FleetKind::WarmStandby => 1,
@@ -99,7 +99,7 @@ pub enum Standing {
 
 impl Standing {
     /// The label to display.
-    pub fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match self {
             Standing::Waiting => "waiting",
             Standing::Running => "running",
@@ -109,7 +109,7 @@ impl Standing {
         }
     }
     /// The result of a plan that has ended; `None` while it runs.
-    pub fn of(run: &RunView, least_confidence: u64) -> Option<Self> {
+    pub(crate) fn of(run: &RunView, least_confidence: u64) -> Option<Self> {
         let (confidence, rto) = (run.confidence, run.rto);
         Some(match run.outcome? {
             Outcome::Verified if confidence >= least_confidence => {
@@ -123,7 +123,7 @@ impl Standing {
         })
     }
     /// Its measurements, or the reason for its failure.
-    pub fn details(&self) -> String {
+    pub(crate) fn details(&self) -> String {
         match self {
             Self::Moved { confidence, rto, loss } => {
                 let rto = rto.map_or("unknown".into(), |rto| rto.to_string());
@@ -143,36 +143,36 @@ impl Standing {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct EvacuationPart {
     /// The digest of the fleet plan, which all its parts have.
-    pub id: Digest,
+    pub(crate) id: Digest,
     /// The goal and limits.
-    pub terms: Terms,
+    pub(crate) terms: Terms,
     /// When the fleet plan was made.
-    pub made: WallTime,
+    pub(crate) made: WallTime,
     /// The operator, who signed each cluster's plan.
-    pub requested_by: String,
+    pub(crate) requested_by: String,
     /// Their reason.
-    pub reason: String,
+    pub(crate) reason: String,
     /// This cluster's wave, from 0.
-    pub wave: usize,
+    pub(crate) wave: usize,
     /// How many clusters the earlier waves have.
-    pub after: usize,
+    pub(crate) after: usize,
     /// How many clusters all waves have.
-    pub total: usize,
+    pub(crate) total: usize,
     /// The role change that was shown.
-    pub change: Move,
+    pub(crate) change: Move,
     /// The cluster's plan for it; empty if none could be made.
-    pub plan: Digest,
+    pub(crate) plan: Digest,
     /// Its progress.
     pub standing: Standing,
     /// What it waits for, once it is its turn.
     pub blocked: Option<String>,
     /// Why the evacuation was stopped before this cluster's turn.
-    pub stopped: Option<String>,
+    pub(crate) stopped: Option<String>,
 }
 
 impl EvacuationPart {
     /// Whether both belong to one evacuation. A user of another cluster cannot add a part to it.
-    pub fn belongs_with(&self, other: &Self) -> bool {
+    pub(crate) fn belongs_with(&self, other: &Self) -> bool {
         self.id == other.id && self.requested_by == other.requested_by
     }
 }

@@ -9,30 +9,30 @@ use super::{ClusterId, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSummary {
     /// The cluster's id.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// Its state.
     pub state: ClusterState,
     /// The reason for the state.
-    pub why: String,
+    pub(crate) why: String,
     /// The phase of its role change; `None` if the plane is not managing it.
-    pub phase: Option<Phase>,
+    pub(crate) phase: Option<Phase>,
     /// Its primary, if it has one.
-    pub primary: Option<NodeId>,
+    pub(crate) primary: Option<NodeId>,
     /// How many nodes are healthy.
-    pub healthy_nodes: usize,
+    pub(crate) healthy_nodes: usize,
     /// How many nodes it has; 0 if that is unknown.
-    pub total_nodes: usize,
+    pub(crate) total_nodes: usize,
     /// Its violations of data residency, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub violation: Option<String>,
+    pub(crate) violation: Option<String>,
     /// Whether its database accepts writes, but no route leads to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unrouted: bool,
+    pub(crate) unrouted: bool,
 }
 
 impl ClusterSummary {
     /// The summary of a view.
-    pub fn of(view: &ClusterView) -> Self {
+    pub(crate) fn of(view: &ClusterView) -> Self {
         Self {
             cluster: view.cluster.clone(),
             state: view.state,
@@ -51,7 +51,7 @@ impl ClusterSummary {
     }
 
     /// A cluster that the plane is not managing at the moment.
-    pub fn unknown(cluster: ClusterId, why: String) -> Self {
+    pub(crate) fn unknown(cluster: ClusterId, why: String) -> Self {
         let state = ClusterState::Unknown;
         let why = format!("failover is unavailable: {why}");
         Self {
@@ -72,7 +72,7 @@ impl ClusterSummary {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClustersChange {
     /// The clusters that are new.
-    pub added: Vec<ClusterId>,
+    pub(crate) added: Vec<ClusterId>,
     /// The clusters that are gone.
-    pub removed: Vec<ClusterId>,
+    pub(crate) removed: Vec<ClusterId>,
 }

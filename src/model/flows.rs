@@ -15,7 +15,7 @@ use super::{NodeId, Span};
 
 /// A place that has the data, or its key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Flow {
+pub(crate) struct Flow {
     /// `primary`, `standby`, `repository`, `link`, `receiver`, `key` or `policy`.
     pub(crate) kind: String,
     pub(crate) name: String,

@@ -11,7 +11,7 @@ use super::{Digest, NodeId, Span, WallTime};
 
 /// A plan that was executed, and who authorised it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoleChange {
+pub(crate) struct RoleChange {
     /// The plan's digest.
     pub plan: Digest,
     /// Failover, switchover, failback or resume.
@@ -59,7 +59,7 @@ pub struct RoleChange {
 
 /// A request that the control plane refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// The number of its audit record.
     pub record: u64,
     /// When it was refused.
@@ -70,7 +70,7 @@ pub struct Refusal {
 
 /// The newest items of a list that may be long.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Newest<T> {
+pub(crate) struct Newest<T> {
     /// How many items there are in all.
     pub count: usize,
     /// The newest of them, newest first.
@@ -79,7 +79,7 @@ pub struct Newest<T> {
 
 /// Availability and recovery times during a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reliability {
+pub(crate) struct Reliability {
     /// How much of the period the audit log covers, in milliseconds.
     pub observed_ms: u64,
     /// The time without writes, planned or not, in milliseconds.
@@ -96,42 +96,42 @@ pub struct Reliability {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The start of the period, or of the audit log if that is later.
-    pub from: WallTime,
+    pub(crate) from: WallTime,
     /// The end of the period, or the present if that is earlier.
-    pub to: WallTime,
+    pub(crate) to: WallTime,
     /// Availability and recovery times.
-    pub reliability: Reliability,
+    pub(crate) reliability: Reliability,
     /// The incidents that overlap the period.
-    pub incidents: Newest<Incident>,
+    pub(crate) incidents: Newest<Incident>,
     /// The plans that ended in it.
-    pub role_changes: Newest<RoleChange>,
+    pub(crate) role_changes: Newest<RoleChange>,
     /// The requests that were refused.
-    pub refusals: Newest<Refusal>,
+    pub(crate) refusals: Newest<Refusal>,
     /// The drills that were started.
-    pub drills: Newest<DrillReport>,
+    pub(crate) drills: Newest<DrillReport>,
     /// How many runbook runs were started.
-    pub runbook_runs: usize,
+    pub(crate) runbook_runs: usize,
     /// How many runs reached their end.
     #[serde(default)]
-    pub runbooks_completed: usize,
+    pub(crate) runbooks_completed: usize,
     /// How many backups were restored as a test, with success.
     #[serde(default)]
-    pub backups_verified: usize,
+    pub(crate) backups_verified: usize,
     /// When and why operators accepted that records were lost, at any time. The lost records may be
     /// of any period.
     #[serde(default)]
-    pub accepted_losses: Vec<(WallTime, String)>,
+    pub(crate) accepted_losses: Vec<(WallTime, String)>,
     /// The occurrences of scheduled jobs that ended, newest first: at most 100 of each job.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub jobs: Vec<super::schedule::JobRun>,
+    pub(crate) jobs: Vec<super::schedule::JobRun>,
     /// What an auditor asks first; `None` from a plane before 0.16.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub overview: Option<Box<Overview>>,
+    pub(crate) overview: Option<Box<Overview>>,
 }
 
 /// Every change of a period, and the last tests of any period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overview {
+pub(crate) struct Overview {
     pub(crate) changes: Newest<Change>,
     /// When the last drill began, and whether it was passed.
     pub(crate) last_drill: Option<(WallTime, bool)>,
@@ -195,7 +195,7 @@ impl History {
 
 /// An identity in the plane's allowlist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoleHolder {
+pub(crate) struct RoleHolder {
     /// The name in its certificate.
     pub name: String,
     /// Its roles.
@@ -208,7 +208,7 @@ pub struct RoleHolder {
 
 /// An approval workflow of `rbac.yaml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkflowSummary {
+pub(crate) struct WorkflowSummary {
     /// `manual_failover`, `emergency_override` or `policy_change`.
     pub name: String,
     /// How many approvers a plan needs.
@@ -223,19 +223,19 @@ pub struct WorkflowSummary {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Configuration {
     /// The declared topology.
-    pub cluster: Cluster,
+    pub(crate) cluster: Cluster,
     /// The failover policy.
-    pub policy: Policy,
+    pub(crate) policy: Policy,
     /// Every identity that may connect.
-    pub identities: Vec<RoleHolder>,
+    pub(crate) identities: Vec<RoleHolder>,
     /// The approval workflows.
-    pub workflows: Vec<WorkflowSummary>,
+    pub(crate) workflows: Vec<WorkflowSummary>,
     /// The roles that may use break-glass.
-    pub break_glass_roles: Vec<String>,
+    pub(crate) break_glass_roles: Vec<String>,
     /// Where the data is now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub flows: Vec<super::flows::Flow>,
+    pub(crate) flows: Vec<super::flows::Flow>,
     /// The ages of the keys and certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keys: Vec<super::keys::KeyAge>,
+    pub(crate) keys: Vec<super::keys::KeyAge>,
 }

@@ -191,11 +191,11 @@ impl VoterSet {
         Self::floor_of(self.version)
     }
     /// How many overrides came before that version.
-    pub fn overrides_of(version: u64) -> u64 {
+    pub(crate) fn overrides_of(version: u64) -> u64 {
         version >> VERSION_EPOCH_BITS
     }
     /// The override floor encoded in a version; `None` if a holder created that version.
-    pub fn floor_of(version: u64) -> Option<Epoch> {
+    fn floor_of(version: u64) -> Option<Epoch> {
         let by_override =
             version >> VERSION_EPOCH_BITS > 0 && version & ((1 << VERSION_COUNT_BITS) - 1) == 0;
         by_override.then(|| Epoch(version_epoch(version)))
@@ -227,13 +227,13 @@ impl SyncSet {
     /// |S|−k+1: how many members must grant a claim, and so stop streaming, to fence the old
     /// primary. No commit can then get `k` acknowledgements, and the most advanced of those members
     /// has every acknowledged write. `None` with asynchronous commits, which grants cannot fence.
-    pub fn fence_needs(&self) -> Option<usize> {
+    pub(crate) fn fence_needs(&self) -> Option<usize> {
         (self.k > 0 && self.k <= self.members.len()).then(|| self.members.len() - self.k + 1)
     }
     /// How many of `members` standbys must have a write that was acknowledged asynchronously before
     /// every claim is sure to find it: the larger of `k` and the number of grants that a claim
     /// needs.
-    pub fn settled_by(members: usize, k: usize) -> usize {
+    pub(crate) fn settled_by(members: usize, k: usize) -> usize {
         k.max(members + 1 - k.min(members))
     }
 }

@@ -3,7 +3,7 @@
 
 /// A bug that a test can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub(crate) enum Bug {
     /// A former primary resumes regardless of data loss, and never learns that it had a successor.
     ReclaimsAtAnyLoss,
     /// A candidate gives up because of an assessment that outstanding grants would still improve.
@@ -71,7 +71,7 @@ pub enum Bug {
 #[cfg(test)]
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 30] = [
+    pub(crate) const ALL: [Bug; 30] = [
         Bug::ReclaimsAtAnyLoss,
         Bug::SettlesEarly,
         Bug::KeepsOldEpochs,
@@ -112,19 +112,19 @@ thread_local! {
 
 /// Whether this bug is injected on the current thread.
 #[cfg(test)]
-pub fn planted(bug: Bug) -> bool {
+pub(crate) fn planted(bug: Bug) -> bool {
     PLANTED.with(|p| p.get() == Some(bug))
 }
 /// Always `false` outside tests.
 #[cfg(not(test))]
 #[must_use]
-pub const fn planted(_: Bug) -> bool {
+pub(crate) const fn planted(_: Bug) -> bool {
     false
 }
 
 /// Injects a bug on this thread for the duration of `run`.
 #[cfg(test)]
-pub fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
+pub(crate) fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
     PLANTED.with(|p| p.set(Some(bug)));
     let result = run();
     PLANTED.with(|p| p.set(None));

@@ -51,7 +51,6 @@ pub enum LogSource {
 /// The answer to the [`Inquiry`] of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "documented in `Inquiry`")]
 pub enum Inspection {
     Activity(Activity),
     Clients(Clients),

@@ -29,7 +29,7 @@ impl Invocation {
 
 /// A command that has not been started yet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PendingCommand {
+pub(crate) struct PendingCommand {
     pub(crate) invocation: Invocation,
     /// For scripts. Whatever signs computes it from `invocation`.
     pub(crate) digest: Digest,

@@ -13,7 +13,7 @@ const DAY: Span = Span::secs(86_400);
 
 /// How long one key has been in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyAge {
+pub(crate) struct KeyAge {
     pub(crate) name: String,
     pub(crate) days: u64,
     /// If not, it is at least that old.

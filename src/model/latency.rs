@@ -11,7 +11,7 @@ pub(crate) const CHECKS_MIN: u64 = 20;
 
 /// What `probes.yaml` asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LatencyBudget {
+pub(crate) struct LatencyBudget {
     pub(crate) percentile: u64,
     pub(crate) limit: Span,
     pub(crate) window: Span,
@@ -19,7 +19,7 @@ pub struct LatencyBudget {
 
 /// How much of a budget is spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BudgetStatus {
+pub(crate) struct BudgetStatus {
     #[serde(flatten)]
     pub(crate) budget: LatencyBudget,
     pub(crate) checks: u64,

@@ -43,7 +43,7 @@ impl FenceRung {
 
 /// A finding on the primary's server that calls for a durability warning.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Suspicion {
+pub(crate) struct Suspicion {
     /// Why acknowledged commits may not be durable.
     pub why: String,
     /// Whether the primary's own WAL may lack commits too, because they were acknowledged before
@@ -57,16 +57,16 @@ pub struct Suspicion {
 pub struct Doubt {
     /// Increases with every change; the highest number wins.
     #[serde(default)]
-    pub number: u64,
+    pub(crate) number: u64,
     /// Why acknowledged commits may not be durable; `None` if there is no warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// Whether the warning also covers the primary's own WAL ([`Suspicion::own_log`]).
     #[serde(default = "yes")]
-    pub own_log: bool,
+    pub(crate) own_log: bool,
     /// If a late poll is the warning's only cause: the boot id of the primary's host at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub late_in_boot: Option<String>,
+    pub(crate) late_in_boot: Option<String>,
     /// Why commits from before this epoch may exist only on the primary. Cleared once enough
     /// synchronous standbys have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -74,19 +74,19 @@ pub struct Doubt {
     /// The end of the primary's WAL when this epoch began. A node that reaches this LSN on its
     /// timeline has the inherited commits. `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub until: Option<Lsn>,
+    pub(crate) until: Option<Lsn>,
     /// Roles and databases that the policy lets commit asynchronously. The assessment excludes
     /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub excluded: Vec<String>,
+    pub(crate) excluded: Vec<String>,
     /// Former primaries that have not been seen stopped, and how each is fenced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub loose: Vec<(Member, FenceRung)>,
+    pub(crate) loose: Vec<(Member, FenceRung)>,
 }
 
 impl Doubt {
     /// The initial warning of an epoch, from what the claimant knows in advance.
-    pub fn foreseen(found: Option<&Suspicion>, excluded: &[String]) -> Self {
+    pub(crate) fn foreseen(found: Option<&Suspicion>, excluded: &[String]) -> Self {
         Self {
             number: u64::from(found.is_some() || !excluded.is_empty()),
             why: found.map(|found| found.why.clone()),
@@ -97,7 +97,7 @@ impl Doubt {
     }
 
     /// Whether the warning concerns only earlier epochs; this epoch's commits are synchronous.
-    pub fn is_of_before(&self) -> bool {
+    pub(crate) fn is_of_before(&self) -> bool {
         self.why.is_some() && self.why == self.inherited && self.until.is_some()
     }
 }

@@ -12,23 +12,23 @@ use super::words::{Refusal, if_known};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotDone {
     /// Which check refused it.
-    pub check: String,
+    pub(crate) check: String,
     /// The reason, and what would change the result.
-    pub why: String,
+    pub(crate) why: String,
     /// The reason in machine-readable form, if the engine refused.
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
-    pub reason: Option<Box<Refusal>>,
+    pub(crate) reason: Option<Box<Refusal>>,
     /// The failed checks, with their values and limits if measured.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failing: Vec<Check>,
+    pub(crate) failing: Vec<Check>,
     /// A node that could be promoted instead of the requested one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub instead: Option<NodeId>,
+    pub(crate) instead: Option<NodeId>,
 }
 
 impl NotDone {
     /// A refusal by `check`, with only a text as its reason.
-    pub fn new(check: impl Into<String>, why: impl Into<String>) -> Self {
+    pub(crate) fn new(check: impl Into<String>, why: impl Into<String>) -> Self {
         Self { check: check.into(), why: why.into(), reason: None, failing: vec![], instead: None }
     }
 }

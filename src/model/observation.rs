@@ -137,7 +137,7 @@ impl NodeReport {
     }
 
     /// WAL on `primary` that this node has not replayed, in bytes; `None` if unknown.
-    pub fn replay_lag_behind(&self, primary: &NodeReport) -> Option<u64> {
+    pub(crate) fn replay_lag_behind(&self, primary: &NodeReport) -> Option<u64> {
         let end = primary.resource.position;
         let here = &self.resource;
         let known = here.state == ResourceState::Standby
@@ -153,7 +153,7 @@ impl NodeReport {
     }
 
     /// Whether the node is in the voter set but cannot vote, because it cannot save its record.
-    pub fn cannot_save(&self) -> bool {
+    pub(crate) fn cannot_save(&self) -> bool {
         !self.vote.votes && self.vote.members.contains(&self.member)
     }
 }
@@ -164,29 +164,29 @@ pub struct Room {
     /// The directory's purpose: `state`, `data`, `wal` or `tablespace`.
     pub what: String,
     /// The directory's path.
-    pub path: String,
+    pub(crate) path: String,
     /// Free bytes there.
     pub free: u64,
     /// Total bytes there; 0 where they are not known.
-    pub total: u64,
+    pub(crate) total: u64,
 }
 
 /// The validity of a certificate in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// `own`, or `authority`.
-    pub what: String,
+    pub(crate) what: String,
     /// Its expiry time.
     pub until: WallTime,
     /// Time until it expires, by the node's clock; zero if it has expired.
-    pub left: Span,
+    pub(crate) left: Span,
     /// Its total validity period.
-    pub lifetime: Span,
+    pub(crate) lifetime: Span,
 }
 
 impl Certificate {
     /// Describes the certificate and its expiry; `whose` names its owner.
-    pub fn ends(&self, whose: &str) -> String {
+    pub(crate) fn ends(&self, whose: &str) -> String {
         let what = match self.what.as_str() {
             "own" => format!("the certificate of {whose}"),
             "authority" => format!("the CA certificate that {whose} trusts"),
@@ -334,9 +334,9 @@ impl ResourceState {
 }
 
 /// The resource kind that the simulated-database adapter reports.
-pub const SIMULATED: &str = "sim";
+pub(crate) const SIMULATED: &str = "sim";
 /// PostgreSQL's name for the state of a standby that has caught up and is streaming.
-pub const STREAMING: &str = "streaming";
+pub(crate) const STREAMING: &str = "streaming";
 
 impl ResourceFacts {
     /// How many bytes it is behind `end`; `None` if the positions cannot be compared.
@@ -352,7 +352,7 @@ impl ResourceFacts {
     }
 
     /// Whether its database is a simulated one.
-    pub fn is_simulated(&self) -> bool {
+    pub(crate) fn is_simulated(&self) -> bool {
         self.kind == SIMULATED
     }
 }
@@ -382,11 +382,11 @@ impl StopEvidence {
     /// The value of `how` when the node has no data to run a server on.
     pub const NOTHING: &str = "empty";
     /// Whether there was nothing to stop, because the node has never had data.
-    pub fn is_of_nothing(&self) -> bool {
+    pub(crate) fn is_of_nothing(&self) -> bool {
         self.how == Self::NOTHING
     }
     /// Describes how the database stopped, as far as that is known.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         match &*self.how {
             "kill" => "its agent killed its database".into(),
             how if how.starts_with("found dead") => format!("its database was {how}"),
@@ -403,14 +403,14 @@ pub struct StopEvidence {
     /// How it stopped: `fast`, `immediate`, `kill` or `found dead`.
     pub how: String,
     /// Processes that had to be killed.
-    pub killed: u32,
+    pub(crate) killed: u32,
     /// Processes with this data directory that remain; evidence only when 0.
-    pub remaining: u32,
+    pub(crate) remaining: u32,
     /// The end of its WAL; known only after a clean stop.
-    pub final_position: Option<Position>,
+    pub(crate) final_position: Option<Position>,
     /// What was checked: processes, directories, port and socket.
     #[serde(default)]
-    pub looked: String,
+    pub(crate) looked: String,
 }
 
 /// A resource as the agent sees it.
@@ -546,18 +546,18 @@ pub struct LockWaits {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The step that asked for it: `cluster/epoch/plan/checkpoint`.
-    pub asked: String,
+    pub(crate) asked: String,
     /// How long it took; `None` while it is under way.
-    pub took: Option<Span>,
+    pub(crate) took: Option<Span>,
     /// Why the checkpoint failed; empty if it did not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub failed: String,
+    pub(crate) failed: String,
 }
 
 impl Checkpoint {
     /// The step part of a command id. It omits the attempt, so a resent command starts no new
     /// checkpoint.
-    pub fn step_of(order: &str) -> &str {
+    pub(crate) fn step_of(order: &str) -> &str {
         order.rsplit_once('/').map_or(order, |(step, _)| step)
     }
 }
@@ -568,23 +568,23 @@ pub struct Setback {
     /// Why the last one failed.
     pub what: String,
     /// When the first one failed, by the node's wall clock.
-    pub first: WallTime,
+    pub(crate) first: WallTime,
     /// When the last one did.
-    pub last: WallTime,
+    pub(crate) last: WallTime,
     /// How many there were.
     pub times: u32,
 }
 
 impl Setback {
     /// Records another failed attempt.
-    pub fn after(before: Option<Self>, what: &str, at: WallTime) -> Self {
+    pub(crate) fn after(before: Option<Self>, what: &str, at: WallTime) -> Self {
         let (first, times) = before.map_or((at, 0), |b| (b.first, b.times));
         Self { what: what.to_owned(), first, last: at, times: times.saturating_add(1) }
     }
 
     /// The factor for the retry delay. It doubles every ten failures, up to 16: a persistent
     /// failure rarely clears soon, and each attempt may put load on other nodes.
-    pub fn pauses(&self) -> u32 {
+    pub(crate) fn pauses(&self) -> u32 {
         let factor = super::backoff::Backoff::gentle(Span(1), Span(16));
         u32::try_from(factor.pause(self.times.saturating_add(1)).0).unwrap_or(u32::MAX)
     }
@@ -630,7 +630,7 @@ pub enum Blocked {
 
 impl Blocked {
     /// The `source` of a setting made with `ALTER ROLE ALL SET`.
-    pub const FOR_ALL_ROLES: &str = "ALTER ROLE ALL";
+    pub(crate) const FOR_ALL_ROLES: &str = "ALTER ROLE ALL";
 }
 
 impl std::fmt::Display for Blocked {
@@ -685,7 +685,7 @@ impl std::fmt::Display for Blocked {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     /// When, by the node's wall clock.
-    pub at: WallTime,
+    pub(crate) at: WallTime,
     /// A description of the deviation.
     pub what: String,
     /// What was done about it.
@@ -695,14 +695,14 @@ pub struct Found {
     pub diverged: Option<Diverged>,
     /// The directory of that WAL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub saved_in: Option<String>,
+    pub(crate) saved_in: Option<String>,
 }
 
 /// WAL that a node had beyond the point at which the next timeline began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diverged {
     /// Its length.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// Its commit records, whether or not a client got an answer.
     pub commits: u64,
     /// The time from the first of them to the last.
@@ -731,25 +731,25 @@ pub struct CheckTimes {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WriteProof {
     /// In which epoch.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// How long the commit took, its wait for standbys included.
-    pub took: Span,
+    pub(crate) took: Span,
     /// When, by the node's wall clock.
-    pub at: WallTime,
+    pub(crate) at: WallTime,
     /// The id of the command that requested it. The write counts as proof only for that command.
     #[serde(default)]
-    pub asked: String,
+    pub(crate) asked: String,
 }
 
 /// A test write that failed or timed out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unproved {
     /// The command that asked for it.
-    pub asked: String,
+    pub(crate) asked: String,
     /// The server's error, or a note that it did not respond.
-    pub why: String,
+    pub(crate) why: String,
     /// When, by the node's wall clock.
-    pub at: WallTime,
+    pub(crate) at: WallTime,
 }
 
 /// One standby as its primary sees it.
@@ -800,7 +800,7 @@ pub struct PeerProbe {
 
 impl PeerProbe {
     /// How long the peer has not answered probes; `None` if it has never answered.
-    pub fn silence(&self) -> Option<Span> {
+    pub(crate) fn silence(&self) -> Option<Span> {
         Some(Span(self.answered?.0.saturating_sub(self.unasked.unwrap_or_default().0)))
     }
 }
@@ -811,25 +811,25 @@ pub struct ArmedFacts {
     /// The plan's digest.
     pub plan: Digest,
     /// The current stage.
-    pub stage: ArmedStage,
+    pub(crate) stage: ArmedStage,
     /// The epoch claimed or won, once known.
-    pub epoch: Option<Epoch>,
+    pub(crate) epoch: Option<Epoch>,
     /// How the former primary was fenced; set once the epoch is won.
-    pub fence: Option<super::loss::FenceRung>,
+    pub(crate) fence: Option<super::loss::FenceRung>,
     /// The data-loss assessment that the candidate computed from the grants. If it gave up, the
     /// assessment that it refused.
     pub loss: Option<super::loss::LossAccount>,
     /// The voters that granted the claim, if the candidate won but refused to promote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub granted: Vec<NodeId>,
+    pub(crate) granted: Vec<NodeId>,
     /// What it is waiting for, or why it gave up.
-    pub why: String,
+    pub(crate) why: String,
 }
 
 /// The stages that a plan's candidate goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ArmedStage {
+pub(crate) enum ArmedStage {
     /// Waits until the voters would grant.
     Waiting,
     /// Has claimed, counts grants.

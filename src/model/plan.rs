@@ -40,7 +40,7 @@ pub enum PlanKind {
 
 impl PlanKind {
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             PlanKind::Switchover => "switchover",
             PlanKind::Failover => "failover",
@@ -131,12 +131,12 @@ impl Proposal {
     }
 
     /// A restore, which always accepts data loss.
-    pub fn restore(request: RestoreRequest, to: Option<NodeId>) -> Self {
+    pub(crate) fn restore(request: RestoreRequest, to: Option<NodeId>) -> Self {
         Self { restore: Some(request), to, accept_unknown_loss: true, ..Self::default() }
     }
 
     /// A description for the audit log.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         if let Some(upgrade) = &self.upgrade {
             return format!("an upgrade to PostgreSQL {}", upgrade.to);
         }
@@ -175,7 +175,7 @@ impl Proposal {
     }
 
     /// As it is typed on the command line.
-    pub fn command(&self) -> String {
+    pub(crate) fn command(&self) -> String {
         let mut words = "quorate plan".to_owned();
         if self.resume {
             words.push_str(" --resume");
@@ -374,7 +374,7 @@ impl Plan {
     }
 
     /// The fencing that it requires, for display.
-    pub fn fencing(&self) -> String {
+    pub(crate) fn fencing(&self) -> String {
         match self.supervised {
             Some(_) => "left to the tool that runs the cluster".into(),
             None if !self.shares.is_empty() || self.kind.keeps_primary() => "none".into(),
@@ -383,13 +383,13 @@ impl Plan {
     }
 
     /// The expected data loss over all of the cluster's databases.
-    pub fn overall_loss(&self) -> LossAccount {
+    pub(crate) fn overall_loss(&self) -> LossAccount {
         let both = |redis| super::database::Losses { postgres: self.loss.clone(), redis }.overall();
         self.redis_loss.clone().map_or_else(|| self.loss.clone(), both)
     }
 
     /// Whether an operator chose the target although its replay is blocked or far behind.
-    pub fn frees_replay(&self) -> bool {
+    pub(crate) fn frees_replay(&self) -> bool {
         let target = self.candidates.iter().filter(|c| c.node == self.to.node);
         self.kind.is_planned()
             && target.flat_map(|c| c.failing()).any(|c| c.name == CheckName::Replays)
@@ -398,13 +398,13 @@ impl Plan {
     /// Drops the machine-readable findings from the checks. An agent that does not know a finding
     /// would omit it and compute a different digest.
     #[must_use]
-    pub fn in_words(mut self) -> Self {
+    pub(crate) fn in_words(mut self) -> Self {
         let of_nodes = self.candidates.iter_mut().flat_map(|candidate| &mut candidate.checks);
         of_nodes.chain(&mut self.constraints).for_each(|check| check.finding = None);
         self
     }
     /// Pairs a node's current check with the result recorded in this plan.
-    pub fn moved(&self, node: &NodeId, now: &Check) -> Moved {
+    pub(crate) fn moved(&self, node: &NodeId, now: &Check) -> Moved {
         let mut then = self.candidates.iter().filter(|c| c.node == *node).flat_map(|c| &c.checks);
         let then = then.find(|then| then.name == now.name).cloned().map(Box::new);
         Moved::Check { node: node.clone(), then, now: now.clone() }
@@ -414,7 +414,7 @@ impl Plan {
         digest_of(self)
     }
     /// The digest, and the canonical JSON as audit evidence from which it can be recomputed.
-    pub fn sealed(&self) -> (Digest, serde_json::Value) {
+    pub(crate) fn sealed(&self) -> (Digest, serde_json::Value) {
         // As in `digest_of`, serialisation cannot fail.
         let text = serde_json::to_string(self).unwrap_or_default();
         let digest = Digest::new(hex::encode(Sha256::digest(&text)));
@@ -422,16 +422,16 @@ impl Plan {
         (digest, serde_json::Value::Object(evidence))
     }
     /// Reads the plan back from the evidence that `sealed` produced.
-    pub fn from_evidence(data: &serde_json::Value) -> Option<Self> {
+    pub(crate) fn from_evidence(data: &serde_json::Value) -> Option<Self> {
         serde_json::from_str(data.get("plan")?.as_str()?).ok()
     }
     /// The shares it sets, in the epoch after the one it was made in.
-    pub fn sets(&self) -> Shares {
+    pub(crate) fn sets(&self) -> Shares {
         let of = self.shares.iter().map(|s| (s.node.clone(), s.after)).collect();
         Shares { epoch: self.epoch.next(), plan: Some(self.digest()), of }
     }
     /// The old and the new primary, joined by `arrow`. For a resume, only the node that resumes.
-    pub fn nodes(&self, arrow: &str) -> String {
+    pub(crate) fn nodes(&self, arrow: &str) -> String {
         if let Some(restore) = &self.restore {
             return format!("on {} to {}", self.to.node, restore.to_time.seconds());
         }
@@ -448,7 +448,7 @@ impl Plan {
         }
     }
     /// What it does, in a few words.
-    pub fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         let change = || format!("{} {}", self.kind.word(), self.nodes("→"));
         match (&self.rollout, &self.maintenance) {
             (Some(schedule), _) => schedule.to_string(),
@@ -481,7 +481,7 @@ impl Plan {
 }
 
 /// SHA-256 of a value's canonical JSON: keys in the order of the type's fields, no spaces.
-pub fn digest_of(value: &impl Serialize) -> Digest {
+pub(crate) fn digest_of(value: &impl Serialize) -> Digest {
     // Model types serialise without failing: their map keys are strings and they hold no foreign
     // types.
     let json = serde_json::to_vec(value).unwrap_or_default();
@@ -492,37 +492,37 @@ pub fn digest_of(value: &impl Serialize) -> Digest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The kind of step.
-    pub kind: StepKind,
+    pub(crate) kind: StepKind,
     /// The node that performs it.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// A description of the step.
-    pub action: String,
+    pub(crate) action: String,
     /// What must hold before it.
-    pub precondition: String,
+    pub(crate) precondition: String,
     /// How its completion is verified.
-    pub verification: String,
+    pub(crate) verification: String,
     /// How it is rolled back, or why no rollback is needed.
-    pub compensation: String,
+    pub(crate) compensation: String,
     /// How long it may take.
-    pub budget: Span,
+    pub(crate) budget: Span,
 }
 
 /// The requester prefix of automatic plans. No user's name may start with it.
 const POLICY: &str = "policy ";
 
 /// The requester name for plans that this policy requests.
-pub fn by_policy(policy_id: &str) -> String {
+pub(crate) fn by_policy(policy_id: &str) -> String {
     format!("{POLICY}{policy_id}")
 }
 
 /// Whether that requester is a policy.
-pub fn is_policy(requester: &str) -> bool {
+pub(crate) fn is_policy(requester: &str) -> bool {
     requester.starts_with(POLICY)
 }
 
 impl Plan {
     /// Whether the policy requested it, rather than an operator.
-    pub fn is_by_policy(&self) -> bool {
+    pub(crate) fn is_by_policy(&self) -> bool {
         is_policy(&self.requested_by)
     }
 }
@@ -641,14 +641,14 @@ pub struct Candidate {
     /// Whether every check passed.
     pub eligible: bool,
     /// 1 for the chosen one, and so on; 0 if not eligible.
-    pub rank: u32,
+    pub(crate) rank: u32,
     /// Each check with its measured value and limit.
-    pub checks: Vec<Check>,
+    pub(crate) checks: Vec<Check>,
 }
 
 impl Candidate {
     /// The failed checks, except those that are only a consequence of another failure.
-    pub fn failing(&self) -> impl Iterator<Item = &Check> {
+    pub(crate) fn failing(&self) -> impl Iterator<Item = &Check> {
         let all = || self.checks.iter().filter(|c| !c.passed);
         use CheckName::{Database, Followed, Health, Heard, Lag};
         let runs = !all().any(|c| matches!(c.name, Heard | Database));
@@ -658,46 +658,46 @@ impl Candidate {
 }
 
 /// Text that is usually a static string.
-pub type Word = std::borrow::Cow<'static, str>;
+pub(crate) type Word = std::borrow::Cow<'static, str>;
 
 /// A named check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// Which condition was checked.
-    pub name: CheckName,
+    pub(crate) name: CheckName,
     /// Whether it passed.
-    pub passed: bool,
+    pub(crate) passed: bool,
     /// The measured value.
-    pub value: Word,
+    pub(crate) value: Word,
     /// The limit that the value is compared with.
-    pub limit: Word,
+    pub(crate) limit: Word,
     /// Where the value comes from: `report`, `policy`, `verdicts`, …
     #[serde(default)]
-    pub source: Word,
+    pub(crate) source: Word,
     /// The age of the measurement; `None` if the value was not measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub age: Option<Span>,
+    pub(crate) age: Option<Span>,
     /// What would change the outcome; empty when it passed.
     #[serde(default, skip_serializing_if = "str::is_empty")]
-    pub would_change: Word,
+    pub(crate) would_change: Word,
     /// The failure in machine-readable form. Never present in a plan ([`Plan::in_words`]).
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
-    pub finding: Option<Box<Finding>>,
+    pub(crate) finding: Option<Box<Finding>>,
 }
 
 /// A signature over a plan's digest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Approval {
     /// The digest of the approved plan.
-    pub plan: Digest,
+    pub(crate) plan: Digest,
     /// The name of the signer.
-    pub by: String,
+    pub(crate) by: String,
     /// The signer's reason.
-    pub reason: String,
+    pub(crate) reason: String,
     /// Unique, so that an approval cannot be used twice.
-    pub nonce: String,
+    pub(crate) nonce: String,
     /// When the signature expires.
-    pub expires: WallTime,
+    pub(crate) expires: WallTime,
     /// Ed25519 over the canonical JSON of the fields above, in hex.
-    pub signature: String,
+    pub(crate) signature: String,
 }

@@ -19,7 +19,7 @@ pub(crate) const BY_PASSWORD: [&str; 4] = ["scram-sha-256", "md5", "password", "
 /// How a pooler differs from `pg_hba.conf`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Gap {
+pub(crate) enum Gap {
     /// It does not apply the rules.
     Unenforced {
         /// The clients that it has had, and that the rules would refuse; `None` if the agent lacks the rules.
@@ -31,7 +31,7 @@ pub enum Gap {
 
 /// A client of a pooler.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Client {
+pub(crate) struct Client {
     pub(crate) user: String,
     pub(crate) database: String,
     /// `None` at the Unix socket.

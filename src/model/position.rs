@@ -13,7 +13,7 @@ pub struct Lsn(pub u64);
 
 impl Lsn {
     /// Bytes from `other` up to here; zero if `other` is further.
-    pub fn bytes_since(self, other: Lsn) -> u64 {
+    pub(crate) fn bytes_since(self, other: Lsn) -> u64 {
         self.0.saturating_sub(other.0)
     }
 }
@@ -69,14 +69,14 @@ impl fmt::Debug for Position {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TimelineHistory {
     /// The newest timeline.
-    pub timeline: u32,
+    pub(crate) timeline: u32,
     /// Each ancestor and its switch point, oldest first.
-    pub left: Vec<(u32, Lsn)>,
+    pub(crate) left: Vec<(u32, Lsn)>,
 }
 
 impl TimelineHistory {
     /// Whether WAL that ends at `position` can follow this history without losing anything.
-    pub fn continues(&self, position: Position) -> bool {
+    pub(crate) fn continues(&self, position: Position) -> bool {
         position.timeline == self.timeline
             || self.left.iter().any(|(t, at)| *t == position.timeline && position.lsn <= *at)
     }
@@ -87,23 +87,23 @@ impl TimelineHistory {
         is_covered && self.left_at(timeline).is_none()
     }
     /// The switch point at which this history left `timeline`; `None` if that is not an ancestor.
-    pub fn left_at(&self, timeline: u32) -> Option<Lsn> {
+    pub(crate) fn left_at(&self, timeline: u32) -> Option<Lsn> {
         self.left.iter().find(|(t, _)| *t == timeline).map(|(_, at)| *at)
     }
     /// The timeline of WAL that ends at `lsn`. WAL that ends exactly at a switch point belongs to
     /// the older timeline.
-    pub fn timeline_at(&self, lsn: Lsn) -> u32 {
+    pub(crate) fn timeline_at(&self, lsn: Lsn) -> u32 {
         self.left.iter().find(|(_, left)| lsn <= *left).map_or(self.timeline, |(t, _)| *t)
     }
     /// The switch point at which `timeline` begins; `None` if it is not in this history or is the
     /// first.
-    pub fn began_at(&self, timeline: u32) -> Option<Lsn> {
+    pub(crate) fn began_at(&self, timeline: u32) -> Option<Lsn> {
         let at = self.left.iter().position(|(t, _)| *t == timeline);
         let at = at.or((timeline == self.timeline).then_some(self.left.len()))?;
         self.left.get(at.checked_sub(1)?).map(|(_, left)| *left)
     }
     /// Reads a PostgreSQL `.history` file.
-    pub fn parse(timeline: u32, text: &str) -> Self {
+    pub(crate) fn parse(timeline: u32, text: &str) -> Self {
         let mut left: Vec<(u32, Lsn)> = Vec::new();
         for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
             let mut words = line.split_whitespace();

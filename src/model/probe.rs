@@ -21,7 +21,7 @@ pub enum ProbeState {
 
 impl ProbeState {
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
             Self::Degraded => "degraded",
@@ -33,7 +33,7 @@ impl ProbeState {
 
 /// The limits for a probe's value.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// The only acceptable value.
     pub equals: Option<String>,
     /// A value below the first or above the second is degraded.
@@ -44,7 +44,7 @@ pub struct Limits {
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Reading {
+pub(crate) struct Reading {
     /// What this check alone shows.
     pub state: ProbeState,
     /// The value, if it is a number.
@@ -55,7 +55,7 @@ pub struct Reading {
 
 impl Reading {
     /// A result without a value.
-    pub fn of(state: ProbeState, why: impl Into<String>) -> Self {
+    pub(crate) fn of(state: ProbeState, why: impl Into<String>) -> Self {
         Self { state, value: None, why: why.into() }
     }
 }
@@ -74,12 +74,12 @@ fn truth(text: &str) -> Option<bool> {
 
 impl Limits {
     /// Whether any limit needs a number.
-    pub fn is_numeric(&self) -> bool {
+    pub(crate) fn is_numeric(&self) -> bool {
         self.warn != (None, None) || self.fail != (None, None)
     }
 
     /// Compares a value with the limits.
-    pub fn judge(&self, text: &str) -> Reading {
+    pub(crate) fn judge(&self, text: &str) -> Reading {
         let number = |text: &str| text.trim().parse::<f64>().ok().filter(|value| value.is_finite());
         let value = number(text);
         let quoted = text.chars().take(QUOTED_MAX).collect::<String>();
@@ -111,29 +111,29 @@ impl Limits {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProbeStatus {
     /// Its name in `probes.yaml`.
-    pub name: String,
+    pub(crate) name: String,
     /// `http`, `tcp`, `sql` or `prometheus`.
-    pub kind: String,
+    pub(crate) kind: String,
     /// The region whose health it counts in, if any.
-    pub region: Option<String>,
+    pub(crate) region: Option<String>,
     /// Its state, after the thresholds for consecutive results.
     pub state: ProbeState,
     /// The last check's value, if that is a number.
     pub value: Option<f64>,
     /// Why the last check was not healthy, or why the state still is not.
-    pub why: String,
+    pub(crate) why: String,
     /// How long the last check took; `None` if it got no answer.
-    pub latency: Option<Span>,
+    pub(crate) latency: Option<Span>,
     /// When the last check ended; `None` before the first.
-    pub checked: Option<WallTime>,
+    pub(crate) checked: Option<WallTime>,
     /// Its latency budget, if it has one and has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub budget: Option<super::latency::BudgetStatus>,
+    pub(crate) budget: Option<super::latency::BudgetStatus>,
 }
 
 impl ProbeStatus {
     /// Its part in a region's health, in thousandths; `None` before the first check.
-    pub fn score(&self) -> Option<u64> {
+    pub(crate) fn score(&self) -> Option<u64> {
         self.checked.map(|_| match self.state {
             ProbeState::Healthy => 1_000,
             ProbeState::Degraded => 500,
@@ -144,7 +144,7 @@ impl ProbeStatus {
 
 /// Turns a probe's results into its state, so that a single odd result does not change it.
 #[derive(Clone, Debug)]
-pub struct Tracker {
+pub(crate) struct Tracker {
     /// The state so far.
     pub status: ProbeStatus,
     /// How many consecutive results make the state worse, and how many make it better.
@@ -156,13 +156,13 @@ pub struct Tracker {
 
 impl Tracker {
     /// `thresholds` are the consecutive results that it takes to get worse, and to recover.
-    pub fn new(status: ProbeStatus, thresholds: (u64, u64)) -> Self {
+    pub(crate) fn new(status: ProbeStatus, thresholds: (u64, u64)) -> Self {
         Self { status, thresholds, counts: (0, 0, 0), window: None }
     }
 
     /// Takes in a result. Without an answer the state is unknown at once, and the first result decides
     /// alone.
-    pub fn note(&mut self, reading: Reading, took: Span, at: WallTime) {
+    pub(crate) fn note(&mut self, reading: Reading, took: Span, at: WallTime) {
         let Reading { state, value, why } = reading;
         let (status, (worse, better, bad)) = (&mut self.status, &mut self.counts);
         let count = |count: &mut u64, goes_on: bool| {
@@ -184,7 +184,7 @@ impl Tracker {
     }
 
     /// Whether an alert is due; `None` while the results are mixed, or there are too few.
-    pub fn is_alarming(&self) -> Option<bool> {
+    pub(crate) fn is_alarming(&self) -> Option<bool> {
         match self.status.state {
             ProbeState::Healthy => Some(false),
             _ => (self.counts.2 >= self.thresholds.0).then_some(true),

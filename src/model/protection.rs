@@ -50,7 +50,7 @@ impl Domain {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Fallback {
+pub(crate) enum Fallback {
     /// It uses the standbys in its own domain.
     #[default]
     Local,
@@ -64,9 +64,9 @@ pub enum Fallback {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protection {
     /// Commits wait for standbys outside the primary's domain of this kind.
-    pub across: Domain,
+    pub(crate) across: Domain,
     /// What happens when those standbys are gone.
-    pub fallback: Fallback,
+    pub(crate) fallback: Fallback,
 }
 
 impl Protection {

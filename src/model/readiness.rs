@@ -12,87 +12,87 @@ pub struct Serving {
     /// The age of the periodic checks behind most of these, rounded down to 10 s so that it seldom changes a
     /// report; `None` from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub age: Option<Span>,
+    pub(crate) age: Option<Span>,
     /// What blocks replay on this standby, if anything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Held>,
     /// This standby's `recovery_min_apply_delay`; empty if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub apply_delay: String,
+    pub(crate) apply_delay: String,
     /// The database that `agent.yaml` names, if it does not exist; otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub missing_database: String,
+    pub(crate) missing_database: String,
     /// The result of the last replication connection attempt to each peer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub reaches: Vec<Reach>,
+    pub(crate) reaches: Vec<Reach>,
     /// Replication slots in this database.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slots: Vec<Slot>,
     /// Standbys that may stream through a slot here, in a cluster that synchronises logical slots.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub keeps: Vec<NodeId>,
+    pub(crate) keeps: Vec<NodeId>,
     /// Set if WAL archiving is failing, according to the server's statistics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub archive: Option<ArchiveFails>,
+    pub(crate) archive: Option<ArchiveFails>,
     /// An error in the configuration files that keeps a reload from applying any change; empty if
     /// there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub unreadable: String,
+    pub(crate) unreadable: String,
     /// The server's TLS certificate, and the client certificate that it uses for replication.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub certificates: Vec<Certificate>,
+    pub(crate) certificates: Vec<Certificate>,
     /// An invalid line in `pg_hba.conf`; empty if there is none. A reload ignores the file, and a
     /// start fails.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub unreadable_rule: String,
+    pub(crate) unreadable_rule: String,
     /// Configuration files that were changed after the server read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unread: Vec<String>,
+    pub(crate) unread: Vec<String>,
     /// Settings whose new value waits for a restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub restart_for: Vec<String>,
+    pub(crate) restart_for: Vec<String>,
     /// The archive has gaps in its timeline numbers, from epochs without a promotion, and cannot be
     /// asked for the missing ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub gaps: bool,
+    pub(crate) gaps: bool,
     /// Databases whose text indexes were built with another collation version than this host's;
     /// empty if there are none, or if this PostgreSQL version cannot tell.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub collations: String,
+    pub(crate) collations: String,
     /// Libraries that the databases' functions need and this host lacks; empty if there are none,
     /// or if not checked yet.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub libraries: String,
+    pub(crate) libraries: String,
     /// The server's `shared_preload_libraries`; `None` if not known yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub preloaded: Option<String>,
+    pub(crate) preloaded: Option<String>,
     /// Settings in force that backups and clients rely on, as lines of a configuration file;
     /// `None`: not known yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub offers: Option<Vec<String>>,
+    pub(crate) offers: Option<Vec<String>>,
     /// WAL from its time as primary that is not archived yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owed: Option<Owed>,
     /// Diverged WAL saved on this host, in bytes.
     #[serde(default)]
-    pub forks: u64,
+    pub(crate) forks: u64,
     /// The version of the installed binaries, which may differ from the running server's; empty if
     /// unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub installed: String,
     /// The replication connections to this server; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub senders: Option<Vec<Sender>>,
+    pub(crate) senders: Option<Vec<Sender>>,
     /// The unlogged tables that had data when this server last ran as primary; `None` if there were none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unlogged: Option<super::avoidable_loss::Unlogged>,
+    pub(crate) unlogged: Option<super::avoidable_loss::Unlogged>,
 }
 
 /// Monitoring libraries, whose absence breaks nothing.
 const MONITORING_LIBRARIES: [&str; 2] = ["auto_explain", "pg_stat_statements"];
 
 /// Between the names in [`Serving::libraries`].
-pub const SEPARATOR: &str = ", ";
+pub(crate) const SEPARATOR: &str = ", ";
 
 impl Serving {
     /// Whether the server archives its WAL, or has WAL to archive.
@@ -106,7 +106,7 @@ impl Serving {
 
     /// Libraries that are missing here but present on `primary`. One that the primary also lacks
     /// cannot be in use.
-    pub fn libraries_beside(&self, primary: Option<&Serving>) -> String {
+    pub(crate) fn libraries_beside(&self, primary: Option<&Serving>) -> String {
         let none = primary.map_or("", |p| &p.libraries);
         let missing = self.libraries.split(SEPARATOR);
         let missing = missing.filter(|name| !none.split(SEPARATOR).any(|other| other == *name));
@@ -114,14 +114,14 @@ impl Serving {
     }
 
     /// Settings of `primary` that a role change to this server would lose.
-    pub fn offers_less(&self, primary: Option<&Serving>) -> Vec<String> {
+    pub(crate) fn offers_less(&self, primary: Option<&Serving>) -> Vec<String> {
         let Some(own) = &self.offers else { return vec![] };
         let theirs = primary.and_then(|p| p.offers.as_ref()).into_iter().flatten();
         theirs.filter(|line| !own.contains(line)).cloned().collect()
     }
 
     /// Libraries that `primary` preloads and this server does not, except monitoring libraries.
-    pub fn preloads_less(&self, primary: Option<&Serving>) -> String {
+    pub(crate) fn preloads_less(&self, primary: Option<&Serving>) -> String {
         fn simple(name: &str) -> &str {
             name.trim().trim_matches('"').trim_start_matches("$libdir/")
         }
@@ -142,22 +142,22 @@ impl Serving {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveFails {
     /// The name of the file being archived.
-    pub file: String,
+    pub(crate) file: String,
     /// Time since the failure, or how long the command has been hanging, by the server's clock.
-    pub age: Span,
+    pub(crate) age: Span,
     /// Failures since the server's statistics were reset; 0 if the server counted none.
-    pub times: u64,
+    pub(crate) times: u64,
     /// The command was not found or was killed, which also terminates the archiver.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ends: bool,
+    pub(crate) ends: bool,
     /// The command's or the server's error message; empty if the server log has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub said: String,
+    pub(crate) said: String,
 }
 
 impl ArchiveFails {
     /// Whether the command is hanging.
-    pub fn hangs(&self) -> bool {
+    pub(crate) fn hangs(&self) -> bool {
         self.times == 0 && !self.ends
     }
 }
@@ -166,36 +166,36 @@ impl ArchiveFails {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owed {
     /// The number of files.
-    pub files: usize,
+    pub(crate) files: usize,
     /// The path of the oldest.
-    pub first: String,
+    pub(crate) first: String,
     /// Why the last attempt failed; empty if none has failed.
-    pub said: String,
+    pub(crate) said: String,
 }
 
 /// A replication slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
     /// `slot_name` in `pg_replication_slots`.
-    pub name: String,
+    pub(crate) name: String,
     /// Whether it is a logical slot.
-    pub logical: bool,
+    pub(crate) logical: bool,
     /// Whether a consumer is connected.
-    pub active: bool,
+    pub(crate) active: bool,
     /// WAL retained for it, in bytes.
-    pub holds: u64,
+    pub(crate) holds: u64,
     /// It is a usable copy of the upstream's slot, made by PostgreSQL or by the agent.
     pub carried: bool,
     /// The WAL that it needs has been removed, so its consumer cannot continue.
     #[serde(default)]
-    pub lost: bool,
+    pub(crate) lost: bool,
     /// It is on a standby with `hot_standby_feedback`, so its `xmin` holds back VACUUM on the primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub feeds_back: bool,
+    pub(crate) feeds_back: bool,
     /// Whether a logical slot has the `failover` option. `None` for a physical slot, and from agents
     /// before 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failover: Option<bool>,
+    pub(crate) failover: Option<bool>,
 }
 
 impl Slot {
@@ -212,7 +212,7 @@ impl Slot {
     }
 
     /// Whether the slot looks abandoned: it is inactive, and it retains WAL or has lost it.
-    pub fn is_left(&self) -> bool {
+    pub(crate) fn is_left(&self) -> bool {
         !self.active && !self.carried && (self.lost || self.holds >= ABANDONED_SLOT_BYTES_MIN)
     }
 }
@@ -224,22 +224,22 @@ const ABANDONED_SLOT_BYTES_MIN: u64 = 64 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     /// What blocks replay.
-    pub by: String,
+    pub(crate) by: String,
     /// How long replay has been blocked.
-    pub lasts: Span,
+    pub(crate) lasts: Span,
     /// A hint on how to resume replay.
     pub mend: String,
     /// A promotion would shut the server down instead of unblocking replay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub fatal: bool,
+    pub(crate) fatal: bool,
     /// Someone has paused replay, and can resume it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_paused: bool,
+    pub(crate) is_paused: bool,
 }
 
 /// A test of a replication connection, with the credentials that this node would use as a standby.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reach {
+pub(crate) struct Reach {
     /// The peer whose database was tested.
     pub node: NodeId,
     /// Time since the attempt.
@@ -254,7 +254,7 @@ pub struct Reach {
 
 /// A connection over which a server sends WAL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sender {
+pub(crate) struct Sender {
     /// The client's `application_name`.
     pub(crate) name: String,
     /// Whether it uses TLS or GSSAPI encryption; `None` on a Unix socket.

@@ -18,7 +18,7 @@ pub struct Record {
     /// The rule that fired; 0 where no rule of the table did.
     pub rule: u16,
     /// Who caused it: `plane`, a user's identity or a node.
-    pub actor: String,
+    pub(crate) actor: String,
     /// The kind of event: `verdict`, `phase`, `plan`, `command`, `approval`, …
     pub kind: String,
     /// The human-readable message.
@@ -75,20 +75,20 @@ pub struct ChainedRecord {
     /// Its number, from 1 without gaps.
     pub number: u64,
     /// SHA-256 of the previous record's canonical form, or 64 zeros.
-    pub previous: String,
+    pub(crate) previous: String,
     /// SHA-256 over number, previous and record.
-    pub hash: String,
+    pub(crate) hash: String,
     /// The audit event, without the fields that chain it.
     pub record: Record,
 }
 
 /// Units that can follow a measured number.
-pub const UNITS: &[&str] =
+pub(crate) const UNITS: &[&str] =
     &["ns", "µs", "ms", "s", "min", "h", "d", "B", "kB", "KiB", "MiB", "GiB", "MB"];
 
 /// The words of a message without its measurements. Numbers, their units and plan digests are
 /// dropped; names that contain digits are kept.
-pub fn shape(text: &str) -> Vec<&str> {
+pub(crate) fn shape(text: &str) -> Vec<&str> {
     let mut words: Vec<&str> = vec![];
     let mut after_number = false;
     for word in text.split_whitespace() {
@@ -109,7 +109,7 @@ pub fn shape(text: &str) -> Vec<&str> {
 /// What the plane knew about a record's actor. It is part of the evidence, so that older releases,
 /// which would drop a new field, compute the same hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub(crate) struct Origin {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) role: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -14,22 +14,22 @@ pub struct WayOut {
     pub act: Act,
     /// The reason for the action, or the caveat.
     #[serde(alias = "text")]
-    pub ground: Ground,
+    pub(crate) ground: Ground,
     /// The acknowledged data that it would lose; `None` unless it is a role change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub loss: Option<LossAccount>,
+    pub(crate) loss: Option<LossAccount>,
     /// Whether acknowledged data survives; set if there is no primary and the option is not a role
     /// change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keeps: Option<Keeps>,
+    pub(crate) keeps: Option<Keeps>,
     /// The preconditions of the role change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub takes: Option<Needs>,
+    pub(crate) takes: Option<Needs>,
 }
 
 impl WayOut {
     /// An option without a data-loss assessment: it cannot lose data, or has not been assessed.
-    pub fn new(act: Act, ground: Ground) -> Self {
+    pub(crate) fn new(act: Act, ground: Ground) -> Self {
         Self { act, ground, loss: None, keeps: None, takes: None }
     }
 }
@@ -37,7 +37,7 @@ impl WayOut {
 /// Whether acknowledged data survives a recovery option that is not a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Keeps {
+pub(crate) enum Keeps {
     /// All of it survives if that node's disk is intact, because it was the last primary.
     All,
     /// The last primary is reachable and has the data.
@@ -48,7 +48,7 @@ pub enum Keeps {
 
 /// The preconditions of a role change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Needs {
+pub(crate) struct Needs {
     /// The number of voters that must grant the claim.
     pub quorum: usize,
     /// The number of reachable voters.
@@ -64,7 +64,7 @@ pub struct Needs {
 /// The reason for offering a recovery option.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ground {
+pub(crate) enum Ground {
     /// A plan is running and needs no operator.
     Runs {
         /// The kind of plan.
@@ -211,7 +211,7 @@ pub enum Ground {
 /// The benefit of bringing an unreachable node back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Brings {
+pub(crate) enum Brings {
     /// It was the last primary.
     Holder {
         /// Whether its WAL has every commit that it acknowledged.

@@ -12,34 +12,34 @@ use super::{Digest, Span, WallTime};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReloadRequest {
     /// Only validate the files and describe the change.
-    pub dry_run: bool,
+    pub(crate) dry_run: bool,
     /// The author's reason, for the audit log.
-    pub reason: String,
+    pub(crate) reason: String,
     /// [`Change::contents`] of an earlier dry run. If the files differ from it, nothing is applied.
-    pub expect: Option<Digest>,
+    pub(crate) expect: Option<Digest>,
     /// The result of the author's back-test, for the audit log.
-    pub impact: Option<String>,
+    pub(crate) impact: Option<String>,
     /// The approvers' signatures over [`SignOff::digest`].
-    pub signatures: Vec<Approval>,
+    pub(crate) signatures: Vec<Approval>,
     /// Revisions, oldest first. The last one takes the place of the shared files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub revisions: Vec<super::revision::Revision>,
+    pub(crate) revisions: Vec<super::revision::Revision>,
 }
 
 /// The change of one file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileChange {
     /// The file's standard name, such as `policy.yaml` or `runbooks/ID`.
-    pub file: String,
+    pub(crate) file: String,
     /// A unified diff. A very long one is truncated, and says so.
-    pub diff: String,
+    pub(crate) diff: String,
     /// Whether the diff is incomplete.
-    pub truncated: bool,
+    pub(crate) truncated: bool,
 }
 
 /// The signatures that a change needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SignOff {
+pub(crate) struct SignOff {
     /// Covers the cluster's id, and the policy, allowlist and roles before and after.
     pub digest: Digest,
     /// How many approvers have to sign, besides the author.
@@ -54,46 +54,46 @@ pub struct SignOff {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     /// The files that a reload applies.
-    pub files: Vec<FileChange>,
+    pub(crate) files: Vec<FileChange>,
     /// The files that have changed too, but are read only at start.
-    pub needs_restart: Vec<String>,
+    pub(crate) needs_restart: Vec<String>,
     /// The keys for which `cluster.yaml` is among them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub restart_keys: Vec<String>,
+    pub(crate) restart_keys: Vec<String>,
     /// The digest of all files as they are now.
-    pub contents: Digest,
+    pub(crate) contents: Digest,
     /// The digest of each file that should be the same on every host.
-    pub shared: BTreeMap<String, Digest>,
+    pub(crate) shared: BTreeMap<String, Digest>,
     /// The users who may reload once the change is applied.
-    pub reloaders: Vec<String>,
+    pub(crate) reloaders: Vec<String>,
     /// `None` if no workflow covers the change.
-    pub sign_off: Option<SignOff>,
+    pub(crate) sign_off: Option<SignOff>,
     /// The new policy, if it differs from the running one.
-    pub policy: Option<Policy>,
+    pub(crate) policy: Option<Policy>,
 }
 
 /// A change as the audit log records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedChange {
     /// When it was applied, by the clock of the process that applied it.
-    pub at: WallTime,
+    pub(crate) at: WallTime,
     /// The user who requested it, or `SIGHUP`.
-    pub author: String,
+    pub(crate) author: String,
     /// The author's reason.
-    pub reason: String,
+    pub(crate) reason: String,
     /// The result of the author's back-test; `None` if none was run.
-    pub impact: Option<String>,
+    pub(crate) impact: Option<String>,
     /// The signatures that counted.
-    pub sign_off: Vec<Approval>,
+    pub(crate) sign_off: Vec<Approval>,
     /// What changed.
-    pub files: Vec<FileChange>,
+    pub(crate) files: Vec<FileChange>,
     /// The revision that brought the files; `None` if they are the host's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<u64>,
+    pub(crate) revision: Option<u64>,
 }
 
 /// The author of a reload that was requested with a signal.
-pub const SIGHUP: &str = "SIGHUP";
+pub(crate) const SIGHUP: &str = "SIGHUP";
 
 impl ReloadRequest {
     /// The request that a signal stands for.
@@ -109,7 +109,7 @@ impl Change {
     }
 
     /// Which files have changed, in one line.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let applied = (!self.files.is_empty()).then(|| file_names(&self.files));
         let later = self.needs_restart.iter().map(|file| format!("{file} needs a restart"));
         let parts: Vec<String> = applied.into_iter().chain(later).collect();
@@ -118,7 +118,7 @@ impl Change {
 }
 
 /// The names of the files, separated by commas.
-pub fn file_names(files: &[FileChange]) -> String {
+pub(crate) fn file_names(files: &[FileChange]) -> String {
     files.iter().map(|change| change.file.as_str()).collect::<Vec<_>>().join(", ")
 }
 

@@ -12,18 +12,18 @@ pub struct Violation {
     /// The node.
     pub node: NodeId,
     /// Its region.
-    pub region: String,
+    pub(crate) region: String,
     /// The data class.
-    pub class: String,
+    pub(crate) class: String,
     /// The regions that the class allows.
-    pub allowed: Vec<String>,
+    pub(crate) allowed: Vec<String>,
     /// The broken rule, unless it is that the copy may not be in the region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub problem: Option<String>,
+    pub(crate) problem: Option<String>,
 }
 
 /// Every violation in a cluster. A node counts even while it is down, because its disk has the data.
-pub fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> Vec<Violation> {
+pub(crate) fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> Vec<Violation> {
     let mut found = vec![];
     for Node { node_id, region, .. } in cluster.data_nodes() {
         for class in &cluster.data_classes {
@@ -39,7 +39,7 @@ pub fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> Vec<Viol
 }
 
 /// The first violation as text, with the number of others; `None` if there is none.
-pub fn describe(violations: &[Violation]) -> Option<String> {
+pub(crate) fn describe(violations: &[Violation]) -> Option<String> {
     Some(match violations.split_first()? {
         (only, []) => only.to_string(),
         (first, others) => format!("{first}, and {} more", others.len()),
@@ -59,7 +59,7 @@ impl std::fmt::Display for Violation {
 
 /// Replication from one region to a standby in another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Transfer {
+pub(crate) struct Transfer {
     /// The standby.
     pub node: NodeId,
     /// The primary's region.
@@ -76,7 +76,7 @@ pub struct Transfer {
 
 impl Transfer {
     /// The transfer between two nodes; `None` within one region.
-    pub fn between(
+    pub(crate) fn between(
         (primary, standby): (&Node, &Node),
         cluster: &Cluster,
         policy: &Policy,

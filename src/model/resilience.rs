@@ -12,22 +12,22 @@ use super::{NodeId, Span};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainLoss {
     /// What is lost.
-    pub kind: Domain,
+    pub(crate) kind: Domain,
     /// Its name; `REGION/SITE` for a site.
-    pub name: String,
+    pub(crate) name: String,
     /// The nodes in it.
-    pub nodes: Vec<NodeId>,
+    pub(crate) nodes: Vec<NodeId>,
     /// Whether writes return.
-    pub writes: Returns,
+    pub(crate) writes: Returns,
     /// An estimate of the time without writes; `None` unless they return automatically.
-    pub downtime_ms: Option<u64>,
+    pub(crate) downtime_ms: Option<u64>,
     /// The acknowledged commits that are lost.
-    pub loss: Lost,
+    pub(crate) loss: Lost,
     /// What would improve the outcome.
     pub hint: Option<Hint>,
     /// What the outcome depends on, but has no known location, such as `the plane`.
     #[serde(default)]
-    pub unlocated: Vec<String>,
+    pub(crate) unlocated: Vec<String>,
     /// Whether a new primary is needed.
     #[serde(default)]
     pub fails_over: bool,
@@ -36,7 +36,7 @@ pub struct DomainLoss {
 /// Whether writes return after a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Returns {
+pub(crate) enum Returns {
     /// Without an operator.
     Automatic,
     /// Once an operator has acted.

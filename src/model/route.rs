@@ -13,18 +13,18 @@ use super::{Digest, Epoch, NodeId, Span};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// Unique in its cluster.
-    pub name: String,
+    pub(crate) name: String,
     /// The nodes whose agents update it; empty if the primary's agent does.
-    pub nodes: Vec<NodeId>,
+    pub(crate) nodes: Vec<NodeId>,
     /// The region of the server that it depends on; `None` if that is unknown, or `nodes` tells it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub region: Option<String>,
+    pub(crate) region: Option<String>,
     /// What is updated.
     pub method: Method,
     /// How the test write connects through the route.
     pub client: Login,
     /// The limit for an update and its test write.
-    pub timeout: Span,
+    pub(crate) timeout: Span,
 }
 
 /// The address of a database server, and how to log in to it.
@@ -68,24 +68,24 @@ pub struct Pooler {
     /// The file that the agent writes, and that `pgbouncer.ini` includes.
     pub file: PathBuf,
     /// Each database's name, and its settings besides `host` and `port`.
-    pub databases: BTreeMap<String, String>,
+    pub(crate) databases: BTreeMap<String, String>,
     /// Other databases, which lead to a standby on purpose.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub read_only: Vec<String>,
+    pub(crate) read_only: Vec<String>,
     /// Whose rules admit its clients; `None` in a route that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub access_rules: Option<AccessRules>,
+    pub(crate) access_rules: Option<AccessRules>,
     /// How long a switchover waits for open transactions.
-    pub pause_budget: Span,
+    pub(crate) pause_budget: Span,
     /// How long it may stay paused after that.
-    pub pause_limit: Span,
+    pub(crate) pause_limit: Span,
 }
 
 /// Whose rules admit a pooler's clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum AccessRules {
+pub(crate) enum AccessRules {
     /// The pooler applies the server's rules to each client's own address.
     PgHba,
     /// The owner's settings of the pooler.
@@ -113,25 +113,25 @@ impl Pooler {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     /// The path of the runtime socket.
-    pub socket: PathBuf,
+    pub(crate) socket: PathBuf,
     /// The backend's name.
-    pub name: String,
+    pub(crate) name: String,
     /// The file in which the servers' state is kept for a reload of HAProxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub state_file: Option<PathBuf>,
+    pub(crate) state_file: Option<PathBuf>,
 }
 
 /// A name in a zone that accepts dynamic updates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsName {
     /// The host and port of the zone's primary server.
-    pub server: (String, u16),
+    pub(crate) server: (String, u16),
     /// The name that clients connect to.
-    pub name: String,
+    pub(crate) name: String,
     /// The TSIG key.
-    pub key_file: PathBuf,
+    pub(crate) key_file: PathBuf,
     /// The time to live of the records, in seconds.
-    pub ttl_s: u64,
+    pub(crate) ttl_s: u64,
 }
 
 /// An address that moves with the primary.
@@ -153,7 +153,7 @@ impl VirtualIp {
 
 impl Route {
     /// Its kind, as in `cluster.yaml`.
-    pub fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self.method {
             Method::Pgbouncer(_) => "pgbouncer",
             Method::Haproxy(_) => "haproxy",
@@ -170,7 +170,7 @@ impl Route {
     }
 
     /// The nodes that update it while `primary` is the primary.
-    pub fn updaters<'a>(&'a self, primary: &'a NodeId) -> &'a [NodeId] {
+    pub(crate) fn updaters<'a>(&'a self, primary: &'a NodeId) -> &'a [NodeId] {
         if self.nodes.is_empty() { std::slice::from_ref(primary) } else { &self.nodes }
     }
 }
@@ -179,46 +179,46 @@ impl Route {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteReport {
     /// The epoch of the last update that it began.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// That epoch's primary; `None` before the first update.
-    pub to: Option<NodeId>,
+    pub(crate) to: Option<NodeId>,
     /// The result of the update; `None` until the first attempt has ended.
-    pub result: Option<Result<Written, String>>,
+    pub(crate) result: Option<Result<Written, String>>,
     /// What kind of error `result` has; `None` from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<super::error::ServerError>,
+    pub(crate) error: Option<super::error::ServerError>,
     /// The next check has begun and not ended for too long, so `result` is no evidence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_overdue: bool,
+    pub(crate) is_overdue: bool,
     /// While the route fails: when a test write last went through it, by the agent's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_success: Option<super::WallTime>,
+    pub(crate) last_success: Option<super::WallTime>,
     /// The last pause of its pooler, and the plan that asked for it.
-    pub pause: Option<(Digest, Pause)>,
+    pub(crate) pause: Option<(Digest, Pause)>,
     /// What keeps some clients from the primary although the test write works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
+    pub(crate) warning: Option<String>,
     /// How its pooler differs from `pg_hba.conf`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gap: Option<super::pooler_access::Gap>,
+    pub(crate) gap: Option<super::pooler_access::Gap>,
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unfit: Option<String>,
+    pub(crate) unfit: Option<String>,
     /// For a service: the open sessions of each node that has no share, if it has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub sessions: BTreeMap<NodeId, u32>,
+    pub(crate) sessions: BTreeMap<NodeId, u32>,
     /// The diversion that it follows.
     #[serde(default, skip_serializing_if = "Diversion::is_unused")]
-    pub diversion: Diversion,
+    pub(crate) diversion: Diversion,
 }
 
 /// The server that acknowledged a test write. Both fields are `None` for Redis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
     /// Its system identifier.
-    pub system: Option<u64>,
+    pub(crate) system: Option<u64>,
     /// Its timeline.
-    pub timeline: Option<u32>,
+    pub(crate) timeline: Option<u32>,
 }
 
 /// The state of a pooler's pause.
@@ -251,7 +251,7 @@ pub enum RouteState {
 
 impl RouteState {
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Routed => "routed",
             Self::Paused => "paused",
@@ -266,15 +266,15 @@ impl RouteState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStatus {
     /// The route's name.
-    pub name: String,
+    pub(crate) name: String,
     /// Its kind, as in `cluster.yaml`.
-    pub kind: String,
+    pub(crate) kind: String,
     /// The agent's node; `None` if that is the primary's, and there is none.
-    pub node: Option<NodeId>,
+    pub(crate) node: Option<NodeId>,
     /// Whether it leads to the primary.
     pub state: RouteState,
     /// Why it has failed or is unknown, or a warning about a route that works; otherwise empty.
-    pub why: String,
+    pub(crate) why: String,
 }
 
 impl std::fmt::Display for RouteStatus {

@@ -43,7 +43,7 @@ pub enum RunbookRequest {
 
 impl RunbookRequest {
     /// A description for the audit log.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         match self {
             Self::Start { runbook, .. } => format!("the start of runbook {runbook:.64}"),
             Self::Step { at, input } => {
@@ -60,11 +60,11 @@ impl RunbookRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRef {
     /// The run's number.
-    pub run: u64,
+    pub(crate) run: u64,
     /// The step's id.
     pub step: String,
     /// Counts from 1, and rises each time the step is entered again.
-    pub attempt: u32,
+    pub(crate) attempt: u32,
 }
 
 /// What an operator does with a step.
@@ -109,7 +109,7 @@ pub enum StepInput {
 
 impl StepInput {
     /// The command that sends it.
-    pub fn verb(&self) -> &'static str {
+    pub(crate) fn verb(&self) -> &'static str {
         match self {
             Self::Done { .. } => "done",
             Self::Answer { .. } => "answer",
@@ -122,7 +122,7 @@ impl StepInput {
     }
 
     /// The operator's note or reason; empty for none.
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         match self {
             Self::Done { note } | Self::Answer { note, .. } => note,
             Self::Request { reason }
@@ -146,12 +146,12 @@ pub struct RunbooksView {
 
 impl RunbooksView {
     /// The runs that are running or paused.
-    pub fn open(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
+    pub(crate) fn open(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
         self.runs.iter().filter(|run| run.current.is_some())
     }
 
     /// The open runs that starting their runbook would join.
-    pub fn joinable(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
+    pub(crate) fn joinable(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
         self.open().filter(|run| !run.outdated)
     }
 
@@ -162,7 +162,7 @@ impl RunbooksView {
     }
 
     /// A run by its number, or the newest run of a runbook by its id.
-    pub fn find(&self, name: &str) -> Option<&RunbookRun> {
+    pub(crate) fn find(&self, name: &str) -> Option<&RunbookRun> {
         self.runs.iter().rev().find(|run| run.runbook == name || name.parse() == Ok(run.run))
     }
 }
@@ -173,25 +173,25 @@ pub struct RunbookSummary {
     /// The name by which a run of it is started; unique among the runbooks.
     pub id: String,
     /// The heading shown to operators.
-    pub title: String,
+    pub(crate) title: String,
     /// When to use it.
-    pub description: String,
+    pub(crate) description: String,
     /// How many steps it has.
-    pub steps: usize,
+    pub(crate) steps: usize,
     /// The parameters that have no default.
-    pub required: Vec<String>,
+    pub(crate) required: Vec<String>,
     /// Every parameter, with its default as of now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub params: Vec<ParamSummary>,
+    pub(crate) params: Vec<ParamSummary>,
     /// Whether it ships with quorate.
-    pub built_in: bool,
+    pub(crate) built_in: bool,
     /// Whether its `when` condition holds now.
     pub suggested: bool,
 }
 
 /// A parameter of a runbook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ParamSummary {
+pub(crate) struct ParamSummary {
     /// Its name.
     pub name: String,
     /// Whether its value has to be a node of the cluster.
@@ -204,39 +204,39 @@ pub struct ParamSummary {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunbookRun {
     /// Its number, unique in the cluster.
-    pub run: u64,
+    pub(crate) run: u64,
     /// The runbook's id.
-    pub runbook: String,
+    pub(crate) runbook: String,
     /// The runbook's title.
-    pub title: String,
+    pub(crate) title: String,
     /// SHA-256 of the file as it was when the run started.
-    pub sha256: String,
+    pub(crate) sha256: String,
     /// The run's state.
     pub state: RunState,
     /// When it started.
-    pub started: WallTime,
+    pub(crate) started: WallTime,
     /// When it ended; `None` while it is open.
-    pub ended: Option<WallTime>,
+    pub(crate) ended: Option<WallTime>,
     /// Who started it, then everyone who joined.
-    pub participants: Vec<String>,
+    pub(crate) participants: Vec<String>,
     /// The value of each parameter in this run, by name.
-    pub params: BTreeMap<String, String>,
+    pub(crate) params: BTreeMap<String, String>,
     /// Whom to call.
-    pub contacts: Vec<String>,
+    pub(crate) contacts: Vec<String>,
     /// When and how to escalate.
-    pub escalation: String,
+    pub(crate) escalation: String,
     /// Every step, in the file's order.
     pub steps: Vec<RunbookStep>,
     /// The current step; `None` once the run has ended.
     pub current: Option<CurrentStep>,
     /// The most recent notes, oldest first. The audit log has all of them.
-    pub notes: Vec<Remark>,
+    pub(crate) notes: Vec<Remark>,
     /// The holds, drains and plans that were in effect when it ended.
     pub left_behind: Vec<String>,
     /// Whether the problem has come back since this run got past it. Starting the runbook then
     /// replaces this run instead of joining it.
     #[serde(default)]
-    pub outdated: bool,
+    pub(crate) outdated: bool,
 }
 
 impl RunbookRun {
@@ -247,7 +247,7 @@ impl RunbookRun {
     }
 
     /// Why a step failed; `None` if it has not.
-    pub fn failure_of(&self, step: &str) -> Option<&str> {
+    pub(crate) fn failure_of(&self, step: &str) -> Option<&str> {
         let failed = self.steps.iter().find(|s| s.id == step && s.state == Progress::Failed)?;
         Some(&failed.result.as_ref()?.text)
     }
@@ -359,67 +359,67 @@ pub struct RunbookStep {
     /// The step's id in the runbook file, unique within it.
     pub id: String,
     /// What the step does, such as asking a question or checking a condition.
-    pub kind: StepType,
+    pub(crate) kind: StepType,
     /// Its line in the list of steps.
-    pub title: String,
+    pub(crate) title: String,
     /// The step's state.
     pub state: Progress,
     /// How often it has been entered.
-    pub attempt: u32,
+    pub(crate) attempt: u32,
     /// Who last ended it, when, and with what result.
-    pub result: Option<Remark>,
+    pub(crate) result: Option<Remark>,
     /// The end of its command's output.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub output: Vec<String>,
+    pub(crate) output: Vec<String>,
 }
 
 /// The step that a run is at.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CurrentStep {
     /// Its position, from 1.
-    pub number: usize,
+    pub(crate) number: usize,
     /// What it waits for.
     pub awaits: Awaits,
     /// The instruction, question or message, and the step's help. It may have several lines.
     pub text: String,
     /// When it fails if it is still not done.
-    pub deadline: Option<WallTime>,
+    pub(crate) deadline: Option<WallTime>,
     /// Why the run is paused.
-    pub paused: Option<String>,
+    pub(crate) paused: Option<String>,
     /// The labels of an `ask` step's options.
-    pub options: Vec<String>,
+    pub(crate) options: Vec<String>,
     /// The id of each of those options, if it has one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub option_ids: Vec<Option<String>>,
+    pub(crate) option_ids: Vec<Option<String>>,
     /// The condition of a `check` step, or the `simulate` condition of a `move` step.
     pub check: Option<CheckView>,
     /// The command of an `action` or `run` step.
-    pub command: Option<String>,
+    pub(crate) command: Option<String>,
     /// The plan that a `move` step follows.
     pub plan: Option<Digest>,
     /// Whether a `move` step accepts unknown data loss.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub accepts_unknown_loss: bool,
+    pub(crate) accepts_unknown_loss: bool,
     /// The four stages of a `move` step.
-    pub stages: Vec<Stage>,
+    pub(crate) stages: Vec<Stage>,
 }
 
 /// A condition with the live values that it reads.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CheckView {
     /// The CEL expression.
-    pub condition: String,
+    pub(crate) condition: String,
     /// Its value; `None` is unknown, which never counts as true.
     pub holds: Option<bool>,
     /// When the step completes if the condition stays true.
-    pub completes: Option<WallTime>,
+    pub(crate) completes: Option<WallTime>,
     /// Each variable that it reads, with its value.
-    pub values: BTreeMap<String, String>,
+    pub(crate) values: BTreeMap<String, String>,
 }
 
 /// One stage of a `move` step.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Stage {
+pub(crate) struct Stage {
     /// `plan`, `simulate`, `approve` or `execute`.
     pub name: String,
     /// The stage's state.

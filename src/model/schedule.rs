@@ -75,7 +75,7 @@ impl std::fmt::Display for Timetable {
 
 /// One entry of `schedules.yaml`.
 #[derive(Clone, Debug)]
-pub struct Job {
+pub(crate) struct Job {
     pub(crate) name: String,
     /// Its line and column.
     pub(crate) place: Option<(u64, u64)>,

@@ -13,32 +13,32 @@ use super::{ClusterId, NodeId, WallTime};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The record's number.
-    pub number: u64,
+    pub(crate) number: u64,
     /// The record's hash.
-    pub hash: String,
+    pub(crate) hash: String,
 }
 
 /// What a [`Seal`] attests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
     /// The cluster whose audit log it describes.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// When it was signed, by the plane's wall clock.
-    pub at: WallTime,
+    pub(crate) at: WallTime,
     /// The newest record that it covers.
-    pub head: Head,
+    pub(crate) head: Head,
     /// Set if an operator accepted that the log no longer contains the heads signed before: who,
     /// and why. A head has it once; an export has the log's last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub accepted_loss: Option<String>,
+    pub(crate) accepted_loss: Option<String>,
     /// Set if it seals an export.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub export: Option<Exported>,
+    pub(crate) export: Option<Exported>,
 }
 
 /// The contents of a sealed export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exported {
+pub(crate) struct Exported {
     /// The version of the export format.
     pub version: u32,
     /// The user who requested it.
@@ -60,19 +60,19 @@ pub struct Exported {
 #[serde(deny_unknown_fields)]
 pub struct Seal {
     /// The statement as JSON, exactly as it was signed.
-    pub statement: String,
+    pub(crate) statement: String,
     /// The signature scheme's number in the TLS registry.
-    pub scheme: u16,
+    pub(crate) scheme: u16,
     /// The signature, in Base64.
-    pub signature: String,
+    pub(crate) signature: String,
     /// The plane's certificate and its intermediates, as Base64 DER.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub certificates: Vec<String>,
+    pub(crate) certificates: Vec<String>,
 }
 
 impl Seal {
     /// The statement, without checking the signature; `None` if it is malformed.
-    pub fn claimed(&self) -> Option<Statement> {
+    pub(crate) fn claimed(&self) -> Option<Statement> {
         serde_json::from_str(&self.statement).ok()
     }
 }
@@ -82,17 +82,17 @@ impl Seal {
 #[serde(default)]
 pub struct Filter {
     /// The earliest time, inclusive.
-    pub from: Option<WallTime>,
+    pub(crate) from: Option<WallTime>,
     /// The latest time, exclusive.
-    pub to: Option<WallTime>,
+    pub(crate) to: Option<WallTime>,
     /// Only records of this actor.
-    pub actor: Option<String>,
+    pub(crate) actor: Option<String>,
     /// Only records of this kind.
-    pub kind: Option<String>,
+    pub(crate) kind: Option<String>,
     /// The first and last record number, inclusive.
-    pub records: Option<(u64, u64)>,
+    pub(crate) records: Option<(u64, u64)>,
     /// Record numbers that count as inside `records`.
-    pub also: Vec<u64>,
+    pub(crate) also: Vec<u64>,
 }
 
 /// The most single records that a filter may name.
@@ -162,15 +162,15 @@ pub enum ExportRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportPage {
     /// The id for [`ExportRequest::Next`]; `None` on the last page, which ends with the seal.
-    pub next: Option<u64>,
+    pub(crate) next: Option<u64>,
     /// Whole lines, each ending with a newline.
-    pub lines: String,
+    pub(crate) lines: String,
     /// How many records have been read so far, including those that the filter left out.
-    pub read: u64,
+    pub(crate) read: u64,
     /// How many records there are to read.
-    pub total: u64,
+    pub(crate) total: u64,
     /// How many records have been exported so far.
-    pub count: u64,
+    pub(crate) count: u64,
     /// Why the plane considers its own log broken; `None` if it does not.
-    pub broken: Option<String>,
+    pub(crate) broken: Option<String>,
 }

@@ -23,7 +23,7 @@ pub enum Pattern {
 
 impl Pattern {
     /// The word for screens and files.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Pattern::ActivePassive => "active_passive",
             Pattern::ActiveActive => "active_active",
@@ -31,7 +31,7 @@ impl Pattern {
         }
     }
     /// Whether several nodes accept writes.
-    pub fn has_several_writers(self) -> bool {
+    pub(crate) fn has_several_writers(self) -> bool {
         self != Pattern::ActivePassive
     }
 }
@@ -48,7 +48,7 @@ pub enum ConflictPolicy {
 
 impl ConflictPolicy {
     /// The word for screens and files.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             ConflictPolicy::LastWriteWins => "last_write_wins",
         }
@@ -60,33 +60,33 @@ impl ConflictPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Shares {
     /// The assignment's number; 0 is the one in `cluster.yaml`.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The plan that set it; `None` for the declared one.
-    pub plan: Option<Digest>,
+    pub(crate) plan: Option<Digest>,
     /// Each data node's share, in units of load.
-    pub of: BTreeMap<NodeId, u64>,
+    pub(crate) of: BTreeMap<NodeId, u64>,
 }
 
 /// How one node's share changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareChange {
     /// The node's id.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// Its share before the change, in capacity units.
-    pub before: u64,
+    pub(crate) before: u64,
     /// Its share after the change, in capacity units.
-    pub after: u64,
+    pub(crate) after: u64,
     /// Units it can carry.
-    pub capacity: u64,
+    pub(crate) capacity: u64,
 }
 
 /// The effect of a change of shares on conflicting writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflicts {
     /// How conflicts are resolved.
-    pub policy: ConflictPolicy,
+    pub(crate) policy: ConflictPolicy,
     /// A description of the writes that this may lose.
-    pub may_lose: String,
+    pub(crate) may_lose: String,
 }
 
 impl std::fmt::Display for ShareChange {

@@ -1,7 +1,7 @@
 //! Sizes as PostgreSQL writes them: `512`, `10kB`, `1.5 GB`.
 
 /// The number of bytes, rounded. Units are powers of 1024, in any case, and `MiB` equals `MB`.
-pub fn bytes(text: &str) -> Option<u64> {
+pub(crate) fn bytes(text: &str) -> Option<u64> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(end);

@@ -13,7 +13,7 @@ use super::{Digest, NodeId, Position, Span};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub enum Tool {
+pub(crate) enum Tool {
     /// Patroni, which runs PostgreSQL.
     Patroni,
     /// Redis Sentinel.
@@ -28,7 +28,7 @@ pub enum Tool {
 
 impl Tool {
     /// The product's name.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Patroni => "Patroni",
             Self::Sentinel => "Sentinel",
@@ -39,7 +39,7 @@ impl Tool {
     }
 
     /// Its word for the member that accepts writes.
-    pub fn leader(self) -> &'static str {
+    pub(crate) fn leader(self) -> &'static str {
         match self {
             Self::Patroni | Self::Etcd => "leader",
             Self::Sentinel | Self::RedisCluster => "master",
@@ -48,7 +48,7 @@ impl Tool {
     }
 
     /// Its word for the number that rises with each new leader.
-    pub fn epoch(self) -> &'static str {
+    pub(crate) fn epoch(self) -> &'static str {
         match self {
             Self::Patroni | Self::Postgres => "timeline",
             Self::Sentinel => "config epoch",
@@ -58,7 +58,7 @@ impl Tool {
     }
 
     /// Who is counted in [`Observation::votes`].
-    pub fn voters(self) -> &'static str {
+    pub(crate) fn voters(self) -> &'static str {
         match self {
             Self::Patroni => "members",
             Self::Sentinel => "Sentinels",
@@ -102,31 +102,31 @@ pub(crate) fn patroni_slot(member: &NodeId) -> String {
 #[serde(deny_unknown_fields)]
 pub struct Supervisor {
     /// `patroni`, `sentinel`, `etcd`, `redis_cluster` or `postgres`. Required.
-    pub tool: Tool,
+    pub(crate) tool: Tool,
     /// URLs of Patroni's REST API or of etcd members, or the `host:port` of Sentinels or Redis nodes. The
     /// others are discovered from them. For `postgres`, a connection string for each server. Required.
-    pub endpoints: Vec<String>,
+    pub(crate) endpoints: Vec<String>,
     /// The master name. Required for Sentinel.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// The user for the tool's API. Default: none.
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// A file that contains the password for the tool's API. Default: none.
-    pub password_file: Option<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
     /// Under Sentinel, the ACL user for the Redis servers. Default: `default`.
-    pub redis_user: Option<String>,
+    pub(crate) redis_user: Option<String>,
     /// Under Sentinel, a file that contains the Redis servers' password. Default: none.
-    pub redis_password_file: Option<PathBuf>,
+    pub(crate) redis_password_file: Option<PathBuf>,
     /// The CA certificate (PEM). For Redis and PostgreSQL it turns verified TLS on. Default: the system's, for `https`.
-    pub ca: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     /// A client certificate (PEM). Default: none.
-    pub cert: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
     /// That certificate's private key (PEM). Required with `cert`.
-    pub key: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
 }
 
 /// A server's setting that a switchover changes for a moment, with its usual value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Setting {
+pub(crate) struct Setting {
     /// The server's `host:port`.
     pub address: String,
     /// The setting's name.
@@ -139,29 +139,29 @@ pub struct Setting {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
     /// Its name in `cluster.yaml`, or else the tool's.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// How the tool's API identifies it.
-    pub id: String,
+    pub(crate) id: String,
     /// Its `host:port`.
-    pub address: String,
+    pub(crate) address: String,
     /// Its role, in the tool's words.
-    pub role: String,
+    pub(crate) role: String,
     /// Its state, in the tool's words.
-    pub state: String,
+    pub(crate) state: String,
     /// Whether it works.
-    pub verdict: Verdict,
+    pub(crate) verdict: Verdict,
     /// Why it is not healthy; empty if it is.
-    pub why: String,
+    pub(crate) why: String,
     /// The end of its log: an LSN, an offset or a Raft index. `None` if unknown.
-    pub position: Option<Position>,
+    pub(crate) position: Option<Position>,
     /// How far it is behind the leader, in bytes or, for etcd, entries. `None` if unknown.
-    pub lag: Option<u64>,
+    pub(crate) lag: Option<u64>,
     /// Its `sync_state` on a PostgreSQL primary; otherwise empty.
-    pub sync: String,
+    pub(crate) sync: String,
     /// Why the tool would not promote it; empty if it would.
-    pub obstacles: Vec<String>,
+    pub(crate) obstacles: Vec<String>,
     /// What a switchover from or to it would change.
-    pub settings: Vec<Setting>,
+    pub(crate) settings: Vec<Setting>,
 }
 
 impl Server {
@@ -188,50 +188,50 @@ impl Server {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
     /// The tool's name for the cluster.
-    pub name: String,
+    pub(crate) name: String,
     /// Patroni's timeline, Sentinel's config epoch or etcd's term.
-    pub epoch: u64,
+    pub(crate) epoch: u64,
     /// Whether the leader replicates from elsewhere, so that a role change starts no new epoch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_standby: bool,
+    pub(crate) is_standby: bool,
     /// Changes whenever a plan that was made earlier must not run any more.
-    pub identity: String,
+    pub(crate) identity: String,
     /// The member that the tool names as leader.
-    pub leader: Option<NodeId>,
+    pub(crate) leader: Option<NodeId>,
     /// All members, best candidate first.
     pub servers: Vec<Server>,
     /// How many [voters](Tool::voters) answer.
-    pub votes: usize,
+    pub(crate) votes: usize,
     /// How many there are.
-    pub voters: usize,
+    pub(crate) voters: usize,
     /// How many the tool needs for a failover.
-    pub quorum: usize,
+    pub(crate) quorum: usize,
     /// Problems of the whole cluster.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// Why there can be no switchover now.
-    pub obstacles: Vec<String>,
+    pub(crate) obstacles: Vec<String>,
     /// What the tool would do if the leader failed now.
-    pub forecast: String,
+    pub(crate) forecast: String,
     /// The tool's version and the settings that matter for a failover.
-    pub facts: Vec<(String, String)>,
+    pub(crate) facts: Vec<(String, String)>,
     /// The hash slots of a Redis Cluster, which has no single leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub slots: Option<Slots>,
+    pub(crate) slots: Option<Slots>,
 }
 
 impl Observation {
     /// The member of that name.
-    pub fn server(&self, node: &NodeId) -> Option<&Server> {
+    pub(crate) fn server(&self, node: &NodeId) -> Option<&Server> {
         self.servers.iter().find(|server| server.node == *node)
     }
 
     /// The leader, if it is a member.
-    pub fn leading(&self) -> Option<&Server> {
+    pub(crate) fn leading(&self) -> Option<&Server> {
         self.server(self.leader.as_ref()?)
     }
 
     /// What a switchover to `to` rests on.
-    pub fn preconditions(&self, to: &NodeId) -> Preconditions {
+    pub(crate) fn preconditions(&self, to: &NodeId) -> Preconditions {
         let both = self.leading().into_iter().chain(self.server(to));
         let restore = both.flat_map(|server| server.settings.clone()).collect();
         Preconditions { identity: self.identity.clone(), restore }
@@ -242,9 +242,9 @@ impl Observation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preconditions {
     /// [`Observation::identity`] when the plan was made.
-    pub identity: String,
+    pub(crate) identity: String,
     /// The settings to restore afterwards.
-    pub restore: Vec<Setting>,
+    pub(crate) restore: Vec<Setting>,
 }
 
 /// The result of asking for a switchover. Whether it happened is read from later observations.
@@ -278,17 +278,17 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupervisorView {
     /// The tool.
-    pub tool: Tool,
+    pub(crate) tool: Tool,
     /// [`Observation::facts`].
     pub facts: Vec<(String, String)>,
     /// The hash slots of a Redis Cluster, which has no single leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub slots: Option<Slots>,
+    pub(crate) slots: Option<Slots>,
 }
 
 /// How many of a Redis Cluster's hash slots can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Slots {
+pub(crate) struct Slots {
     pub(crate) total: u32,
     /// Their master has answered, and accepts commands.
     pub(crate) served: u32,

@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 
 /// The longest reason, note or runbook parameter, in characters.
-pub const TEXT_MAX: usize = 1_000;
+pub(crate) const TEXT_MAX: usize = 1_000;
 
 /// Whether a terminal would act on this character instead of showing it.
-pub fn is_control(c: char) -> bool {
+pub(crate) fn is_control(c: char) -> bool {
     // Line separators and bidirectional overrides can fake or reorder a line too.
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// The text with each control character written as an escape, such as `\n` or `\u{1b}`.
-pub fn visible(text: &str) -> Cow<'_, str> {
+pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     // These have no width, so two different values would look the same.
     let is_hidden = |c| is_control(c) || matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}');
     if !text.contains(is_hidden) {
@@ -39,7 +39,7 @@ pub(crate) fn has_words(text: &str, filter: &str) -> bool {
 }
 
 /// `1 approval`, `2 approvals`.
-pub fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

@@ -31,7 +31,7 @@ impl Span {
         self.0 / 1_000_000
     }
     /// As the standard library's type, for timers.
-    pub const fn std(self) -> std::time::Duration {
+    pub(crate) const fn std(self) -> std::time::Duration {
         std::time::Duration::from_nanos(self.0)
     }
 }
@@ -48,7 +48,7 @@ impl Timestamp {
         Span(self.0.saturating_sub(earlier.0))
     }
     /// How long until `later`; zero if it is past.
-    pub fn until(self, later: Timestamp) -> Span {
+    pub(crate) fn until(self, later: Timestamp) -> Span {
         later.since(self)
     }
 }
@@ -125,7 +125,7 @@ pub struct WallTime(pub i64);
 
 impl WallTime {
     /// How long until `later`; zero if it is past.
-    pub fn until(self, later: WallTime) -> Span {
+    pub(crate) fn until(self, later: WallTime) -> Span {
         let millis = u64::try_from(later.0.saturating_sub(self.0)).unwrap_or(0);
         Span(millis.saturating_mul(1_000_000))
     }
@@ -134,7 +134,7 @@ impl WallTime {
     ///
     /// # Errors
     /// A message with the accepted forms.
-    pub fn parse(text: &str, now: WallTime, end: bool) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, now: WallTime, end: bool) -> Result<Self, String> {
         let text = text.trim();
         let date = Some(text)
             .filter(|text| has_year(text))
@@ -178,7 +178,7 @@ impl WallTime {
         self.format("%Y-%m-%dT%H:%M:%S%.3fZ")
     }
     /// The same to the second: `2026-11-21 03:07:12Z`.
-    pub fn seconds(self) -> String {
+    pub(crate) fn seconds(self) -> String {
         self.format("%Y-%m-%d %H:%M:%SZ")
     }
     /// The day in UTC: `2026-11-21`.

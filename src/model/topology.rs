@@ -24,7 +24,7 @@ pub enum Role {
 
 impl Role {
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Role::Primary => "primary",
             Role::Secondary => "secondary",
@@ -105,7 +105,7 @@ impl Node {
     }
 
     /// A member of a supervised cluster that the tool lists and `cluster.yaml` does not.
-    pub fn undeclared(node_id: NodeId, address: &str) -> Self {
+    pub(crate) fn undeclared(node_id: NodeId, address: &str) -> Self {
         Self {
             node_id,
             hostname: address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned(),
@@ -133,12 +133,12 @@ impl Node {
     }
 
     /// `host:port` of its database, or only the host for a witness.
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         self.address_at(self.service_port.unwrap_or(self.postgres_port))
     }
 
     /// The same for a cluster of this kind.
-    pub fn address_for(&self, engine: DatabaseKind) -> String {
+    pub(crate) fn address_for(&self, engine: DatabaseKind) -> String {
         match (engine, self.redis_port) {
             (DatabaseKind::Redis, Some(port)) => self.address_at(port),
             _ => self.address(),
@@ -327,11 +327,11 @@ impl Cluster {
     }
 
     /// The declaration of `node`.
-    pub fn node(&self, node: &NodeId) -> Option<&Node> {
+    pub(crate) fn node(&self, node: &NodeId) -> Option<&Node> {
         self.nodes.iter().find(|n| n.node_id == *node)
     }
     /// The shares that the file declares, where several nodes accept writes.
-    pub fn declared_shares(&self) -> Option<Shares> {
+    pub(crate) fn declared_shares(&self) -> Option<Shares> {
         let of = self.data_nodes().map(|n| (n.node_id.clone(), n.share)).collect();
         self.pattern.has_several_writers().then_some(Shares { epoch: Epoch(0), plan: None, of })
     }
@@ -354,7 +354,7 @@ impl Cluster {
         self.node(node).is_some_and(|n| n.non_voting)
     }
     /// Nodes that hold data.
-    pub fn data_nodes(&self) -> impl Iterator<Item = &Node> {
+    pub(crate) fn data_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|n| n.role != Role::Witness)
     }
 }
@@ -375,7 +375,7 @@ pub enum Strategy {
 
 impl Strategy {
     /// The word for screens and files.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Strategy::Automatic => "automatic",
             Strategy::Manual => "manual",
@@ -428,70 +428,70 @@ impl Default for Detection {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Policy {
     /// The policy's identifier, as opposed to its display name.
-    pub policy_id: String,
+    pub(crate) policy_id: String,
     /// Its display name.
-    pub name: String,
+    pub(crate) name: String,
     /// Who decides to fail over.
-    pub strategy: Strategy,
+    pub(crate) strategy: Strategy,
     /// RTO: how long a failover may take, end to end.
-    pub max_failover_time: Span,
+    pub(crate) max_failover_time: Span,
     /// Whether a verdict needs a quorum of observers.
-    pub require_quorum: bool,
+    pub(crate) require_quorum: bool,
     /// Preferred regions, best first.
-    pub region_priority: Vec<String>,
+    pub(crate) region_priority: Vec<String>,
     /// Preferred sites, best first.
-    pub site_priority: Vec<String>,
+    pub(crate) site_priority: Vec<String>,
     /// Nodes that must be healthy for an automatic failover.
-    pub min_healthy_nodes: usize,
+    pub(crate) min_healthy_nodes: usize,
     /// RPO: acknowledged bytes that a failover may lose without an operator's approval.
-    pub max_loss_bytes: u64,
+    pub(crate) max_loss_bytes: u64,
     /// The lag beyond which a standby is not a candidate, in bytes.
-    pub max_lag_bytes: u64,
+    pub(crate) max_lag_bytes: u64,
     /// The failure detector's settings.
-    pub detection: Detection,
+    pub(crate) detection: Detection,
     /// How long a former primary waits before it resumes, after a switchover that no node completed
     /// or after a crash under an automatic strategy.
-    pub reclaim_after: Span,
+    pub(crate) reclaim_after: Span,
     /// How long a plan waits for an operator before it expires.
-    pub approval_timeout: Span,
+    pub(crate) approval_timeout: Span,
     /// The observation period after a role change.
-    pub stabilise: Span,
+    pub(crate) stabilise: Span,
     /// Constraints on role changes and candidates.
     #[serde(default)]
-    pub constraints: super::constraints::Constraints,
+    pub(crate) constraints: super::constraints::Constraints,
     /// Roles and databases that may commit asynchronously.
     #[serde(default)]
-    pub unsynchronised: Unsynchronised,
+    pub(crate) unsynchronised: Unsynchronised,
     /// The kind of loss after which writes must return automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub survive: Option<super::protection::Domain>,
+    pub(crate) survive: Option<super::protection::Domain>,
     /// The most that an asynchronous failover should lose, in time. It decides nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rpo_target: Option<Span>,
+    pub(crate) rpo_target: Option<Span>,
     /// Whether drills may run on this cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub drills: bool,
+    pub(crate) drills: bool,
     /// What applies only to Redis.
     #[serde(default, skip_serializing_if = "RedisPolicy::is_default")]
-    pub redis: RedisPolicy,
+    pub(crate) redis: RedisPolicy,
     /// After how many days keys and certificates should be replaced; `None` for 90.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key_rotation_days: Option<u64>,
+    pub(crate) key_rotation_days: Option<u64>,
     /// The findings that only show.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub silences: Vec<super::finding::Silence>,
+    pub(crate) silences: Vec<super::finding::Silence>,
     /// How a successor's cache is warmed.
     #[serde(default, skip_serializing_if = "super::warming::WarmingPolicy::is_default")]
-    pub warming: super::warming::WarmingPolicy,
+    pub(crate) warming: super::warming::WarmingPolicy,
     /// Whether a planned change may empty unlogged tables.
     #[serde(default, skip_serializing_if = "UnloggedPolicy::is_default")]
-    pub unlogged_tables: UnloggedPolicy,
+    pub(crate) unlogged_tables: UnloggedPolicy,
 }
 
 impl Policy {
     /// Whether a failover of such a database may start automatically although its data loss is
     /// unknown. Never true for a database that could prove its data loss.
-    pub fn accepts_unknown_loss(&self, engine: DatabaseKind) -> bool {
+    pub(crate) fn accepts_unknown_loss(&self, engine: DatabaseKind) -> bool {
         self.redis.accept_unknown_loss
             && !engine.capabilities().durable_writes
             && self.strategy != Strategy::Manual
@@ -502,7 +502,7 @@ impl Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct RedisPolicy {
+pub(crate) struct RedisPolicy {
     /// Whether a crashed Redis primary is replaced automatically, although the writes that it had
     /// not replicated are lost and cannot be counted. Both the plane and the promoted node's agent
     /// need it. It has no effect on PostgreSQL. Default: `false`, an operator decides.
@@ -521,7 +521,7 @@ impl RedisPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct Unsynchronised {
+pub(crate) struct Unsynchronised {
     /// PostgreSQL roles that may weaken `synchronous_commit` with `ALTER ROLE`. Default: none.
     #[serde(default)]
     pub roles: Vec<String>,

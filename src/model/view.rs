@@ -45,7 +45,7 @@ impl Verdict {
     }
 
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Verdict::Unknown => "unknown",
             Verdict::Healthy => "healthy",
@@ -73,7 +73,7 @@ pub enum ClusterState {
 
 impl ClusterState {
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             ClusterState::Unknown => "UNKNOWN",
             ClusterState::Healthy => "HEALTHY",
@@ -118,7 +118,7 @@ pub enum Phase {
 
 impl Phase {
     /// The phases of a role change in order, without the failure outcomes.
-    pub const LADDER: [Phase; 10] = [
+    pub(crate) const LADDER: [Phase; 10] = [
         Phase::Steady,
         Phase::Suspecting,
         Phase::Deciding,
@@ -131,7 +131,7 @@ impl Phase {
         Phase::Stabilising,
     ];
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Phase::Steady => "steady",
             Phase::Suspecting => "suspecting",
@@ -156,17 +156,17 @@ pub struct PhaseView {
     /// The current phase.
     pub phase: Phase,
     /// Who has to act.
-    pub owner: Owner,
+    pub(crate) owner: Owner,
     /// How long it has lasted.
-    pub age: Span,
+    pub(crate) age: Span,
     /// How long until its deadline; `None` where it has none.
-    pub deadline: Option<Span>,
+    pub(crate) deadline: Option<Span>,
     /// What happens at the deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub then: Option<AtDeadline>,
+    pub(crate) then: Option<AtDeadline>,
     /// `then` as text; empty if there is no deadline.
     #[serde(default)]
-    pub at_deadline: String,
+    pub(crate) at_deadline: String,
     /// Recovery options, best first.
     pub ways_out: Vec<WayOut>,
 }
@@ -174,7 +174,7 @@ pub struct PhaseView {
 /// What happens when a phase reaches its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AtDeadline {
+pub(crate) enum AtDeadline {
     /// The plan stops, and an operator decides.
     Stops,
     /// The pending plan is dropped.
@@ -189,7 +189,7 @@ pub enum AtDeadline {
 
 impl AtDeadline {
     /// What happens at the deadline, as a clause for display.
-    pub fn words(self) -> &'static str {
+    pub(crate) fn words(self) -> &'static str {
         match self {
             AtDeadline::Stops => "the plan stops and an operator decides",
             AtDeadline::Drops => "the plan is dropped",
@@ -203,7 +203,7 @@ impl AtDeadline {
 /// Who has to act now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Owner {
+pub(crate) enum Owner {
     /// No action is needed.
     #[default]
     Nobody,
@@ -310,7 +310,7 @@ impl NodeView {
         self.replay_lag_bytes.max(self.lag_bytes)
     }
     /// Sets the verdict and its reason.
-    pub fn say(&mut self, verdict: Verdict, reason: NodeReason) {
+    pub(crate) fn say(&mut self, verdict: Verdict, reason: NodeReason) {
         (self.verdict, self.why, self.reason) = (verdict, reason.to_string(), reason);
     }
 }
@@ -321,7 +321,7 @@ pub struct Drained {
     /// The operator who drained it.
     pub by: String,
     /// When, by the plane's wall clock.
-    pub at: WallTime,
+    pub(crate) at: WallTime,
     /// The operator's reason.
     pub reason: String,
 }
@@ -330,16 +330,16 @@ pub struct Drained {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HealthView {
     /// The health score, 0 to 1000.
-    pub score: u64,
+    pub(crate) score: u64,
     /// The components of the score.
-    pub parts: Vec<HealthPart>,
+    pub(crate) parts: Vec<HealthPart>,
     /// Latencies of the health checks.
-    pub layers: Vec<LayerView>,
+    pub(crate) layers: Vec<LayerView>,
 }
 
 /// One part of a health score.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct HealthPart {
+pub(crate) struct HealthPart {
     /// The component's name, such as `live` or `lag`.
     pub name: String,
     /// Its score, 0 to 1000.
@@ -348,7 +348,7 @@ pub struct HealthPart {
 
 /// Latencies of one health check over the last few minutes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct LayerView {
+pub(crate) struct LayerView {
     /// `live`, `ready` or `deep`.
     pub name: String,
     /// The median of those latencies.
@@ -367,15 +367,15 @@ pub struct StepView {
     /// The kind of step.
     pub kind: StepKind,
     /// The node that performs it.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// What is done.
-    pub action: String,
+    pub(crate) action: String,
     /// Whether the step has started, and how it ended.
     pub state: StepState,
     /// How long it has run or took.
     pub took: Option<Span>,
     /// How long it may take.
-    pub budget: Span,
+    pub(crate) budget: Span,
     /// Its result or progress so far, as text.
     pub found: String,
 }
@@ -429,7 +429,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// The word for screens.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Outcome::Verified => "verified",
             Outcome::Unproved => "done, unverified",
@@ -441,7 +441,7 @@ impl Outcome {
     }
 
     /// Whether the plan's target is known to have become the primary.
-    pub fn is_promoted(self) -> bool {
+    pub(crate) fn is_promoted(self) -> bool {
         matches!(self, Outcome::Verified | Outcome::Unproved | Outcome::NotRouted)
     }
 }
@@ -456,17 +456,17 @@ pub struct RunView {
     /// The progress of each step, in execution order.
     pub steps: Vec<StepView>,
     /// How long it has run, or took.
-    pub age: Span,
+    pub(crate) age: Span,
     /// How it ended; `None` while it runs.
     pub outcome: Option<Outcome>,
     /// When it ended, by the plane's wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ended: Option<WallTime>,
+    pub(crate) ended: Option<WallTime>,
     /// Time from when the old primary was last seen to the test write on the new one.
-    pub rto: Option<Span>,
+    pub(crate) rto: Option<Span>,
     /// That time, broken down by stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub times: Option<Times>,
+    pub(crate) times: Option<Times>,
     /// The data-loss assessment.
     pub rpo: Option<LossAccount>,
     /// The same for each database, where Redis runs beside PostgreSQL.
@@ -476,18 +476,18 @@ pub struct RunView {
     pub fence: Option<super::loss::FenceRung>,
     /// A switchover that did not complete had already stopped the primary, or begun to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub interrupted: bool,
+    pub(crate) interrupted: bool,
     /// The parts of the verification: name, whether it passed, and the finding.
     pub verification: Vec<super::words::Part>,
     /// Verification confidence, 0 to 100.
     #[serde(default)]
-    pub confidence: u64,
+    pub(crate) confidence: u64,
     /// Who requested, approved and executed it; `None` if the policy ran it automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authority: Option<Authority>,
+    pub(crate) authority: Option<Authority>,
     /// Why it did not succeed; empty while it runs and if it was verified.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub why: String,
+    pub(crate) why: String,
 }
 
 impl RunView {
@@ -521,7 +521,7 @@ impl RunView {
 
     /// Whether the run is still at its initial checkpoint. Clients are served meanwhile, and the
     /// duration depends on the primary's disk.
-    pub fn is_preparing(&self) -> bool {
+    pub(crate) fn is_preparing(&self) -> bool {
         let first = self.steps.iter().find(|s| s.state != StepState::Done);
         self.outcome.is_none()
             && first.is_some_and(|s| {
@@ -533,7 +533,7 @@ impl RunView {
 
 /// The duration of a role change, by stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Times {
+pub(crate) struct Times {
     /// From when the old primary was last seen until it was declared failed; zero for a switchover.
     pub detect: Span,
     /// From then, or from the plan's creation, until the policy or an operator started the plan.
@@ -549,7 +549,7 @@ impl std::fmt::Display for Times {
 }
 
 /// The label for a verification confidence.
-pub fn band(confidence: u64) -> &'static str {
+pub(crate) fn band(confidence: u64) -> &'static str {
     match confidence {
         95.. => "very_high",
         80.. => "high",
@@ -758,7 +758,7 @@ impl ClusterView {
     }
 
     /// Whether a point-in-time recovery is running.
-    pub fn is_restoring(&self) -> bool {
+    pub(crate) fn is_restoring(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.outcome.is_none() && run.body.restore.is_some())
     }
 
@@ -777,12 +777,12 @@ impl ClusterView {
     }
 
     /// Sets the state and its reason.
-    pub fn say(&mut self, state: ClusterState, reason: StateReason) {
+    pub(crate) fn say(&mut self, state: ClusterState, reason: StateReason) {
         (self.state, self.why, self.reason) = (state, reason.to_string(), reason);
     }
     /// The highest epoch that can have been won. `None` unless a majority of the voters was seen in
     /// the last 2 s, which ensures that every other majority includes one of them.
-    pub fn last_epoch(&self) -> Option<Epoch> {
+    pub(crate) fn last_epoch(&self) -> Option<Epoch> {
         let fresh = |n: &&NodeView| n.heartbeat_age.is_some_and(|age| age < Span::secs(2));
         let votes = || self.nodes.iter().filter(fresh).filter_map(|n| n.report.as_ref());
         let set = votes().map(|r| &r.vote).max_by_key(|v| v.voters_version)?;
@@ -798,30 +798,30 @@ impl ClusterView {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The cluster's id.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// When this explanation was made.
-    pub made: WallTime,
+    pub(crate) made: WallTime,
     /// What is happening, or why nothing is.
-    pub answer: Answer,
+    pub(crate) answer: Answer,
     /// The cluster's state.
-    pub state: ClusterState,
+    pub(crate) state: ClusterState,
     /// The reason for the state, as text.
-    pub why: String,
+    pub(crate) why: String,
     /// The same reason in machine-readable form.
     #[serde(default, deserialize_with = "super::words::or_default")]
-    pub reason: StateReason,
+    pub(crate) reason: StateReason,
     /// The current phase of the role change, if any.
-    pub phase: PhaseView,
+    pub(crate) phase: PhaseView,
     /// Every node with its verdict, its reason and its votes.
-    pub nodes: Vec<NodeView>,
+    pub(crate) nodes: Vec<NodeView>,
     /// The policy's checks for a role change now.
-    pub constraints: Vec<super::plan::Check>,
+    pub(crate) constraints: Vec<super::plan::Check>,
     /// Every node with the results of its checks.
-    pub candidates: Vec<Candidate>,
+    pub(crate) candidates: Vec<Candidate>,
     /// The node that fails the fewest checks, when none is eligible.
-    pub nearest: Option<NodeId>,
+    pub(crate) nearest: Option<NodeId>,
     /// The data that a failover would lose now.
     pub loss: Option<LossAccount>,
     /// Recent decisions, including refusals.
-    pub recent: Vec<ChainedRecord>,
+    pub(crate) recent: Vec<ChainedRecord>,
 }

@@ -12,7 +12,7 @@ use super::{Digest, NodeId, Span, WallTime};
 /// The `warming` section of a policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct WarmingPolicy {
+pub(crate) struct WarmingPolicy {
     pub(crate) continuous: bool,
     /// How long a planned role change waits for its target.
     pub(crate) wait: Span,

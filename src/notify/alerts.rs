@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use crate::config::notifications::ErrorBudget;
 use crate::engine::{RuleId, rules};
 use crate::model::notification::{Condition, EventKind};
-use crate::model::record::ChainVerdict;
 use crate::model::{Span, WallTime};
 
 /// A problem counts as gone after this long, so that a value near its limit pages only once.
@@ -17,15 +16,9 @@ const CLEAR_AFTER: Span = Span::secs(30);
 
 /// The alerts that are raised, by kind and subject, each with the time since when it looks gone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alerts(BTreeMap<String, Option<WallTime>>);
+pub(crate) struct Alerts(BTreeMap<String, Option<WallTime>>);
 
 impl Alerts {
-    /// The subjects of the raised alerts of one kind.
-    pub fn subjects(&self, kind: EventKind) -> Vec<String> {
-        let prefix = format!("{}/", kind.word());
-        self.0.keys().filter_map(|key| Some(key.strip_prefix(&prefix)?.to_owned())).collect()
-    }
-
     /// The kind and the subject of each raised alert.
     pub(crate) fn raised(&self) -> impl Iterator<Item = (EventKind, String)> {
         self.0.keys().filter_map(|key| {
@@ -41,7 +34,7 @@ impl Alerts {
 
     /// Takes in what is known now, and returns the rule, text and data of the record to write. A
     /// condition that is unknown is not passed in, so it stays as it was.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         condition: &Condition,
         wall: WallTime,
@@ -63,24 +56,9 @@ impl Alerts {
     }
 }
 
-/// The state of the audit log; `None` while it is unknown.
-pub fn audit_log(chain: &ChainVerdict) -> Option<Condition> {
-    (chain.holds() || chain.is_broken()).then(|| Condition {
-        kind: EventKind::AuditBroken,
-        subject: "plane".into(),
-        problem: chain.is_broken().then(|| format!("the audit log does not verify: {chain}")),
-    })
-}
-
-/// Whether any node has a copy of data in a forbidden region.
-pub fn residency(violations: &[crate::model::residency::Violation]) -> Condition {
-    let problem = crate::model::residency::describe(violations);
-    Condition { kind: EventKind::ResidencyViolation, subject: "cluster".into(), problem }
-}
-
 /// The state of the error budget after this much downtime. The budget is that of the whole window,
 /// even if the audit log is younger.
-pub fn error_budget(budget: ErrorBudget, downtime: Span) -> Condition {
+pub(crate) fn error_budget(budget: ErrorBudget, downtime: Span) -> Condition {
     let ErrorBudget { availability, days } = budget;
     let window = std::time::Duration::from_secs(days * 24 * 3_600);
     let allowed = Span::from(window.mul_f64((100.0 - availability) / 100.0));

@@ -9,7 +9,7 @@
 //! The tasks run on background threads. The plane's main loop only tells the [`Notifier`] how long
 //! the log is, and never waits for it.
 
-pub mod alerts;
+pub(crate) mod alerts;
 pub(crate) mod event;
 mod payload;
 mod progress;
@@ -33,7 +33,7 @@ use crate::os;
 
 /// The cluster whose events are sent.
 #[derive(Clone, Debug)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The cluster's id.
     pub cluster: ClusterId,
     /// Whether its databases are simulated, which every message then says.
@@ -45,7 +45,7 @@ pub struct Origin {
 }
 
 /// Runs the channels of one cluster.
-pub struct Notifier {
+pub(crate) struct Notifier {
     origin: Origin,
     runtime: tokio::runtime::Handle,
     /// The number of the newest audit record.
@@ -60,14 +60,18 @@ impl Notifier {
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn start(origin: Origin, head: u64) -> std::io::Result<Self> {
+    pub(crate) fn start(origin: Origin, head: u64) -> std::io::Result<Self> {
         let head = watch::Sender::new(head);
         let alive = watch::Sender::new(os::now());
         Ok(Self { origin, runtime: os::background()?, head, alive, workers: vec![] })
     }
 
     /// Replaces the channels. Those in `saved` continue; the others begin with the next record.
-    pub fn configure(&mut self, channels: &[Channel], mut saved: BTreeMap<String, Progress>) {
+    pub(crate) fn configure(
+        &mut self,
+        channels: &[Channel],
+        mut saved: BTreeMap<String, Progress>,
+    ) {
         self.workers.drain(..).for_each(|(_, task)| task.abort());
         let head = *self.head.borrow();
         for channel in channels {
@@ -80,28 +84,28 @@ impl Notifier {
     }
 
     /// Announces that the audit log now ends with record `head`.
-    pub fn announce(&self, head: u64) {
+    pub(crate) fn announce(&self, head: u64) {
         self.head.send_replace(head);
     }
 
     /// Notes that the main loop is running, without which no heartbeat is sent.
-    pub fn mark_alive(&self) {
+    pub(crate) fn mark_alive(&self) {
         self.alive.send_replace(os::now());
     }
 
     /// What to store, by channel name.
-    pub fn progress(&self) -> BTreeMap<String, Progress> {
+    pub(crate) fn progress(&self) -> BTreeMap<String, Progress> {
         self.workers.iter().map(|(w, _)| (w.channel.name.clone(), w.progress().clone())).collect()
     }
 
     /// The state of each channel, in the order of the file.
-    pub fn status(&self) -> Vec<ChannelStatus> {
+    pub(crate) fn status(&self) -> Vec<ChannelStatus> {
         let head = *self.head.borrow();
         self.workers.iter().map(|(w, _)| w.progress().status(&w.channel, head)).collect()
     }
 
     /// Sends a test message at once. `done` is called with the result from another thread.
-    pub fn test(
+    pub(crate) fn test(
         &self,
         name: &str,
         who: &str,

@@ -10,25 +10,25 @@ use crate::model::Timestamp;
 
 /// A blocking timer that any thread may set.
 #[derive(Debug)]
-pub struct Alarm(OwnedFd);
+pub(crate) struct Alarm(OwnedFd);
 
 impl Alarm {
     /// Creates an alarm that is not set.
     ///
     /// # Errors
     /// If no file descriptor is available.
-    pub fn new() -> std::io::Result<Self> {
+    pub(crate) fn new() -> std::io::Result<Self> {
         sys::timer().map(Self)
     }
 
     /// Sets the alarm to fire no later than `by`, usually a little earlier. Replaces any earlier
     /// setting.
-    pub fn set(&self, by: Timestamp) {
+    pub(crate) fn set(&self, by: Timestamp) {
         sys::set_timer(&self.0, || short_of(now().until(by)));
     }
 
     /// Blocks until the alarm fires or a signal arrives. The caller must check the clock.
-    pub fn wait(&self) {
+    pub(crate) fn wait(&self) {
         let _ = rustix::io::read(&self.0, &mut [0_u8; 8]);
     }
 }
@@ -36,7 +36,7 @@ impl Alarm {
 /// An async `Alarm` for a permanent loop that waits several times a second. Tokio's timers would
 /// wake it two or three times per deadline, once for each level of their wheel.
 #[derive(Debug)]
-pub struct Timer {
+pub(crate) struct Timer {
     /// Polled like a pipe and never read: setting the timer clears an earlier expiry.
     alarm: pipe::Receiver,
     /// The time that the alarm is set for; `None` if it is not set.
@@ -48,12 +48,12 @@ impl Timer {
     ///
     /// # Errors
     /// If no file descriptor is available.
-    pub fn new() -> std::io::Result<Self> {
+    pub(crate) fn new() -> std::io::Result<Self> {
         Ok(Self { alarm: pipe::Receiver::from_owned_fd_unchecked(Alarm::new()?.0)?, set_for: None })
     }
 
     /// Waits until [`now`] reaches `moment`. At most a tenth late while the host's clock is slewed.
-    pub async fn until(&mut self, moment: Timestamp) {
+    pub(crate) async fn until(&mut self, moment: Timestamp) {
         while now() < moment {
             if self.set_for.replace(moment) != Some(moment) {
                 sys::set_timer(&self.alarm, || now().until(moment).std());

@@ -8,7 +8,7 @@ use std::path::Path;
 ///
 /// # Errors
 /// If the limit cannot be set up, or `start`'s own.
-pub fn writing_only_in<T: Send>(
+pub(crate) fn writing_only_in<T: Send>(
     directories: &[&Path],
     start: impl FnOnce(bool) -> io::Result<T> + Send,
 ) -> io::Result<T> {

@@ -11,7 +11,7 @@ use super::processes::{self, command_of};
 
 /// A listening socket and its process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listener {
+pub(crate) struct Listener {
     /// The address for display: `port 5432`, `socket /run/postgresql/.s.PGSQL.5432`.
     pub place: String,
     /// The process that has the socket open; `None` if it is not visible to this process.
@@ -21,14 +21,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Whether the command line suggests PostgreSQL, or PostgreSQL cannot be ruled out, as when the
-    /// socket belongs to another user who runs a server.
-    pub fn may_be_postgres(&self) -> bool {
-        self.may_be(processes::POSTGRES)
-    }
-
     /// The same for a server with one of these process names.
-    pub fn may_be(&self, names: &[&str]) -> bool {
+    pub(crate) fn may_be(&self, names: &[&str]) -> bool {
         let of = |user: u32| processes::all().filter(move |pid| owner(*pid) == Some(user));
         // `/proc` may hide other users' processes (its `hidepid`).
         let told = std::fs::read_to_string("/proc/1/comm").is_ok();
@@ -50,11 +44,6 @@ impl std::fmt::Display for Listener {
             None => write!(f, "a process of another user listens on {}", self.place),
         }
     }
-}
-
-/// All listeners on this TCP port, at any address, or on this Unix socket.
-pub fn at(port: u16, socket: &Path) -> Vec<Listener> {
-    at_addresses(&[], port, socket)
 }
 
 /// Like [`at`], without those that are bound to one address that is not among `own`. With no `own`
@@ -172,25 +161,25 @@ mod tests {
         let here = Some(std::process::id());
         let user = Some(rustix::process::geteuid().as_raw());
         let of_port = Listener { place: format!("port {port}"), pid: here, user };
-        assert_eq!(at(port, &socket), std::slice::from_ref(&of_port));
+        assert_eq!(at_addresses(&[], port, &socket), std::slice::from_ref(&of_port));
         let unix = std::os::unix::net::UnixListener::bind(&socket).unwrap();
         let place = format!("socket {}", socket.display());
         let of_socket = Listener { place, pid: here, user: None };
-        assert_eq!(at(port, &socket), [of_port, of_socket.clone()]);
+        assert_eq!(at_addresses(&[], port, &socket), [of_port, of_socket.clone()]);
         drop(tcp);
-        assert_eq!(at(port, &socket), [of_socket]);
+        assert_eq!(at_addresses(&[], port, &socket), [of_socket]);
         drop(unix);
-        assert_eq!(at(port, &socket), []);
+        assert_eq!(at_addresses(&[], port, &socket), []);
     }
 
     /// HAProxy on a virtual address with the database's port must not keep the node from starting.
     #[test]
     fn another_users_program_is_no_postgres_unless_that_user_runs_one() {
         let at = |pid, user| Listener { place: "port 5432".into(), pid, user };
-        assert!(!at(None, Some(4_000_000_000)).may_be_postgres());
-        assert!(at(None, None).may_be_postgres(), "nobody can tell");
+        assert!(!at(None, Some(4_000_000_000)).may_be(processes::POSTGRES));
+        assert!(at(None, None).may_be(processes::POSTGRES), "nobody can tell");
         let own = Some(rustix::process::geteuid().as_raw());
-        assert!(at(None, own).may_be_postgres(), "it ends just now");
+        assert!(at(None, own).may_be(processes::POSTGRES), "it ends just now");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 /// The segment id from line 7 of `postmaster.pid`, if that file belongs to `pid`.
-pub fn segment_of(data_dir: &Path, pid: u32) -> Option<u64> {
+pub(crate) fn segment_of(data_dir: &Path, pid: u32) -> Option<u64> {
     let text = super::read_text(data_dir.join("postmaster.pid")).ok()?;
     segment_in(&text, pid)
 }
@@ -19,7 +19,7 @@ fn segment_in(text: &str, pid: u32) -> Option<u64> {
 
 /// The processes attached to `segment`. No process's mappings are read if the kernel's attach count
 /// is zero.
-pub fn attached_to(segment: u64) -> Vec<u32> {
+pub(crate) fn attached_to(segment: u64) -> Vec<u32> {
     let table = super::read_text("/proc/sysvipc/shm").unwrap_or_default();
     if !is_attached(&table, segment) {
         return vec![];
@@ -34,7 +34,7 @@ pub fn attached_to(segment: u64) -> Vec<u32> {
 }
 
 /// The PIDs that created the segments in use; `None` if the kernel's table is unreadable.
-pub fn makers() -> Option<Vec<u32>> {
+pub(crate) fn makers() -> Option<Vec<u32>> {
     let table = super::read_text("/proc/sysvipc/shm").ok()?;
     let maker = |line: &str| {
         let mut words = line.split_whitespace();

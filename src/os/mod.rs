@@ -11,30 +11,28 @@
 pub(crate) mod account;
 mod alarm;
 pub(crate) mod child;
-pub mod confined;
+pub(crate) mod confined;
 mod hangup;
-pub mod listeners;
+pub(crate) mod listeners;
 pub(crate) mod load;
 pub(crate) mod managers;
-pub mod memory;
-pub mod mounts;
+pub(crate) mod memory;
+pub(crate) mod mounts;
 pub mod processes;
 pub(crate) mod program;
 pub(crate) mod recent_log;
-pub mod secrets;
-pub mod stillness;
+pub(crate) mod secrets;
+pub(crate) mod stillness;
 #[cfg_attr(target_os = "linux", path = "sys/linux.rs")]
 #[cfg_attr(not(target_os = "linux"), path = "sys/other.rs")]
 pub(crate) mod sys;
 pub(crate) mod tasks;
 pub(crate) mod threads;
 
-pub use alarm::{Alarm, Timer};
-pub use hangup::Hangup;
-pub use processes::{
-    FolderId, Folders, Process, kill_all_in, pid, postmaster, processes_in, runs, signal, state_of,
-    watch_exit,
-};
+pub(crate) use alarm::{Alarm, Timer};
+pub(crate) use hangup::Hangup;
+pub use processes::{FolderId, Process, pid, postmaster, processes_in, runs, signal, state_of};
+pub(crate) use processes::{Folders, kill_all_in, watch_exit};
 
 use std::path::Path;
 use std::time::Duration;
@@ -84,28 +82,12 @@ fn short_of(left: Span) -> Duration {
     if left > Duration::from_millis(5) { left * 7 / 8 } else { left }
 }
 
-/// Like `short_of`, for a timer that stops while the machine is suspended.
-fn nap(left: Span) -> Duration {
-    short_of(left.min(Span::millis(500)))
-}
-
 /// The wall clock. Never used for leases.
 pub fn wall() -> WallTime {
     WallTime(chrono::Utc::now().timestamp_millis())
 }
 
-/// Waits until the suspend-aware clock shows `until`.
-pub async fn sleep_until(until: Timestamp) {
-    loop {
-        let left = now().until(until);
-        if left.0 == 0 {
-            return;
-        }
-        tokio::time::sleep(nap(left)).await;
-    }
-}
-
-/// Like [`sleep_until`] with fewer wake-ups, but up to 50 ms late while the clock is slewed. Not for leases.
+/// Sleeps until that time by [`now`], or up to 50 ms longer while the clock is slewed. Not for leases.
 pub(crate) async fn sleep_past(until: Timestamp) {
     while now() < until {
         tokio::time::sleep(now().until(until).min(Span::millis(500)).std()).await;
@@ -135,7 +117,7 @@ pub(crate) fn thread_time() -> Duration {
 }
 
 /// Free and total bytes of the file system that holds `path`; `(0, 0)` if unknown.
-pub fn disk(path: &Path) -> (u64, u64) {
+pub(crate) fn disk(path: &Path) -> (u64, u64) {
     rustix::fs::statvfs(path).map_or((0, 0), |s| {
         // Without a free inode no file can be created, however many bytes are free.
         let full = s.f_files > 0 && s.f_favail == 0;
@@ -148,12 +130,12 @@ pub fn disk(path: &Path) -> (u64, u64) {
 ///
 /// # Errors
 /// If the file cannot be read.
-pub fn read_text(path: impl AsRef<Path>) -> std::io::Result<String> {
+pub(crate) fn read_text(path: impl AsRef<Path>) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
 }
 
 /// The first file of this name in a directory of `PATH`.
-pub fn on_path(name: &str) -> Option<std::path::PathBuf> {
+pub(crate) fn on_path(name: &str) -> Option<std::path::PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).map(|at| at.join(name)).find(|file| file.is_file())
 }
@@ -162,7 +144,7 @@ pub fn on_path(name: &str) -> Option<std::path::PathBuf> {
 ///
 /// # Errors
 /// If a write, the rename or an fsync fails.
-pub fn write_durably(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result<()> {
+pub(crate) fn write_durably(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result<()> {
     use std::io::Write as _;
     let next = path.with_extension("next");
     let mut file = std::fs::File::create(&next)?;
@@ -179,7 +161,7 @@ const END: u64 = 64 << 10;
 
 /// The last lines of a log file, starting no earlier than byte `from`; empty if it is unreadable.
 /// `from` is ignored if the file has become shorter than that.
-pub fn end_of(path: &Path, from: u64) -> String {
+pub(crate) fn end_of(path: &Path, from: u64) -> String {
     use std::io::{Read as _, Seek as _, SeekFrom};
     let read = || {
         let mut file = std::fs::File::open(path)?;
@@ -214,12 +196,5 @@ mod tests {
         let (here, raw) = (now().since(began.0).0, nanos(ClockId::MonotonicRaw) - began.1);
         assert!(here.abs_diff(raw) < 1_000_000, "{here} and {raw} ns");
         assert!(now().0 >= nanos(ClockId::MonotonicRaw) - 1_000_000);
-    }
-
-    #[test]
-    fn a_slow_sleeper_wakes_in_time() {
-        assert_eq!(nap(Span::secs(9)), Duration::from_micros(437_500));
-        assert_eq!(nap(Span::millis(80)), Duration::from_millis(70));
-        assert_eq!(nap(Span::millis(5)), Duration::from_millis(5));
     }
 }

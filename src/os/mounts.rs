@@ -47,7 +47,7 @@ fn plain(name: &str) -> PathBuf {
 }
 
 /// The mount points below `directory`, as paths relative to it.
-pub fn below(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn below(directory: &Path) -> Vec<PathBuf> {
     let Ok(directory) = directory.canonicalize() else { return vec![] };
     let points = all().into_iter().map(|mount| mount.point);
     let below = points.filter_map(|point| point.strip_prefix(&directory).ok().map(Path::to_owned));
@@ -55,7 +55,7 @@ pub fn below(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// The mount point of the file system that holds `path`.
-pub fn of(path: &Path) -> Option<PathBuf> {
+pub(crate) fn of(path: &Path) -> Option<PathBuf> {
     let path = real(path);
     let above = all().into_iter().map(|m| m.point).filter(|point| path.starts_with(point));
     above.max_by_key(|point| point.as_os_str().len())

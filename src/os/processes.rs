@@ -19,11 +19,11 @@ use crate::model::Timestamp;
 )]
 pub struct FolderId {
     /// The device that holds the file system (`st_dev`).
-    pub dev: u64,
+    pub(crate) dev: u64,
     /// The inode number on that device (`st_ino`).
-    pub ino: u64,
+    pub(crate) ino: u64,
     /// Creation time in nanoseconds since the Unix epoch; 0 if the file system does not report it.
-    pub born: u64,
+    pub(crate) born: u64,
 }
 
 /// A set of directory identities.
@@ -44,7 +44,7 @@ impl FolderId {
 
     /// Whether this may be the same directory as `before`. Ignores the device number, which can
     /// change at a reboot.
-    pub fn outlives(&self, before: &Self) -> bool {
+    pub(crate) fn outlives(&self, before: &Self) -> bool {
         (self.ino, self.born) == (before.ino, before.born)
     }
 }
@@ -104,7 +104,7 @@ pub fn state_of(raw: u32) -> Option<char> {
 
 /// Whether the process sleeps in `select`, `poll` or `epoll_wait`, where a client can wake it, and
 /// not in a blocked write. Also false if the kernel does not report it (`proc_pid_wchan(5)`).
-pub fn waits_for_callers(raw: u32) -> bool {
+pub(crate) fn waits_for_callers(raw: u32) -> bool {
     let place = super::read_text(format!("/proc/{raw}/wchan"));
     place.is_ok_and(|place| place.contains("select") || place.contains("poll"))
 }
@@ -130,7 +130,7 @@ impl Process {
 }
 
 /// Identifies the current boot. PIDs and start times are meaningless after a reboot.
-pub fn boot_id() -> String {
+pub(crate) fn boot_id() -> String {
     let text = super::read_text("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     text.trim().to_owned()
 }
@@ -177,7 +177,7 @@ pub fn command_of(raw: u32) -> String {
 pub(crate) const POSTGRES: &[&str] = &["postgres", "postmaster"];
 
 /// Whether the command line suggests PostgreSQL. Errs towards true.
-pub fn is_postgres(raw: u32) -> bool {
+pub(crate) fn is_postgres(raw: u32) -> bool {
     let command = command_of(raw);
     POSTGRES.iter().any(|name| command.contains(name))
 }
@@ -220,7 +220,7 @@ pub(crate) fn with_descendants(of: impl Iterator<Item = u32>) -> Vec<u32> {
 }
 
 /// Whether the process's `comm` is a name of the PostgreSQL server.
-pub fn has_servers_name(raw: u32) -> bool {
+pub(crate) fn has_servers_name(raw: u32) -> bool {
     is_named(raw, POSTGRES)
 }
 
@@ -240,17 +240,17 @@ fn is_on_network_mount(mounts: &[Mount], directories: &Folders, directory: &Path
 
 /// A path to the process's working directory that stays valid if the directory is renamed or
 /// removed.
-pub fn folder(raw: u32) -> PathBuf {
+pub(crate) fn folder(raw: u32) -> PathBuf {
     PathBuf::from(format!("/proc/{raw}/cwd"))
 }
 
 /// Whether the process's working directory is one of `directories`.
-pub fn works_in(raw: u32, directories: &Folders) -> bool {
+pub(crate) fn works_in(raw: u32, directories: &Folders) -> bool {
     FolderId::of(&folder(raw)).is_ok_and(|id| directories.contains(&id))
 }
 
 /// The current parent's PID; `None` if the process does not exist.
-pub fn parent(raw: u32) -> Option<u32> {
+pub(crate) fn parent(raw: u32) -> Option<u32> {
     stat(raw).map(|s| s.parent)
 }
 
@@ -270,20 +270,20 @@ pub fn working_below(directory: &Path, program: &str) -> Vec<u32> {
 ///
 /// # Errors
 /// If the process has exited or belongs to another user.
-pub fn environment_of(raw: u32) -> std::io::Result<Vec<String>> {
+pub(crate) fn environment_of(raw: u32) -> std::io::Result<Vec<String>> {
     let text = super::read_text(format!("/proc/{raw}/environ"))?;
     Ok(text.split('\0').map(str::to_owned).collect())
 }
 
 /// Every other process that has this `NAME=value` in its initial environment.
-pub fn with_environment(entry: &str) -> Vec<u32> {
+pub(crate) fn with_environment(entry: &str) -> Vec<u32> {
     let has = |pid: &u32| environment_of(*pid).is_ok_and(|all| all.iter().any(|e| e == entry));
     all().filter(|pid| *pid != std::process::id() && has(pid) && runs(*pid)).collect()
 }
 
 /// The cgroup directory of the process's service, which exists until the service manager has
 /// stopped the whole service. `None` if the process is in no service, or in this process's own.
-pub fn service_of(raw: u32) -> Option<PathBuf> {
+pub(crate) fn service_of(raw: u32) -> Option<PathBuf> {
     let groups = |of: &str| super::read_text(format!("/proc/{of}/cgroup"));
     let (its, own) = (groups(&raw.to_string()).ok()?, groups("self").unwrap_or_default());
     if its == own {
@@ -328,7 +328,7 @@ pub(crate) fn reap_inherited() {
 
 /// Like `children`, without scanning all processes. Only for a process with one thread and few
 /// children.
-pub fn few_children(raw: u32) -> Vec<u32> {
+pub(crate) fn few_children(raw: u32) -> Vec<u32> {
     match super::read_text(format!("/proc/{raw}/task/{raw}/children")) {
         Ok(list) => list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
         Err(_) => children(raw),
@@ -365,7 +365,7 @@ fn children_of(parents: &[u32]) -> Vec<u32> {
 }
 
 /// Whether the process descends from `server`, or is an orphan of it that has not left its group.
-pub fn descends(raw: u32, server: Process) -> bool {
+pub(crate) fn descends(raw: u32, server: Process) -> bool {
     let Some(own) = stat(raw) else { return false };
     if own.group == server.pid && own.started >= server.started {
         return true;
@@ -386,7 +386,7 @@ pub fn descends(raw: u32, server: Process) -> bool {
 ///
 /// The server and its children are found in the process table alone, so a hung disk cannot delay
 /// killing them.
-pub fn kill_all_in(
+pub(crate) fn kill_all_in(
     directories: &Folders,
     server: Option<Process>,
     until: Timestamp,
@@ -428,7 +428,7 @@ pub fn kill_all_in(
 }
 
 /// Becomes true as soon as the process exits (pidfd). `None` if the process does not exist.
-pub fn watch_exit(raw: u32) -> Option<tokio::sync::watch::Receiver<bool>> {
+pub(crate) fn watch_exit(raw: u32) -> Option<tokio::sync::watch::Receiver<bool>> {
     let process = super::sys::open_process(pid(raw)?).ok()?;
     let (sender, receiver) = tokio::sync::watch::channel(false);
     std::thread::spawn(move || {

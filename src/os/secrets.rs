@@ -37,7 +37,7 @@ fn checked(source: &str, text: &str) -> Result<SecretString, String> {
 }
 
 /// Reads a file or a variable; `None` for a command. May wait for the disk.
-pub fn read_local(secret: &Secret) -> Option<Result<SecretString, String>> {
+pub(crate) fn read_local(secret: &Secret) -> Option<Result<SecretString, String>> {
     let (source, text) = match secret {
         Secret::File(path) => {
             let text = crate::config::read_limited(path, SECRET_BYTES_MAX);

@@ -6,7 +6,7 @@ use crate::model::{Span, Timestamp};
 
 /// Tracks how long a set of processes has made no progress.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Stillness {
+pub(crate) struct Stillness {
     work: u64,
     since: Option<Timestamp>,
 }
@@ -14,7 +14,7 @@ pub struct Stillness {
 impl Stillness {
     /// How long `pids` together have read and written fewer than `least` bytes; zero if `pids` is
     /// empty.
-    pub fn look(&mut self, pids: &[u32], least: u64, now: Timestamp) -> Span {
+    pub(crate) fn look(&mut self, pids: &[u32], least: u64, now: Timestamp) -> Span {
         let each: Vec<Option<u64>> = pids.iter().map(|pid| work(*pid)).collect();
         let work = each.iter().flatten().sum();
         let busy = pids.iter().any(|pid| stat(*pid).is_some_and(|s| s.waits_for_disk()));
@@ -26,7 +26,7 @@ impl Stillness {
     }
 
     /// The length of the stall, when the caller knows by other means that it continues.
-    pub fn goes_on(&mut self, now: Timestamp) -> Span {
+    pub(crate) fn goes_on(&mut self, now: Timestamp) -> Span {
         now.since(*self.since.get_or_insert(now))
     }
 

@@ -53,7 +53,7 @@ pub(super) fn watch_secrets(files: &PlaneFiles) -> watch::Receiver<Vec<String>> 
 ///
 /// # Errors
 /// [`StartError`] if a key cannot be read.
-pub async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError> {
+pub(crate) async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError> {
     let mut current = None;
     let mut previous = vec![];
     if let Some(secret) = &files.store.key {
@@ -70,7 +70,7 @@ pub async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError> {
 ///
 /// # Errors
 /// [`StartError`] if the password cannot be read.
-pub async fn etcd_client(files: &PlaneFiles) -> Result<Option<etcd::Client>, StartError> {
+pub(crate) async fn etcd_client(files: &PlaneFiles) -> Result<Option<etcd::Client>, StartError> {
     let Some(config) = files.store.etcd.clone() else { return Ok(None) };
     let password = match &config.login {
         Some((_, secret)) => Some(read("etcd.password", secret).await?),

@@ -136,7 +136,7 @@ fn other(what: &str, error: impl std::fmt::Display) -> StartError {
 ///
 /// # Errors
 /// [`StartError`] if it cannot start, or if the disk of its only cluster fails later.
-pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
+pub(crate) async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let PlaneFiles { listen, http, tls, directory, .. } = files.clone();
     let mut hangup = os::Hangup::listen().map_err(|e| other("signals", e))?;
     let mut end = signal(SignalKind::terminate()).map_err(|e| other("signals", e))?;

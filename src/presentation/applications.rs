@@ -11,7 +11,7 @@ use crate::model::words::joined;
 
 /// One of them on a screen.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Row {
+pub(crate) struct Row {
     /// `rollout`, `route`, `probe` or `backup`.
     pub what: &'static str,
     /// Its name.
@@ -67,7 +67,7 @@ fn probe(probe: &ProbeStatus) -> Row {
 }
 
 /// A rollout's progress.
-pub fn rollout(rollout: &Rollout) -> Row {
+pub(crate) fn rollout(rollout: &Rollout) -> Row {
     let schedule = &rollout.schedule;
     let to = joined(&rollout.schedule.to, ", ");
     let (ink, details) = match rollout.state {
@@ -104,7 +104,7 @@ pub fn rollout(rollout: &Rollout) -> Row {
 }
 
 /// The age of the last backup, and the recoverable range.
-pub fn backup(status: &BackupStatus, now: WallTime) -> Row {
+pub(crate) fn backup(status: &BackupStatus, now: WallTime) -> Row {
     let (state, ink) = match (status.is_current(), &status.repository) {
         _ if !status.failures.is_empty() => ("failed", Ink::Bad),
         (Some(true), _) => ("current", Ink::Good),
@@ -152,7 +152,7 @@ fn copy(node: &crate::model::view::NodeView) -> Option<Row> {
 }
 
 /// The cluster's rollout, routes, probes and backups, with those that need attention first.
-pub fn rows(view: &ClusterView) -> Vec<Row> {
+pub(crate) fn rows(view: &ClusterView) -> Vec<Row> {
     let routes =
         view.routes.chunk_by(|a, b| (&a.name, a.state, &a.why) == (&b.name, b.state, &b.why));
     let mut all: Vec<Row> = view

@@ -11,11 +11,11 @@ use crate::model::text::{counted, visible};
 use crate::model::words::joined;
 
 /// A label and its text.
-pub type Row = (&'static str, Said);
+pub(crate) type Row = (&'static str, Said);
 
 /// The plan as shown to an approver. The digest is computed from `plan`, so it covers what is
 /// shown.
-pub fn card(
+pub(crate) fn card(
     request: &RequestView,
     plan: &Plan,
     simulation: Option<&Rehearsed>,
@@ -107,7 +107,7 @@ pub(crate) fn effects(plan: &Plan) -> Vec<String> {
 }
 
 /// What has changed since the plan was made.
-pub fn changes(request: &RequestView) -> Vec<Said> {
+pub(crate) fn changes(request: &RequestView) -> Vec<Said> {
     let replaced = request.replaces.iter().map(|old| {
         let (plan, by) = (old.plan.short(), old.approved_by.join(" and "));
         let text = format!("Replaces plan {plan} ({}); the approval by {by} is void", old.summary);
@@ -127,7 +127,7 @@ pub fn changes(request: &RequestView) -> Vec<Said> {
 }
 
 /// The approval status, in one sentence.
-pub fn progress(request: &RequestView) -> Said {
+pub(crate) fn progress(request: &RequestView) -> Said {
     let by: Vec<&str> = request.approvals.iter().map(|approval| approval.by.as_str()).collect();
     match request.missing() {
         _ if request.required == 0 => Said::text("no approval required"),
@@ -140,7 +140,7 @@ pub fn progress(request: &RequestView) -> Said {
 }
 
 /// An open break-glass review.
-pub fn review(review: &Review) -> Said {
+pub(crate) fn review(review: &Review) -> Said {
     let Review { plan, summary, executed } = review;
     let (by, at) = (&executed.by, executed.at.seconds());
     Said::new().say(Ink::Bad, format!("{by} executed plan {} without approvers", plan.short())).say(
@@ -150,7 +150,7 @@ pub fn review(review: &Review) -> Said {
 }
 
 /// The warning that some agents' approval workflows differ from the control plane's.
-pub fn mismatch(approvals: &ApprovalsView) -> Option<Said> {
+pub(crate) fn mismatch(approvals: &ApprovalsView) -> Option<Said> {
     let nodes: Vec<&str> = approvals.mismatched.iter().map(|node| node.as_str()).collect();
     (!nodes.is_empty()).then(|| {
         let text =

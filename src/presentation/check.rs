@@ -10,7 +10,7 @@ use crate::model::plan::{Candidate, Check};
 const OLD: Span = Span::secs(1);
 
 /// The check's result, without its name.
-pub fn found(check: &Check) -> Said {
+pub(crate) fn found(check: &Check) -> Said {
     let ink = if check.passed { Ink::Text } else { Ink::Bad };
     let mut sentence = Said::new().say(ink, check.value.as_ref());
     // A passing check shows its requirement only beside a number that it can be compared with.
@@ -34,13 +34,13 @@ pub fn found(check: &Check) -> Said {
 }
 
 /// The check's name and result.
-pub fn named(check: &Check) -> Said {
+pub(crate) fn named(check: &Check) -> Said {
     let ink = if check.passed { Ink::Text } else { Ink::Bad };
     Said::new().say(ink, format!("{}: ", check.name)).and(0, "", found(check))
 }
 
 /// A candidate's rank or its failing checks, without its name.
-pub fn candidate(candidate: &Candidate) -> Said {
+pub(crate) fn candidate(candidate: &Candidate) -> Said {
     let (passed, all) =
         (candidate.checks.iter().filter(|c| c.passed).count(), candidate.checks.len());
     let sentence = if candidate.eligible {

@@ -7,12 +7,12 @@ use crate::model::drill::{DrillReport, LoadResult, ObjectiveResult, ObjectiveSta
 use crate::model::text::{counted, visible};
 
 /// The drill's clock, such as `1:05`.
-pub fn clock(ms: u64) -> String {
+pub(crate) fn clock(ms: u64) -> String {
     format!("{}:{:02}", ms / 60_000, ms / 1_000 % 60)
 }
 
 /// An objective's checkbox, in ASCII.
-pub fn mark(state: ObjectiveState) -> (&'static str, Ink) {
+pub(crate) fn mark(state: ObjectiveState) -> (&'static str, Ink) {
     match state {
         ObjectiveState::Open => ("[ ]", Ink::Muted),
         ObjectiveState::Met => ("[x]", Ink::Good),
@@ -22,7 +22,7 @@ pub fn mark(state: ObjectiveState) -> (&'static str, Ink) {
 }
 
 /// An objective's time limit, the time taken and its points.
-pub fn columns(objective: &ObjectiveResult) -> [String; 3] {
+pub(crate) fn columns(objective: &ObjectiveResult) -> [String; 3] {
     let time = |ms: Option<u64>| ms.map(|ms| number::span(Span::millis(ms))).unwrap_or_default();
     let earned = match objective.state {
         ObjectiveState::Open => "-".to_owned(),
@@ -36,7 +36,7 @@ pub fn columns(objective: &ObjectiveResult) -> [String; 3] {
 }
 
 /// The score, the pass mark and the cost of hints.
-pub fn score(report: &DrillReport) -> String {
+pub(crate) fn score(report: &DrillReport) -> String {
     let mut text = format!("score {} of 100, {} to pass", report.score, report.pass);
     let hints = report.hints.len();
     text.extend((hints > 0).then(|| format!(", {} used", counted(hints, "hint"))));
@@ -44,7 +44,7 @@ pub fn score(report: &DrillReport) -> String {
 }
 
 /// What the write load counted.
-pub fn load(load: &LoadResult) -> String {
+pub(crate) fn load(load: &LoadResult) -> String {
     let lost = load.lost.map_or("an unknown number".into(), number::count);
     format!(
         "{} writes acknowledged, {lost} lost; longest gap {}; {}",
@@ -59,7 +59,7 @@ pub fn load(load: &LoadResult) -> String {
 }
 
 /// A finished drill as lines of text.
-pub fn report(report: &DrillReport) -> Vec<String> {
+pub(crate) fn report(report: &DrillReport) -> Vec<String> {
     let result = if report.passed { "PASSED" } else { "NOT PASSED" };
     let scripted = if report.scripted { " (scripted)" } else { "" };
     let simulated = if report.simulated { ", simulated databases" } else { "" };

@@ -3,15 +3,14 @@
 use super::answers;
 use super::next_step::{self, User};
 pub(crate) use super::role_change::changed_without_plan;
-pub use super::role_change::{cost, lasts, moved, next};
+pub(crate) use super::role_change::{cost, moved};
 use super::text::{Ink, Said};
 use crate::model::Span;
 use crate::model::view::{ClusterState, ClusterView, NodeView};
 
 /// A status symbol. The client maps it to a character, with an ASCII fallback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each is shown next to a label that explains it")]
-pub enum Mark {
+pub(crate) enum Mark {
     None,
     Healthy,
     Degraded,
@@ -25,7 +24,7 @@ pub enum Mark {
 
 /// The label in the first twelve cells of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Label {
+pub(crate) enum Label {
     /// A label on a coloured background. A summary has at most one.
     Badge(Mark, Ink, String),
     /// A plain label, with or without a symbol.
@@ -34,7 +33,7 @@ pub enum Label {
 
 impl Label {
     /// The label's text.
-    pub fn word(&self) -> &str {
+    pub(crate) fn word(&self) -> &str {
         match self {
             Label::Badge(_, _, word) | Label::Word(_, _, word) => word,
         }
@@ -43,7 +42,7 @@ impl Label {
 
 /// One line: label and sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub(crate) struct Line {
     /// The label in the first twelve cells.
     pub label: Label,
     /// The text after the label, as ranked clauses that are dropped to fit the width.
@@ -52,16 +51,16 @@ pub struct Line {
 
 impl Line {
     /// A line with a muted label.
-    pub fn quiet(label: &str, sentence: Said) -> Self {
+    pub(crate) fn quiet(label: &str, sentence: Said) -> Self {
         Self { label: Label::Word(Mark::None, Ink::Muted, label.to_owned()), said: sentence }
     }
     /// A line with a badge.
-    pub fn badge(mark: Mark, ink: Ink, word: &str, sentence: Said) -> Self {
+    pub(crate) fn badge(mark: Mark, ink: Ink, word: &str, sentence: Said) -> Self {
         Self { label: Label::Badge(mark, ink, word.to_owned()), said: sentence }
     }
     /// The line for a read-only user, who cannot be asked to act.
     #[must_use]
-    pub fn for_reader(self) -> Self {
+    pub(crate) fn for_reader(self) -> Self {
         let label = match self.label {
             Label::Badge(Mark::Yours, ink, _) => {
                 Label::Badge(Mark::Degraded, ink, "WAITING".into())
@@ -73,7 +72,7 @@ impl Line {
 }
 
 /// The symbol and the ink for a cluster state.
-pub fn state(state: ClusterState) -> (Mark, Ink) {
+pub(crate) fn state(state: ClusterState) -> (Mark, Ink) {
     match state {
         ClusterState::Healthy => (Mark::Healthy, Ink::Good),
         ClusterState::Degraded => (Mark::Degraded, Ink::Warn),
@@ -83,32 +82,32 @@ pub fn state(state: ClusterState) -> (Mark, Ink) {
 }
 
 /// Whether the cluster accepts writes, and why.
-pub fn verdict(view: &ClusterView) -> Said {
+pub(crate) fn verdict(view: &ClusterView) -> Said {
     let view = &*view.assessed();
     let rank = u8::from(view.problems().next().is_none());
     answers::writes(view, Span::ZERO).and(rank, ". ", answers::cause(view))
 }
 
 /// Whether the node reports but is not a voter: it was removed, or not admitted yet.
-pub fn has_no_vote(node: &NodeView) -> bool {
+pub(crate) fn has_no_vote(node: &NodeView) -> bool {
     let report = node.report.as_ref().filter(|_| !node.non_voting);
     report.is_some_and(|r| !r.vote.votes && r.shares.is_none() && r.vote.voters > 0)
 }
 
 /// Whether the text mentions the node as a whole word: `db` does not match `db2`.
-pub fn names(words: &str, node: &str) -> bool {
+pub(crate) fn names(words: &str, node: &str) -> bool {
     let inside = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
     words.split(|c| !inside(c)).any(|word| word.trim_end_matches('.') == node)
 }
 
 /// WRITES, CAUSE, DATA and NEXT. `since` is the age of the view, so that countdowns keep running.
-pub fn of(view: &ClusterView, since: Span) -> Vec<Line> {
+pub(crate) fn of(view: &ClusterView, since: Span) -> Vec<Line> {
     let mut lines = answers::lines(view, since);
     lines.push(next_step::of_cluster(view, User::ANY, since).line());
     lines
 }
 
 /// The text of NEXT.
-pub fn yours(view: &ClusterView) -> Said {
+pub(crate) fn yours(view: &ClusterView) -> Said {
     next_step::of_cluster(view, User::ANY, Span::ZERO).line().said
 }

@@ -4,7 +4,7 @@ use super::number;
 use crate::model::view::ClusterView;
 
 /// When a failover last succeeded on the cluster.
-pub fn last_failover(view: &ClusterView) -> String {
+pub(crate) fn last_failover(view: &ClusterView) -> String {
     let Some(last) = &view.incidents.last_failover else { return "none on record".into() };
     let drill = if last.drill.is_some() { " in a drill" } else { "" };
     let (age, outage) = (number::lasting(last.at.until(view.made)), number::span(last.outage));

@@ -15,40 +15,41 @@
 
 pub(crate) mod activity;
 pub(crate) mod answers;
-pub mod applications;
-pub mod approval;
+pub(crate) mod applications;
+pub(crate) mod approval;
 pub(crate) mod before;
 pub(crate) mod cards;
-pub mod channels;
-pub mod check;
+pub(crate) mod channels;
+pub(crate) mod check;
 pub(crate) mod costs;
-pub mod drill;
+pub(crate) mod drill;
 pub(crate) mod events;
-pub mod headline;
+pub(crate) mod headline;
 pub mod incident;
 pub(crate) mod jobs;
 pub(crate) mod links;
 pub(crate) mod next_step;
-pub mod nodes;
-pub mod number;
+pub(crate) mod nodes;
+pub(crate) mod number;
 pub mod outlook;
-pub mod phases;
-pub mod recovery_options;
+pub(crate) mod phases;
+pub(crate) mod recovery_options;
 pub mod recovery_reasons;
-pub mod region;
+pub(crate) mod region;
 pub(crate) mod role_change;
 pub mod runbook;
 pub(crate) mod story;
-pub mod summary;
+pub(crate) mod summary;
 mod text;
-pub mod votes;
+pub(crate) mod votes;
 pub(crate) mod write_path;
 
 pub(crate) use text::SPARE;
-pub use text::{Gauge, Ink, Said, line_of, wrap_words};
+pub use text::Said;
+pub(crate) use text::{Gauge, Ink, line_of, wrap_words};
 
 /// The notice shown wherever databases are simulated, with how to get real ones.
-pub const SIMULATED: &str = "simulated databases; for real ones: apt-get install postgresql";
+pub(crate) const SIMULATED: &str = "simulated databases; for real ones: apt-get install postgresql";
 
 #[cfg(test)]
 mod reason_tests;

@@ -7,18 +7,18 @@ use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{DatabaseKind, Lsn, Position, Span};
 
 /// The node's report, unless it is too old to describe the present. `since` is the age of the view.
-pub fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
+pub(crate) fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
     node.report.as_ref().filter(|_| heard(node, since))
 }
 
 /// The node's role: `primary`, `standby`, `witness`, `candidate` or `ex-primary`.
-pub fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
+pub(crate) fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
     crate::health::role(view, node)
 }
 
 /// One word for the node: what its server does if that is the most useful fact, otherwise its
 /// health.
-pub fn state(node: &NodeView, since: Span) -> &str {
+pub(crate) fn state(node: &NodeView, since: Span) -> &str {
     if let Some(server) = served(node, since) {
         return if node.drained.is_some() && node.verdict == Verdict::Healthy {
             "drained"
@@ -55,7 +55,7 @@ pub(crate) fn state_in<'a>(view: &ClusterView, node: &'a NodeView, since: Span) 
 }
 
 /// The end of the node's WAL; `None` if it is unknown or the node has no data.
-pub fn position(node: &NodeView, since: Span) -> Option<Position> {
+pub(crate) fn position(node: &NodeView, since: Span) -> Option<Position> {
     if let Some(server) = served(node, since) {
         return server.position;
     }
@@ -63,7 +63,11 @@ pub fn position(node: &NodeView, since: Span) -> Option<Position> {
 }
 
 /// The node's `sync_state` in the primary's `pg_stat_replication`; `None` if it is not listed.
-pub fn sync_state<'a>(view: &'a ClusterView, node: &NodeView, since: Span) -> Option<&'a str> {
+pub(crate) fn sync_state<'a>(
+    view: &'a ClusterView,
+    node: &NodeView,
+    since: Span,
+) -> Option<&'a str> {
     if view.supervisor.is_some() {
         let own = view.nodes.iter().find(|other| other.node == node.node)?;
         return Some(served(own, since)?.sync.as_str()).filter(|state| !state.is_empty());
@@ -83,7 +87,7 @@ fn is_etcd(view: &ClusterView) -> bool {
 }
 
 /// The headings for the two parts of a position.
-pub fn position_titles(view: &ClusterView) -> (&'static str, &'static str) {
+pub(crate) fn position_titles(view: &ClusterView) -> (&'static str, &'static str) {
     match view.engine {
         _ if is_etcd(view) => ("TERM", "INDEX"),
         DatabaseKind::Service => ("", ""),
@@ -93,7 +97,7 @@ pub fn position_titles(view: &ClusterView) -> (&'static str, &'static str) {
 }
 
 /// The second part of a position, as the database's own tools write it.
-pub fn offset(view: &ClusterView, position: Position) -> String {
+pub(crate) fn offset(view: &ClusterView, position: Position) -> String {
     if view.engine == DatabaseKind::Redis || is_etcd(view) {
         position.lsn.0.to_string()
     } else {
@@ -102,7 +106,7 @@ pub fn offset(view: &ClusterView, position: Position) -> String {
 }
 
 /// The node's lag with its unit; `None` if it is unknown, or the node is the primary.
-pub fn lag(view: &ClusterView, node: &NodeView) -> Option<String> {
+pub(crate) fn lag(view: &ClusterView, node: &NodeView) -> Option<String> {
     match &node.server {
         Some(server) if is_etcd(view) => server.lag.map(|entries| entries.to_string()),
         Some(_) if let Some(time) = node.lag.filter(|time| *time >= Span::secs(5)) => {
@@ -113,7 +117,7 @@ pub fn lag(view: &ClusterView, node: &NodeView) -> Option<String> {
 }
 
 /// The state of the Redis beside the node's PostgreSQL; `None` if unknown or there is none.
-pub fn redis(node: &NodeView, since: Span) -> Option<&'static str> {
+pub(crate) fn redis(node: &NodeView, since: Span) -> Option<&'static str> {
     let redis = current(node, since)?.resource.companion.as_ref()?;
     Some(match &redis.facts.state {
         ResourceState::Standby if redis.facts.receiving_from.is_some() => "replica",

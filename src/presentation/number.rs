@@ -9,7 +9,7 @@ fn with(value: impl std::fmt::Display, unit: &str) -> String {
 }
 
 /// A duration for use in a sentence: `31 ms`, `0.7 s`, `9.8 s`, `6 min 18 s`, `3 h 05 min`, `11 d`.
-pub fn span(span: Span) -> String {
+pub(crate) fn span(span: Span) -> String {
     let ms = span.as_millis();
     let s = ms / 1_000;
     match ms {
@@ -35,19 +35,19 @@ pub fn span(span: Span) -> String {
 }
 
 /// A duration in whole seconds, for running timers.
-pub fn since(length: Span) -> String {
+pub(crate) fn since(length: Span) -> String {
     let s = length.as_millis() / 1_000;
     if s < 60 { with(s, "s") } else { span(Span::secs(s)) }
 }
 
 /// A coarse duration that rarely changes on screen: `21 s`, `6 min`, `3 h 05 min`, `11 d`.
-pub fn lasting(length: Span) -> String {
+pub(crate) fn lasting(length: Span) -> String {
     let s = length.as_millis() / 1_000;
     if s < 60 { with(s, "s") } else { span(Span::secs(s / 60 * 60)) }
 }
 
 /// A countdown of fixed width: ` 9.8 s`, `11.2 s`, `  2:41`.
-pub fn countdown(span: Span) -> String {
+pub(crate) fn countdown(span: Span) -> String {
     let ms = span.as_millis();
     let s = ms / 1_000;
     match ms {
@@ -60,13 +60,13 @@ pub fn countdown(span: Span) -> String {
 }
 
 /// The time left, without a countdown's padding.
-pub fn left(span: Span) -> String {
+pub(crate) fn left(span: Span) -> String {
     countdown(span).trim_start().to_owned()
 }
 
 /// An age for a table, at most five cells wide: `<2 s` (within the idle reporting interval), `9.8
 /// s`, `52 s`, `6:18`, `3:05h`, `11 d`.
-pub fn age(age: Span) -> String {
+pub(crate) fn age(age: Span) -> String {
     let s = age.as_millis() / 1_000;
     match s {
         0..2 => "<2 s".into(),
@@ -79,7 +79,7 @@ pub fn age(age: Span) -> String {
 }
 
 /// Bytes with three figures at most: `0 B`, `96 KiB`, `1.2 MiB`, `41 MiB`.
-pub fn bytes(n: u64) -> String {
+pub(crate) fn bytes(n: u64) -> String {
     let (mut value, mut unit) = (n, 0);
     let mut rest = 0;
     while value >= 1_024 && unit < 5 {
@@ -96,7 +96,7 @@ pub fn bytes(n: u64) -> String {
 }
 
 /// `41 of 16 MiB`: value and limit in the limit's unit where both share it, else both in full.
-pub fn of_limit(n: u64, limit: u64) -> String {
+pub(crate) fn of_limit(n: u64, limit: u64) -> String {
     let (value, limit) = (bytes(n), bytes(limit));
     match (value.split_once(HARD_SPACE), limit.split_once(HARD_SPACE)) {
         (Some((v, a)), Some((_, b))) if a == b => format!("{v}{HARD_SPACE}of{HARD_SPACE}{limit}"),
@@ -105,7 +105,7 @@ pub fn of_limit(n: u64, limit: u64) -> String {
 }
 
 /// A count with thousands separators: `1,204,831`.
-pub fn count(n: u64) -> String {
+pub(crate) fn count(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::new();
     for (i, c) in digits.chars().enumerate() {
@@ -115,14 +115,4 @@ pub fn count(n: u64) -> String {
         out.push(c);
     }
     out
-}
-
-/// The failure detector's φ, given in thousandths. A whole number is enough to compare with the
-/// thresholds, and does not flicker on a healthy node.
-pub fn phi(milli: u64) -> String {
-    match milli {
-        0..1_000 => "<1".into(),
-        1_000..100_000 => format!("{}", milli / 1_000),
-        _ => ">99".into(),
-    }
 }

@@ -12,7 +12,7 @@ use crate::model::share::Pattern;
 use crate::model::{NodeId, Span, WallTime};
 
 /// What happens next automatically, for phases without a countdown.
-pub fn next(next: &Next, answer: &Answer) -> Said {
+pub(crate) fn next(next: &Next, answer: &Answer) -> Said {
     Said::text(match next {
         Next::FirstPrimary => "waiting for the first primary".into(),
         Next::Nothing => "no role change planned".into(),
@@ -95,7 +95,7 @@ pub fn next(next: &Next, answer: &Answer) -> Said {
 }
 
 /// What is happening, or why nothing is.
-pub fn answer(answer: &Answer) -> Said {
+pub(crate) fn answer(answer: &Answer) -> Said {
     Said::text(match answer {
         Answer::NotSaid => return Said::new(),
         Answer::NeverHeld => "this cluster has never had a primary".into(),
@@ -177,7 +177,7 @@ fn pattern_words(pattern: Pattern) -> &'static str {
 }
 
 /// The label of the forecast line, depending on whether the primary has already failed.
-pub fn label(outlook: &Outlook) -> &'static str {
+pub(crate) fn label(outlook: &Outlook) -> &'static str {
     match &outlook.if_primary_died {
         IfDied::Judged(death) if death.failed => "now",
         _ => "if it fails",
@@ -186,7 +186,7 @@ pub fn label(outlook: &Outlook) -> &'static str {
 
 /// The forecast in one line: the outcome, its cost, and any failure that the cluster would not
 /// survive. `limit` is the policy's RTO.
-pub fn in_short(outlook: &Outlook, limit: Span) -> Said {
+pub(crate) fn in_short(outlook: &Outlook, limit: Span) -> Said {
     let death = match &outlook.if_primary_died {
         IfDied::Judged(death) => death,
         IfDied::Words(words) => return Said::from_words(words, Ink::Text),
@@ -223,7 +223,7 @@ pub fn in_short(outlook: &Outlook, limit: Span) -> Said {
 }
 
 /// The full forecast as of `made`, with the simulation details.
-pub fn at_length(outlook: &Outlook, made: WallTime) -> Said {
+pub(crate) fn at_length(outlook: &Outlook, made: WallTime) -> Said {
     let death = match &outlook.if_primary_died {
         IfDied::Judged(death) => death,
         IfDied::Words(words) => return Said::from_words(words, Ink::Text),
@@ -414,7 +414,7 @@ fn estimate(about: Span, limit: Span) -> Said {
 }
 
 /// The simulated downtime of a plan, counted from its confirmation.
-pub fn rehearsed(r: &Rehearsed) -> Said {
+pub(crate) fn rehearsed(r: &Rehearsed) -> Said {
     let mut sentence = Said::new();
     if r.read_only > 0 {
         let words =

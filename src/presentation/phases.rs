@@ -17,7 +17,7 @@ pub enum Stop {
 }
 
 /// The short label of a phase. The fleet filter `phase:` also matches it.
-pub fn word(phase: Phase) -> &'static str {
+pub(crate) fn word(phase: Phase) -> &'static str {
     match phase {
         Phase::Steady => "steady",
         Phase::Suspecting => "suspect",
@@ -37,7 +37,7 @@ pub fn word(phase: Phase) -> &'static str {
 
 /// Every phase with its status. Aborted, rolled back and waiting for an operator are shown at
 /// `decide`.
-pub fn stations(view: &ClusterView) -> Vec<(Phase, Stop)> {
+pub(crate) fn stations(view: &ClusterView) -> Vec<(Phase, Stop)> {
     let here = match view.phase.phase {
         Phase::NeedsPerson | Phase::Aborted | Phase::RolledBack => Phase::Deciding,
         on => on,

@@ -4,7 +4,6 @@ use super::next_step::Target;
 use super::text::{Ink, Said};
 use super::{number, recovery_reasons};
 use crate::model::loss::LossAccount;
-use crate::model::outlook::{IfDied, Then};
 use crate::model::plan::Plan;
 use crate::model::reason::NodeReason;
 use crate::model::recovery::{Act, Ground, Keeps, WayOut};
@@ -14,7 +13,7 @@ use crate::model::{Member, NodeId, Span};
 
 /// A recovery option, ready for display.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Way {
+pub(crate) struct Way {
     /// A key that identifies the option even when the measured numbers in it change.
     pub name: String,
     /// A short label, with the node names.
@@ -32,7 +31,7 @@ pub struct Way {
 }
 
 /// A data-loss assessment in short form, coloured by severity.
-pub fn loss(assessment: &LossAccount) -> Said {
+pub(crate) fn loss(assessment: &LossAccount) -> Said {
     match assessment {
         LossAccount::None { .. } => Said::new().say(Ink::Good, assessment.short()),
         LossAccount::AtMost { bytes, span, .. } => {
@@ -141,7 +140,7 @@ fn short(act: &Act) -> String {
 
 /// All recovery options that the engine found. `plane` is the address at which the client expects
 /// the control plane; empty if unknown.
-pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
+pub(crate) fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
     let outlook = &view.outlook;
     let forecast = outlook.forecast.as_ref().filter(|f| f.read_only == 0).map(|f| f.outage_p50);
     // The simulation applies only to the pending plan.
@@ -229,7 +228,7 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
 }
 
 /// The first recovery option, if it is to wait because the outage will soon end automatically.
-pub fn comes_back(view: &ClusterView) -> Option<&WayOut> {
+pub(crate) fn comes_back(view: &ClusterView) -> Option<&WayOut> {
     view.phase.ways_out.first().filter(|w| w.act == Act::Wait)
 }
 
@@ -243,14 +242,8 @@ pub(super) fn takes_back_in(view: &ClusterView) -> Option<Span> {
     after.0.checked_sub(view.nobody_for?.0).map(Span)
 }
 
-/// Whether the former primary resumes automatically while there is no plane.
-pub fn takes_back(view: &ClusterView) -> bool {
-    let IfDied::Judged(death) = &view.outlook.if_primary_died else { return false };
-    matches!(death.then, Then::NoPlane { takes_back: true })
-}
-
 /// A lossless alternative to a plan that may lose data.
-pub fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
+pub(crate) fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
     if matches!(plan.loss, LossAccount::None { .. }) {
         return None;
     }
@@ -260,11 +253,6 @@ pub fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
     let option = view.phase.ways_out.iter().find(safe)?;
     let loss = option.loss.as_ref().map_or_else(Said::new, loss);
     Some(recovery_reasons::words(option).then(0, " · loss ").and(0, "", loss))
-}
-
-/// Whether there is any recovery option other than waiting.
-pub fn anything(view: &ClusterView) -> bool {
-    view.phase.ways_out.iter().any(|w| w.act != Act::Wait)
 }
 
 /// The writes that a proof leaves out: those particular to it, and in short those that every proof leaves out.

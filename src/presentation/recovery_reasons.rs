@@ -14,12 +14,12 @@ fn any(nodes: &[NodeId], between: &str) -> String {
 }
 
 /// What happens when a phase times out.
-pub fn at_deadline(what: AtDeadline) -> &'static str {
+pub(crate) fn at_deadline(what: AtDeadline) -> &'static str {
     what.words()
 }
 
 /// The action and the reason for it.
-pub fn words(option: &WayOut) -> Said {
+pub(crate) fn words(option: &WayOut) -> Said {
     let because = |what: String, join: &'static str, why: &str| {
         Said::text(what).then(1, join).say(Ink::Text, why)
     };
@@ -278,7 +278,7 @@ fn benefit(what: &Brings) -> String {
 }
 
 /// The preconditions of a plan.
-pub fn needs(needs: &Needs) -> String {
+pub(crate) fn needs(needs: &Needs) -> String {
     let quorum = format!("{} voters ({} reachable)", needs.quorum, needs.reachable);
     match needs.lease {
         Some(most) => {
@@ -290,7 +290,7 @@ pub fn needs(needs: &Needs) -> String {
 }
 
 /// The action, the reason, the data loss and the preconditions.
-pub fn whole(option: &WayOut) -> Said {
+pub(crate) fn whole(option: &WayOut) -> Said {
     let mut sentence = words(option);
     if let Some(loss) = &option.loss {
         sentence = sentence.then(0, "; ").say(Ink::Text, format!("loss {loss}"));

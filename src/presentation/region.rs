@@ -5,7 +5,7 @@ use crate::model::region::{LossRisk, RegionDecision, RegionPlan};
 use crate::model::text::counted;
 
 /// A region's recommendation.
-pub fn advice(plan: &RegionPlan) -> String {
+pub(crate) fn advice(plan: &RegionPlan) -> String {
     let reason = &plan.reason;
     let clusters = counted(plan.clusters.len(), "cluster");
     let risk = match plan.data_loss_risk {
@@ -26,7 +26,7 @@ pub fn advice(plan: &RegionPlan) -> String {
 }
 
 /// What a part is doing, or how it ended.
-pub fn progress(part: &EvacuationPart) -> String {
+pub(crate) fn progress(part: &EvacuationPart) -> String {
     let details = match &part.standing {
         Standing::Waiting => part.blocked.clone().unwrap_or_default(),
         standing => standing.details(),
@@ -35,7 +35,7 @@ pub fn progress(part: &EvacuationPart) -> String {
 }
 
 /// An evacuation in one line; `None` if it has no parts.
-pub fn summary(parts: &[&EvacuationPart]) -> Option<String> {
+pub(crate) fn summary(parts: &[&EvacuationPart]) -> Option<String> {
     let first = parts.first()?;
     let moved = parts.iter().filter(|part| matches!(part.standing, Standing::Moved { .. })).count();
     let state = if crate::engine::evacuation::is_in_progress(parts) {

@@ -59,7 +59,7 @@ fn is_titled(plan: &Plan) -> bool {
 }
 
 /// The last role change, if it was recent.
-pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
+pub(crate) fn moved(view: &ClusterView, since: Span) -> Option<Line> {
     let run = view.run.as_ref().filter(|r| r.rto.is_some())?;
     let ended = run.ended?;
     let age = Span::millis(u64::try_from(view.made.0 - ended.0).unwrap_or(0)) + since;
@@ -121,7 +121,7 @@ fn by_whom(run: &RunView) -> String {
 }
 
 /// What happens next automatically, when, and what follows it.
-pub fn next(view: &ClusterView, since: Span) -> Said {
+pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
     if view.failover_unavailable.is_some() {
         return Said::text(match view.source {
             crate::model::view::Maker::Plane => {
@@ -339,7 +339,7 @@ fn after(kind: StepKind, run: &RunView) -> String {
 }
 
 /// The elapsed time of a running plan, with a phrase for what is being measured.
-pub fn lasts(view: &ClusterView, run: &RunView, since: Span) -> (String, Span) {
+pub(crate) fn lasts(view: &ClusterView, run: &RunView, since: Span) -> (String, Span) {
     let unplanned = run.body.kind.follows_failure();
     match silent(view, run.body.demoted()).filter(|_| unplanned) {
         Some((name, age)) => (format!("{name} unreachable for "), age + since),
@@ -351,7 +351,7 @@ pub fn lasts(view: &ClusterView, run: &RunView, since: Span) -> (String, Span) {
 }
 
 /// The downtime and data loss so far, or the forecast.
-pub fn cost(view: &ClusterView, since: Span) -> Line {
+pub(crate) fn cost(view: &ClusterView, since: Span) -> Line {
     if let Some((run, _)) = running(view) {
         let (words, time) = lasts(view, run, since);
         let clock = Said::text(words).say(Ink::Warn, number::countdown(time));

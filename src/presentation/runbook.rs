@@ -7,7 +7,7 @@ use crate::model::runbook::{Awaits, CheckView, CurrentStep, Progress, RunbookRun
 use crate::model::view::ClusterView;
 
 /// A step's checkbox, in ASCII.
-pub fn mark(state: Progress) -> (&'static str, Ink) {
+pub(crate) fn mark(state: Progress) -> (&'static str, Ink) {
     match state {
         Progress::Pending => ("[ ]", Ink::Muted),
         Progress::Active => ("[>]", Ink::Warn),
@@ -19,7 +19,7 @@ pub fn mark(state: Progress) -> (&'static str, Ink) {
 }
 
 /// How a step ended and who ended it; empty while it is pending or active.
-pub fn outcome(step: &RunbookStep) -> String {
+pub(crate) fn outcome(step: &RunbookStep) -> String {
     let result = step.result.as_ref().filter(|result| result.by != "plane");
     match (step.state, result) {
         (Progress::Pending | Progress::Active, _) => String::new(),
@@ -31,7 +31,7 @@ pub fn outcome(step: &RunbookStep) -> String {
 }
 
 /// What the current step waits for.
-pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
+pub(crate) fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
     // Only a `run` step has both.
     let is_run = current.command.is_some() && !current.stages.is_empty();
     let text = match current.awaits {
@@ -62,7 +62,7 @@ pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
 }
 
 /// Everything about the current step, as paragraphs with optional labels.
-pub fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
+pub(crate) fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
     let check = run.current.iter().flat_map(|current| &current.check);
     instructions(run).into_iter().chain(check.flat_map(|check| condition(check, now))).collect()
 }

@@ -9,7 +9,7 @@ use crate::model::{ClusterId, NodeId, Span};
 
 /// Who has to act, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Attention {
+pub(crate) enum Attention {
     /// An operator must act.
     Yours,
     /// Writes are stopped, and no role change is in progress.
@@ -25,7 +25,7 @@ pub enum Attention {
 }
 
 /// Who has to act on this cluster.
-pub fn attention(view: &ClusterView) -> Attention {
+pub(crate) fn attention(view: &ClusterView) -> Attention {
     // A pending plan needs an operator, whatever else is in progress.
     if view.plan.is_some() {
         return Attention::Yours;
@@ -49,7 +49,7 @@ pub fn attention(view: &ClusterView) -> Attention {
 }
 
 /// Whether to alert an operator, because the cluster will not recover automatically.
-pub fn calls(view: &ClusterView) -> bool {
+pub(crate) fn calls(view: &ClusterView) -> bool {
     match attention(view) {
         Attention::Yours => true,
         Attention::Stopped => recovery_options::comes_back(view).is_none(),
@@ -61,36 +61,36 @@ pub fn calls(view: &ClusterView) -> bool {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
     /// The cluster's id.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The cluster's display name.
-    pub name: String,
+    pub(crate) name: String,
     /// The regions of its nodes, without duplicates.
-    pub regions: Vec<String>,
+    pub(crate) regions: Vec<String>,
     /// The overall state, as in the cluster's full view.
-    pub state: ClusterState,
+    pub(crate) state: ClusterState,
     /// Who has to act.
-    pub attention: Attention,
+    pub(crate) attention: Attention,
     /// The current primary, if any.
-    pub primary: Option<NodeId>,
+    pub(crate) primary: Option<NodeId>,
     /// The target of the running plan, if any.
-    pub candidate: Option<NodeId>,
+    pub(crate) candidate: Option<NodeId>,
     /// Voters counted by `votes`, total voters, and the quorum.
-    pub votes: (usize, usize, usize),
+    pub(crate) votes: (usize, usize, usize),
     /// Whether automatic role changes are on hold.
-    pub held: bool,
+    pub(crate) held: bool,
     /// The largest standby lag, in bytes; `None` if any standby's lag is unknown.
-    pub lag: Option<u64>,
+    pub(crate) lag: Option<u64>,
     /// The largest standby lag as a duration, as reported by the servers.
-    pub lag_time: Option<Span>,
+    pub(crate) lag_time: Option<Span>,
     /// The policy's RPO in bytes, to compare `lag` with.
-    pub lag_limit: u64,
+    pub(crate) lag_limit: u64,
     /// The phase's short label, and the time left in it.
-    pub next: (&'static str, Option<Span>),
+    pub(crate) next: (&'static str, Option<Span>),
 }
 
 impl Summary {
     /// Summarises a cluster view.
-    pub fn of(view: &ClusterView) -> Self {
+    pub(crate) fn of(view: &ClusterView) -> Self {
         let mut regions: Vec<String> = vec![];
         for node in &view.nodes {
             let region = node.place.split('/').next().unwrap_or_default();
@@ -120,19 +120,19 @@ impl Summary {
     }
     /// Marks the state as unknown, for a cluster whose plane has become unreachable.
     #[must_use]
-    pub fn silent(self) -> Self {
+    pub(crate) fn silent(self) -> Self {
         Self { state: ClusterState::Unknown, attention: Attention::Unknown, lag: None, ..self }
     }
     /// Voters that may fail before there is no quorum.
-    pub fn spare(&self) -> usize {
+    pub(crate) fn spare(&self) -> usize {
         self.votes.0.saturating_sub(self.votes.2)
     }
     /// Red if clients are affected, otherwise the warning colour.
-    pub fn urgent(&self) -> Ink {
+    pub(crate) fn urgent(&self) -> Ink {
         if self.state == ClusterState::Critical { Ink::Bad } else { Ink::Warn }
     }
     /// What happens next, in few words.
-    pub fn next_words(&self) -> Said {
+    pub(crate) fn next_words(&self) -> Said {
         let (word, left) = self.next;
         let left = left.map_or(String::new(), |l| format!(" {}", number::countdown(l)));
         match self.attention {
@@ -148,12 +148,12 @@ impl Summary {
     }
     /// Whether the cluster matches a filter: substrings of its name; `state:`, `region:`,
     /// `primary:` and `phase:`, with an optional trailing `*`; `lag>SIZE`; `spare<N`.
-    pub fn passes(&self, filter: &str) -> bool {
+    pub(crate) fn passes(&self, filter: &str) -> bool {
         filter.split_whitespace().all(|word| self.passes_one(&word.to_lowercase()))
     }
 
     /// Whether a filter term is valid. An invalid term matches nothing and is reported to the user.
-    pub fn knows(word: &str) -> bool {
+    pub(crate) fn knows(word: &str) -> bool {
         let word = word.to_lowercase();
         match (word.split_once(':'), word.split_once('>'), word.split_once('<')) {
             (Some((name, _)), ..) => matches!(name, "state" | "region" | "primary" | "phase"),
@@ -220,7 +220,7 @@ fn size(text: &str) -> Option<u64> {
 }
 
 /// The sort key: by attention, then worst state first, then by name.
-pub fn order(summary: &Summary) -> (Attention, u8, &str, &ClusterId) {
+pub(crate) fn order(summary: &Summary) -> (Attention, u8, &str, &ClusterId) {
     let worst_first = match summary.state {
         ClusterState::Critical => 0,
         ClusterState::Unknown => 1,

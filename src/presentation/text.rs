@@ -12,7 +12,7 @@ use crate::model::text::visible;
 
 /// The meaning of a piece of text. The client maps it to a style.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ink {
+pub(crate) enum Ink {
     /// Ordinary text or a value, without emphasis.
     #[default]
     Text,
@@ -36,7 +36,7 @@ pub enum Ink {
 
 /// A bar shown next to a number. It empties for time remaining and fills for usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gauge {
+pub(crate) struct Gauge {
     /// The filled fraction, in thousandths.
     pub milli: u16,
     /// The width, in terminal cells.
@@ -45,12 +45,12 @@ pub struct Gauge {
 
 impl Gauge {
     /// `part` of `whole`, `cells` long.
-    pub fn of(part: u64, whole: u64, cells: u16) -> Self {
+    pub(crate) fn of(part: u64, whole: u64, cells: u16) -> Self {
         let milli = (u128::from(part) * 1_000).checked_div(u128::from(whole)).unwrap_or(1_000);
         Self { milli: u16::try_from(milli.min(1_000)).unwrap_or(1_000), cells }
     }
     /// The number of filled and empty cells. Any value above zero fills at least one.
-    pub fn cells(self) -> (usize, usize) {
+    pub(crate) fn cells(self) -> (usize, usize) {
         let cells = usize::from(self.cells);
         let full = (usize::from(self.milli) * cells).div_ceil(1_000).min(cells);
         (full, cells - full)
@@ -92,19 +92,19 @@ const FULL: char = '━';
 const REST: char = '─';
 
 /// One rendered line: pieces of text, each with its ink.
-pub type Drawn = Vec<(Ink, String)>;
+pub(crate) type Drawn = Vec<(Ink, String)>;
 
 impl Said {
     /// An empty sentence.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
     /// A sentence that starts with plain text.
-    pub fn text(words: impl Into<String>) -> Self {
+    pub(crate) fn text(words: impl Into<String>) -> Self {
         Self::new().say(Ink::Text, words)
     }
     /// Splits a string into clauses at `; ` and ` · `. The first clause is always shown.
-    pub fn from_words(words: &str, ink: Ink) -> Self {
+    pub(crate) fn from_words(words: &str, ink: Ink) -> Self {
         let mut sentence = Self::new();
         for (i, part) in words.split(" · ").enumerate() {
             for (j, clause) in part.split("; ").enumerate() {
@@ -123,7 +123,7 @@ impl Said {
     }
     /// Appends text to the current clause. Control characters are shown as escapes.
     #[must_use]
-    pub fn say(mut self, ink: Ink, words: impl Into<String>) -> Self {
+    pub(crate) fn say(mut self, ink: Ink, words: impl Into<String>) -> Self {
         let mut words = words.into();
         if let Cow::Owned(escaped) = visible(&words) {
             words = escaped;
@@ -140,13 +140,13 @@ impl Said {
     }
     /// Appends a gauge to the current clause.
     #[must_use]
-    pub fn gauge(mut self, ink: Ink, gauge: Gauge) -> Self {
+    pub(crate) fn gauge(mut self, ink: Ink, gauge: Gauge) -> Self {
         self.last().push(Piece::Gauge(ink, gauge));
         self
     }
     /// Starts a clause of the given rank, separated from the previous one by `join`.
     #[must_use]
-    pub fn then(mut self, rank: u8, join: &'static str) -> Self {
+    pub(crate) fn then(mut self, rank: u8, join: &'static str) -> Self {
         let join = if self.clauses.is_empty() { "" } else { join };
         self.clauses.push(Clause { rank, join, pieces: vec![] });
         self
@@ -154,7 +154,7 @@ impl Said {
     /// Appends another sentence, raising its clauses to at least `rank`. If `join` is empty, or the
     /// current clause is still empty, its first clause continues the current one.
     #[must_use]
-    pub fn and(mut self, rank: u8, join: &'static str, other: Said) -> Self {
+    pub(crate) fn and(mut self, rank: u8, join: &'static str, other: Said) -> Self {
         for (i, mut clause) in other.clauses.into_iter().enumerate() {
             clause.rank = clause.rank.max(rank);
             let goes_on =
@@ -171,7 +171,7 @@ impl Said {
         self
     }
     /// Whether the sentence is empty.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.clauses.iter().all(|c| c.pieces.is_empty())
     }
 
@@ -204,13 +204,13 @@ impl Said {
     }
 
     /// The whole sentence, wrapped to `width` cells.
-    pub fn whole(&self, width: usize) -> Vec<Drawn> {
+    pub(crate) fn whole(&self, width: usize) -> Vec<Drawn> {
         wrap(&self.drawn(u8::MAX), width)
     }
 
     /// Wraps to `width` and drops clauses to fit in `rows` lines; `+n more` shows how many were
     /// dropped. Clauses of rank 0 are always kept, even if they need more lines.
-    pub fn fit(&self, width: usize, rows: usize) -> Vec<Drawn> {
+    pub(crate) fn fit(&self, width: usize, rows: usize) -> Vec<Drawn> {
         let mut ranks: Vec<u8> = self.clauses.iter().map(|c| c.rank).collect();
         ranks.sort_unstable();
         ranks.dedup();
@@ -235,7 +235,7 @@ impl Said {
     }
 
     /// How many lines its clauses of rank 0 need.
-    pub fn least(&self, width: usize) -> usize {
+    pub(crate) fn least(&self, width: usize) -> usize {
         let more = self.clauses.iter().any(|c| c.rank > 0 && c.counts_as_omitted());
         let mut line = self.drawn(0);
         if more {
@@ -255,12 +255,12 @@ impl fmt::Display for Said {
 }
 
 /// The plain text of a rendered line.
-pub fn line_of(line: &[(Ink, String)]) -> String {
+pub(crate) fn line_of(line: &[(Ink, String)]) -> String {
     line.iter().map(|(_, words)| words.as_str()).collect()
 }
 
 /// Wraps plain text to `width` cells.
-pub fn wrap_words(words: &str, width: usize) -> Vec<String> {
+pub(crate) fn wrap_words(words: &str, width: usize) -> Vec<String> {
     wrap(&[(Ink::Text, words.to_owned())], width).iter().map(|l| line_of(l)).collect()
 }
 

@@ -5,15 +5,15 @@ use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{Epoch, Span};
 
 /// A report older than this no longer counts as current.
-pub const HEARD: Span = crate::model::freshness::DECISION;
+pub(crate) const HEARD: Span = crate::model::freshness::DECISION;
 
 /// Whether the node has reported recently. `since` is the age of the view.
-pub fn heard(node: &NodeView, since: Span) -> bool {
+pub(crate) fn heard(node: &NodeView, since: Span) -> bool {
     node.heartbeat_age.is_some_and(|a| a + since < HEARD)
 }
 
 /// The number of voters to display, and a word for what was counted.
-pub fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
+pub(crate) fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
     if let Some(by) = &view.supervisor {
         return (view.votes, by.tool.voters());
     }

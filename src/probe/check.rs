@@ -18,14 +18,14 @@ const MESSAGE_CHARS_MAX: usize = 200;
 /// Checks one probe repeatedly. Its secret and certificates are read again after every result that is not
 /// healthy.
 #[derive(Debug, Default)]
-pub struct Checker {
+pub(crate) struct Checker {
     http: Option<(reqwest::Client, Option<HeaderValue>)>,
     password: Option<SecretString>,
 }
 
 impl Checker {
     /// Asks the service, within the probe's time limit.
-    pub async fn check(&mut self, probe: &Probe) -> Reading {
+    pub(crate) async fn check(&mut self, probe: &Probe) -> Reading {
         let answer = tokio::time::timeout(probe.timeout.std(), self.ask(probe)).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {}", probe.timeout)));
         let reading = answer.unwrap_or_else(|why| Reading::of(ProbeState::Unknown, why));

@@ -16,13 +16,13 @@ use crate::model::latency::LatencyWindow;
 use crate::model::probe::{ProbeStatus, Tracker};
 use crate::os;
 
-pub use check::Checker;
+pub(crate) use check::Checker;
 
 type Shared = Arc<Mutex<Vec<Tracker>>>;
 
 /// The running probes of one cluster. Dropping it stops them. The default has none.
 #[derive(Debug, Default)]
-pub struct Prober {
+pub(crate) struct Prober {
     probes: Vec<Probe>,
     trackers: Shared,
     _stop: Option<oneshot::Sender<()>>,
@@ -49,7 +49,7 @@ impl Prober {
     ///
     /// # Errors
     /// If the thread cannot be started. The previous probes keep running then.
-    pub fn configure(&mut self, probes: &[Probe]) -> std::io::Result<()> {
+    pub(crate) fn configure(&mut self, probes: &[Probe]) -> std::io::Result<()> {
         if probes == self.probes {
             return Ok(());
         }
@@ -87,7 +87,7 @@ impl Prober {
     }
 
     /// Each probe's state, in the order of the file. A result that is overdue counts as no answer.
-    pub fn trackers(&self) -> Vec<Tracker> {
+    pub(crate) fn trackers(&self) -> Vec<Tracker> {
         use crate::model::probe::{ProbeState, Reading};
         let mut all = self.trackers.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for (tracker, probe) in all.iter_mut().zip(&self.probes) {

@@ -13,34 +13,34 @@ use crate::model::{DatabaseKind, Span};
 #[derive(Clone, Debug)]
 pub struct Runbook {
     /// Its id, unique among the runbooks.
-    pub id: String,
+    pub(crate) id: String,
     /// The heading shown to operators.
-    pub title: String,
+    pub(crate) title: String,
     /// When to use it.
-    pub description: String,
+    pub(crate) description: String,
     /// While this holds, the console suggests the runbook. It never starts a run.
-    pub when: Option<Expression>,
+    pub(crate) when: Option<Expression>,
     /// The engines for which it is listed and suggested; empty for all.
-    pub engines: Vec<DatabaseKind>,
+    pub(crate) engines: Vec<DatabaseKind>,
     /// Whom to call.
-    pub contacts: Vec<String>,
+    pub(crate) contacts: Vec<String>,
     /// When and how to escalate.
-    pub escalation: String,
+    pub(crate) escalation: String,
     /// Its parameters, which are fixed when a run starts.
-    pub params: Vec<Param>,
+    pub(crate) params: Vec<Param>,
     /// Where a run jumps once the problem is gone.
-    pub resolved: Option<Resolved>,
+    pub(crate) resolved: Option<Resolved>,
     /// Its steps; at least one.
-    pub steps: Vec<Step>,
+    pub(crate) steps: Vec<Step>,
     /// The file's text.
-    pub source: String,
+    pub(crate) source: String,
     /// SHA-256 of that text.
-    pub sha256: String,
+    pub(crate) sha256: String,
 }
 
 /// A named value that the operator can supply when starting a run.
 #[derive(Clone, Debug)]
-pub struct Param {
+pub(crate) struct Param {
     /// The name by which operators set it and templates refer to it.
     pub name: String,
     /// Whether its value has to be a node of the cluster.
@@ -51,7 +51,7 @@ pub struct Param {
 
 /// A shortcut past the steps that are unnecessary once `when` holds.
 #[derive(Clone, Debug)]
-pub struct Resolved {
+pub(crate) struct Resolved {
     /// True once the problem is resolved.
     pub when: Expression,
     /// The step to jump to.
@@ -60,7 +60,7 @@ pub struct Resolved {
 
 /// One step as defined in the runbook file, without the state of any run.
 #[derive(Clone, Debug)]
-pub struct Step {
+pub(crate) struct Step {
     /// Its id, unique in the runbook.
     pub id: String,
     /// Its line in the list of steps.
@@ -81,7 +81,7 @@ pub struct Step {
 
 /// What a step does.
 #[derive(Clone, Debug)]
-pub enum StepBody {
+pub(crate) enum StepBody {
     /// An instruction, done when an operator says so.
     Task(Template),
     /// A question without a default answer.
@@ -119,7 +119,7 @@ pub struct Call {
 
 /// An option of a question.
 #[derive(Clone, Debug)]
-pub struct Choice {
+pub(crate) struct Choice {
     /// What scripts answer with; unlike its number, it survives a change of the order.
     pub id: Option<String>,
     /// The answer as shown to the operator.
@@ -130,7 +130,7 @@ pub struct Choice {
 
 /// The command of an `action` step.
 #[derive(Clone, Debug)]
-pub enum Action {
+pub(crate) enum Action {
     /// Commit a test write and check the cluster.
     Verify,
     /// Pause automatic failover for this long.
@@ -149,7 +149,7 @@ pub enum Action {
 
 /// The role change of a `move` step.
 #[derive(Clone, Debug)]
-pub struct Move {
+pub(crate) struct Move {
     /// `Failover` (which includes a resume), `Switchover`, `Failback` or `Restore`.
     pub kind: PlanKind,
     /// The target; `None` or empty text stands for the best candidate.
@@ -162,14 +162,14 @@ pub struct Move {
 
 impl Move {
     /// Whether a plan of this kind is the role change that the step means.
-    pub fn accepts(&self, kind: PlanKind) -> bool {
+    pub(crate) fn accepts(&self, kind: PlanKind) -> bool {
         kind == self.kind || (self.kind, kind) == (PlanKind::Failover, PlanKind::Resume)
     }
 }
 
 impl Step {
     /// The variant of `body`, without its data.
-    pub fn kind(&self) -> StepType {
+    pub(crate) fn kind(&self) -> StepType {
         match self.body {
             StepBody::Task(_) => StepType::Task,
             StepBody::Ask { .. } => StepType::Ask,
@@ -192,7 +192,7 @@ impl Step {
 
 impl Runbook {
     /// The id of the step at a target, or `end`.
-    pub fn target_name(&self, target: usize) -> &str {
+    pub(crate) fn target_name(&self, target: usize) -> &str {
         self.steps.get(target).map_or("end", |step| &step.id)
     }
 }

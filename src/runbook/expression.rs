@@ -9,23 +9,23 @@ use super::lint::{self, Fault, Scope};
 use super::variables::{Variables, is_list};
 
 /// The longest expression, in characters.
-pub const LENGTH_MAX: usize = 1_000;
+pub(crate) const LENGTH_MAX: usize = 1_000;
 /// The deepest nesting of operators, calls and parentheses.
-pub const DEPTH_MAX: u16 = 32;
+pub(crate) const DEPTH_MAX: u16 = 32;
 /// Without optimisation, the parser needs more than a thread's usual 2 MiB for that depth.
 const PARSER_STACK_BYTES: usize = 32 << 20;
 
 static ENVIRONMENT: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
 
 /// The variables of one moment, ready for any number of evaluations.
-pub struct Evaluator {
+pub(crate) struct Evaluator {
     variables: Variables,
     context: Context<'static, 'static>,
 }
 
 impl Evaluator {
     /// Prepares the variables for CEL.
-    pub fn new(variables: Variables) -> Self {
+    pub(crate) fn new(variables: Variables) -> Self {
         let mut context = Context::with_env(Arc::clone(&ENVIRONMENT));
         for (name, value) in variables.0.as_object().into_iter().flatten() {
             context.add_variable_from_value(name.clone(), to_cel(value));
@@ -56,7 +56,7 @@ fn to_cel(value: &serde_json::Value) -> Value {
 
 /// A checked CEL expression.
 #[derive(Clone, Debug)]
-pub struct Expression {
+pub(crate) struct Expression {
     source: String,
     tree: IdedExpr,
     /// The (variable, field) pairs that it reads.
@@ -103,12 +103,12 @@ impl Expression {
     }
 
     /// The expression on one line.
-    pub fn source(&self) -> &str {
+    pub(crate) fn source(&self) -> &str {
         &self.source
     }
 
     /// Its value as a condition. `None` is unknown: it read an absent value, or failed.
-    pub fn holds(&self, with: &Evaluator) -> Option<bool> {
+    pub(crate) fn holds(&self, with: &Evaluator) -> Option<bool> {
         match with.context.resolve(&self.tree) {
             Ok(Value::Bool(holds)) => Some(holds),
             _ => None,
@@ -116,7 +116,7 @@ impl Expression {
     }
 
     /// The variables that it reads, with their values.
-    pub fn values(&self, with: &Evaluator) -> BTreeMap<String, String> {
+    pub(crate) fn values(&self, with: &Evaluator) -> BTreeMap<String, String> {
         let shown = self.reads.iter().filter(|(variable, field)| {
             !is_list(variable) || !["id", "name"].contains(&field.as_str())
         });
@@ -147,7 +147,7 @@ fn to_text(value: &Value) -> Option<String> {
 
 /// Text in which `${…}` inserts a value. `$${` stands for a literal `${`.
 #[derive(Clone, Debug, Default)]
-pub struct Template(Vec<Piece>);
+pub(crate) struct Template(Vec<Piece>);
 
 #[derive(Clone, Debug)]
 enum Piece {
@@ -191,7 +191,7 @@ impl Template {
 
     /// The text for a reader, with `unknown` in place of each unknown value. An inserted value
     /// never starts a new line.
-    pub fn render(&self, with: &Evaluator) -> String {
+    pub(crate) fn render(&self, with: &Evaluator) -> String {
         let value = |expression: &Expression| {
             let text = expression.text(with).unwrap_or_else(|| "unknown".into());
             Some(crate::model::text::visible(&text).into_owned())
@@ -200,12 +200,12 @@ impl Template {
     }
 
     /// The text for a command; `None` if any value is unknown.
-    pub fn resolve(&self, with: &Evaluator) -> Option<String> {
+    pub(crate) fn resolve(&self, with: &Evaluator) -> Option<String> {
         self.join(|expression| expression.text(with))
     }
 
     /// The text as it was written.
-    pub fn source(&self) -> String {
+    pub(crate) fn source(&self) -> String {
         self.join(|expression| Some(format!("${{{}}}", expression.source))).unwrap_or_default()
     }
 }

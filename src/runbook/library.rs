@@ -53,7 +53,7 @@ struct Entry {
 
 /// A set of runbooks with distinct ids. The default is empty.
 #[derive(Clone, Debug, Default)]
-pub struct Library(Vec<Entry>);
+pub(crate) struct Library(Vec<Entry>);
 
 impl Library {
     /// The `.yaml` and `.yml` files of `directory`, then the built-in runbooks whose ids they do
@@ -61,7 +61,7 @@ impl Library {
     ///
     /// # Errors
     /// The first [`Problem`] in any file.
-    pub fn load(directory: Option<&Path>) -> Result<Self, Problem> {
+    pub(crate) fn load(directory: Option<&Path>) -> Result<Self, Problem> {
         let mut library = Self::default();
         for file in directory.map(Self::files).transpose()?.unwrap_or_default() {
             let runbook = Arc::new(Runbook::read(&file)?);
@@ -95,7 +95,7 @@ impl Library {
     ///
     /// # Errors
     /// If the directory cannot be read or has too many runbooks.
-    pub fn files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
+    pub(crate) fn files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
         let unreadable = |e| Problem::file(directory, format!("cannot be read: {e}"));
         let mut files = vec![];
         for entry in std::fs::read_dir(directory).map_err(unreadable)? {
@@ -114,12 +114,12 @@ impl Library {
     }
 
     /// The runbooks that were read from files.
-    pub fn own(&self) -> impl Iterator<Item = &Runbook> {
+    pub(crate) fn own(&self) -> impl Iterator<Item = &Runbook> {
         self.0.iter().filter(|entry| entry.file.is_some()).map(|entry| &*entry.runbook)
     }
 
     /// A library of just these runbooks.
-    pub fn of(runbooks: impl IntoIterator<Item = Runbook>) -> Self {
+    pub(crate) fn of(runbooks: impl IntoIterator<Item = Runbook>) -> Self {
         let entry = |runbook: Runbook| Entry {
             file: Some(PathBuf::from(&runbook.id)),
             runbook: Arc::new(runbook),
@@ -135,7 +135,7 @@ impl Library {
     ///
     /// # Errors
     /// If there is none, with the nearest id.
-    pub fn get(&self, id: &str) -> Result<&Arc<Runbook>, NotDone> {
+    pub(crate) fn get(&self, id: &str) -> Result<&Arc<Runbook>, NotDone> {
         self.entry(id).map(|entry| &entry.runbook).ok_or_else(|| {
             let id = format!("{id:.64}");
             let hint = match nearest(&id, self.0.iter().map(|entry| entry.runbook.id.as_str())) {
@@ -148,7 +148,7 @@ impl Library {
 
     /// Every runbook. With a view, only those for its engine, and those whose `when` holds are marked as
     /// suggested.
-    pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
+    pub(crate) fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
         let view = view.filter(|_| !self.0.is_empty());
         let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
         // The built-in runbooks are about databases, which a restore or an upgrade stops on purpose.

@@ -11,7 +11,7 @@ use super::variables::{FIELDS, LISTS, LOAD, enumeration, is_list};
 use crate::config::problem::nearest;
 
 /// How deeply `exists`, `all`, `filter` and `map` may be nested.
-pub const LOOPS_MAX: usize = 2;
+const LOOPS_MAX: usize = 2;
 
 const FUNCTIONS: [&str; 13] = [
     "size",

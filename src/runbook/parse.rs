@@ -16,9 +16,9 @@ use crate::model::plan::PlanKind;
 use crate::model::{DatabaseKind, Span};
 
 /// The largest runbook file, in bytes.
-pub const FILE_MAX: u64 = 64 * 1024;
+pub(crate) const FILE_MAX: u64 = 64 * 1024;
 /// The most steps in a runbook.
-pub const STEPS_MAX: usize = 100;
+pub(crate) const STEPS_MAX: usize = 100;
 /// The longest timeout, `for` period or reminder interval.
 const DURATION_MAX: Span = Span::secs(31 * 86_400);
 /// More frequent reminders would flood the audit log.
@@ -167,7 +167,7 @@ impl Runbook {
     ///
     /// # Errors
     /// A [`Problem`] with file, line, column and the nearest valid word.
-    pub fn read(path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
         Self::parse(path, &config::read_limited(path, FILE_MAX)?)
     }
 
@@ -175,7 +175,7 @@ impl Runbook {
     ///
     /// # Errors
     /// As [`Runbook::read`].
-    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
         let file: File = config::parse(path, text)?;
         let params: Vec<&str> = file.params.keys().map(String::as_str).collect();
         let ids = file.steps.iter().map(|step| step.id.value.as_str()).collect();

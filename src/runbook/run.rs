@@ -25,7 +25,7 @@ pub(super) const PLANE: &str = "plane";
 
 /// What runs know about the cluster at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub(crate) struct Facts<'a> {
     /// The engine's view.
     pub view: &'a ClusterView,
     /// The pending plan's request, and how earlier requests ended.
@@ -53,7 +53,7 @@ impl Facts<'_> {
 
 /// A transition, for the audit log.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Event {
+pub(crate) struct Event {
     /// The rule that the audit record cites.
     pub rule: RuleId,
     /// The operator, or `plane`.
@@ -66,7 +66,7 @@ pub struct Event {
 
 /// What an operator's `request` on a step asks the control plane to do in their name.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Submission {
+pub(crate) enum Submission {
     /// Send this command.
     Order(PersonOrder),
     /// Make a plan from the first of these proposals that yields a kind the step accepts.

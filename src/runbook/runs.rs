@@ -30,7 +30,7 @@ const RESTART_GRACE: Span = Span::secs(10);
 
 /// What became of a [`Submission`].
 #[derive(Clone, Debug, PartialEq)]
-pub enum Submitted {
+pub(crate) enum Submitted {
     /// The command was accepted.
     Accepted,
     /// This plan is pending, with the operator as its requester.
@@ -67,7 +67,7 @@ pub(super) fn refused<T>(why: impl Into<String>) -> Result<T, NotDone> {
 
 impl Runs {
     /// Prepares stored runs to continue after a restart of the control plane.
-    pub fn resume(&mut self, wall: WallTime) {
+    pub(crate) fn resume(&mut self, wall: WallTime) {
         self.grace_until = wall + RESTART_GRACE;
         for run in &mut self.open {
             run.attempt.true_since = None;
@@ -83,12 +83,12 @@ impl Runs {
     }
 
     /// Whether any run is open.
-    pub fn any_open(&self) -> bool {
+    pub(crate) fn any_open(&self) -> bool {
         !self.open.is_empty()
     }
 
     /// The transitions since the last call, for the audit log.
-    pub fn take_events(&mut self) -> Vec<Event> {
+    pub(crate) fn take_events(&mut self) -> Vec<Event> {
         for run in &mut self.open {
             self.events.append(&mut run.events);
         }
@@ -96,7 +96,7 @@ impl Runs {
     }
 
     /// The finished runs that are kept, and the open ones, oldest first.
-    pub fn view(&self, facts: Facts<'_>) -> Vec<RunbookRun> {
+    pub(crate) fn view(&self, facts: Facts<'_>) -> Vec<RunbookRun> {
         let mut runs = self.finished.clone();
         runs.extend(self.open.iter().map(|run| run.view(facts)));
         runs.sort_by_key(|run| run.run);
@@ -108,7 +108,7 @@ impl Runs {
     }
 
     /// Takes every transition that is due, and closes the runs that have reached their end.
-    pub fn advance(&mut self, facts: Facts<'_>) {
+    pub(crate) fn advance(&mut self, facts: Facts<'_>) {
         if !self.lacks_data(facts) {
             self.open.iter_mut().for_each(|run| run.advance(facts));
         }
@@ -143,7 +143,7 @@ impl Runs {
     ///
     /// # Errors
     /// If a parameter is unknown, missing or invalid, or differs from that of the open run.
-    pub fn start(
+    pub(crate) fn start(
         &mut self,
         who: &str,
         runbook: &Arc<Runbook>,
@@ -217,7 +217,7 @@ impl Runs {
     ///
     /// # Errors
     /// If the attempt is over or the input does not fit the step.
-    pub fn input(
+    pub(crate) fn input(
         &mut self,
         who: &str,
         at: &StepRef,
@@ -325,13 +325,19 @@ impl Runs {
     }
 
     /// Whether a plan of this kind is what the current step of that run asks for.
-    pub fn accepts(&self, run: u64, kind: PlanKind) -> bool {
+    pub(crate) fn accepts(&self, run: u64, kind: PlanKind) -> bool {
         let run = self.open.iter().find(|open| open.number == run);
         run.and_then(Run::role_change).is_some_and(|change| change.accepts(kind))
     }
 
     /// Takes the result of what [`Runs::input`] asked to submit.
-    pub fn submitted(&mut self, who: &str, at: &StepRef, result: Submitted, facts: Facts<'_>) {
+    pub(crate) fn submitted(
+        &mut self,
+        who: &str,
+        at: &StepRef,
+        result: Submitted,
+        facts: Facts<'_>,
+    ) {
         let Ok(run) = self.current(at) else { return };
         run.join(who);
         let verifies =
@@ -358,7 +364,13 @@ impl Runs {
     ///
     /// # Errors
     /// If the run is not open.
-    pub fn note(&mut self, who: &str, run: u64, text: &str, wall: WallTime) -> Result<(), NotDone> {
+    pub(crate) fn note(
+        &mut self,
+        who: &str,
+        run: u64,
+        text: &str,
+        wall: WallTime,
+    ) -> Result<(), NotDone> {
         let at = self.position(run)?;
         let run = &mut self.open[at];
         run.join(who);
@@ -377,7 +389,7 @@ impl Runs {
     ///
     /// # Errors
     /// If the run is not open.
-    pub fn abort(
+    pub(crate) fn abort(
         &mut self,
         who: &str,
         run: u64,
@@ -422,7 +434,7 @@ impl Runs {
     }
 
     /// The plan that an operator requested from the current step of this run.
-    pub fn requested_plan(&self, run: u64) -> Option<&Digest> {
+    pub(crate) fn requested_plan(&self, run: u64) -> Option<&Digest> {
         self.open.iter().find(|open| open.number == run)?.requested_plan()
     }
 
@@ -430,7 +442,7 @@ impl Runs {
     ///
     /// # Errors
     /// With the command that waives it.
-    pub fn check_simulation(&self, plan: &Digest) -> Result<(), NotDone> {
+    pub(crate) fn check_simulation(&self, plan: &Digest) -> Result<(), NotDone> {
         let waits = |run: &&Run| {
             run.requested_plan() == Some(plan)
                 && run.awaits_simulation()

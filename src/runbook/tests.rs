@@ -4,6 +4,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 
+use super::definition::Choice;
 use super::*;
 
 fn refusal(steps: &str) -> String {

@@ -21,7 +21,7 @@ use crate::model::words::CheckName;
 use crate::model::{Digest, Span};
 
 /// Each variable with its fields. `nodes` is a list of objects with these fields.
-pub const FIELDS: [(&str, &[&str]); 6] = [
+pub(crate) const FIELDS: [(&str, &[&str]); 6] = [
     (
         "cluster",
         &[
@@ -183,11 +183,11 @@ pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str
 
 /// The variables' values at one moment.
 #[derive(Clone, Debug)]
-pub struct Variables(pub(super) Value);
+pub(crate) struct Variables(pub(super) Value);
 
 impl Variables {
     /// Projects a view. `plan` is the plan whose simulation is of interest, if any.
-    pub fn of(
+    pub(crate) fn of(
         view: &ClusterView,
         params: &BTreeMap<String, String>,
         plan: Option<&Digest>,
@@ -287,7 +287,7 @@ impl Variables {
 
     /// Adds the counts of a drill's write load.
     #[must_use]
-    pub fn with_load(mut self, load: Option<crate::model::drill::LoadResult>) -> Self {
+    pub(crate) fn with_load(mut self, load: Option<crate::model::drill::LoadResult>) -> Self {
         self.0[LOAD.0] = json!(load);
         remove_nulls(&mut self.0);
         self

@@ -219,7 +219,7 @@ pub(super) fn left_behind(facts: Facts<'_>) -> Vec<String> {
 
 impl Action {
     /// The equivalent command line; `node` renders the node's name.
-    pub fn command(&self, node: impl Fn(&super::Template) -> String) -> String {
+    pub(crate) fn command(&self, node: impl Fn(&super::Template) -> String) -> String {
         match self {
             Action::Verify => "quorate verify".to_owned(),
             Action::Acknowledge => "quorate reset-limits".to_owned(),
@@ -236,7 +236,7 @@ impl Action {
 
 impl Move {
     /// The role change in a few words; `node` renders the target's name.
-    pub fn describe(&self, node: impl Fn(&super::Template) -> String) -> String {
+    pub(crate) fn describe(&self, node: impl Fn(&super::Template) -> String) -> String {
         let to = self.to.as_ref().map(node).filter(|to| !to.is_empty());
         let to = to.map(|to| format!(" to {to}")).unwrap_or_default();
         let loss = if self.accept_unknown_loss { ", accepting unknown data loss" } else { "" };

@@ -26,7 +26,7 @@ pub enum Usage {
 /// A new certificate and its private key.
 pub struct Issued {
     /// The serial number in hex.
-    pub serial: String,
+    pub(crate) serial: String,
     /// The certificate as PEM.
     pub certificate: String,
     /// The private key as PEM.

@@ -39,7 +39,7 @@ const DEPTH_MAX: usize = 2;
 
 /// The files to check for a path: the file itself, or those with standard names in a directory.
 /// Files that an `agent.yaml` or `plane.yaml` beside them refers to are checked with it.
-pub fn files(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
     if !path.is_dir() {
         return vec![path.to_owned()];
     }
@@ -83,7 +83,7 @@ fn kind_of(path: &Path) -> Result<&'static str, Problem> {
 ///
 /// # Errors
 /// The first problem found.
-pub fn check(path: &Path) -> Result<&'static str, Problem> {
+pub(crate) fn check(path: &Path) -> Result<&'static str, Problem> {
     let kind = kind_of(path)?;
     match kind {
         "agent" => {

@@ -19,7 +19,7 @@ use crate::model::supervised::Tool;
 
 /// A host with an optional port: `db1`, `10.0.0.1:5433`, `fd00::1` or `[fd00::1]:5433`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
+pub(crate) struct Address {
     /// A host name or an IP address, without brackets.
     pub host: String,
     /// `None` for the default port.
@@ -45,7 +45,7 @@ impl FromStr for Address {
 
 impl Address {
     /// Whether this is the local machine's loopback interface.
-    pub fn is_loopback(&self) -> bool {
+    pub(crate) fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 
@@ -68,7 +68,7 @@ impl Address {
 
 /// One node of a new cluster.
 #[derive(Clone, Debug)]
-pub struct Member {
+pub(crate) struct Member {
     /// Its `node_id`.
     pub name: String,
     /// Its host, and the port of its PostgreSQL server.
@@ -79,7 +79,7 @@ pub struct Member {
 
 /// Everything that `quorate init` needs to know.
 #[derive(Clone, Debug)]
-pub struct Deployment {
+pub(crate) struct Deployment {
     /// The `cluster_id`.
     pub cluster: String,
     /// The nodes, with the primary first.
@@ -101,7 +101,7 @@ pub struct Deployment {
 }
 
 /// The default port of PostgreSQL.
-pub const POSTGRES_PORT: u16 = 5432;
+pub(crate) const POSTGRES_PORT: u16 = 5432;
 const PLANE_PORT: u16 = 7430;
 const SHARED: &str = "cluster: cluster.yaml\npolicy: policy.yaml\nallowlist: allowlist.yaml\n\
     # After the first `quorate config apply`, its files take the place of those.\naccept_revisions: true\n";
@@ -135,7 +135,7 @@ pub(super) fn plane_yaml(
 
 impl Deployment {
     /// Whether the whole cluster runs on this machine, from the directory that `init` writes.
-    pub fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         self.plane.is_loopback()
     }
 
@@ -425,7 +425,7 @@ impl Deployment {
     ///
     /// # Errors
     /// If the description is not of a valid cluster.
-    pub fn files(&self) -> Result<FileSet, SetupError> {
+    pub(crate) fn files(&self) -> Result<FileSet, SetupError> {
         if self.layout.etcd.is_empty()
             && !self.layout.more_planes.is_empty()
             && !self.has_own_etcd()

@@ -25,7 +25,7 @@ impl FileSet {
     }
 
     /// Adds a file that only its owner may read.
-    pub fn add_secret(&mut self, path: PathBuf, contents: impl Into<String>) {
+    pub(crate) fn add_secret(&mut self, path: PathBuf, contents: impl Into<String>) {
         self.0.push((path, contents.into(), SECRET));
     }
 
@@ -41,7 +41,7 @@ impl FileSet {
     }
 
     /// Removes the files below `root` that are in the way of this set.
-    pub fn remove_existing(&self, root: &Path) {
+    pub(crate) fn remove_existing(&self, root: &Path) {
         for (path, ..) in &self.0 {
             // A file that remains is reported by `write`.
             let _ = std::fs::remove_file(root.join(path));
@@ -157,7 +157,7 @@ pub(crate) fn aside(path: &Path) -> PathBuf {
 ///
 /// # Errors
 /// If the caller may not change owners.
-pub fn give(path: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
+pub(crate) fn give(path: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     if path.symlink_metadata()?.is_dir() {
         for entry in std::fs::read_dir(path)? {
             give(&entry?.path(), (uid, gid))?;

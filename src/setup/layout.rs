@@ -12,7 +12,7 @@ use crate::model::supervised::Tool;
 
 /// The default is a PostgreSQL cluster with one plane.
 #[derive(Clone, Debug, Default)]
-pub struct Layout {
+pub(crate) struct Layout {
     pub(crate) engine: DatabaseKind,
     pub(crate) nodes: BTreeMap<String, NodeLayout>,
     /// `None` for one, if there is a standby.

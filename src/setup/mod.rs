@@ -9,15 +9,15 @@
 
 pub mod authority;
 pub(crate) mod bundle;
-pub mod check;
-pub mod deployment;
+pub(crate) mod check;
+pub(crate) mod deployment;
 pub(crate) mod edit;
-pub mod files;
+pub(crate) mod files;
 pub(crate) mod installation;
 pub(crate) mod layout;
 pub(crate) mod needs;
 pub(crate) mod newcomer;
-pub mod pki;
+pub(crate) mod pki;
 pub(crate) mod planes;
 pub(crate) mod production;
 mod renewal;
@@ -25,9 +25,8 @@ pub(crate) mod retirement;
 pub mod server;
 
 pub use authority::Authority;
-pub use deployment::Deployment;
+pub(crate) use deployment::Deployment;
 pub use files::FileSet;
-pub use layout::Layout;
 
 use std::path::Path;
 

@@ -28,9 +28,9 @@ use crate::config::read_text;
 use crate::model::WallTime;
 
 /// The validity of a new authority.
-pub const AUTHORITY_DAYS: u32 = 3_650;
+pub(crate) const AUTHORITY_DAYS: u32 = 3_650;
 /// The default validity of a certificate.
-pub const CERTIFICATE_DAYS: u32 = 365;
+pub(crate) const CERTIFICATE_DAYS: u32 = 365;
 
 /// A revocation list is matched to its authority by name, so an authority that replaces another needs a new one.
 pub(super) fn new_authority(owner: &str) -> Result<Authority, SetupError> {
@@ -40,7 +40,7 @@ pub(super) fn new_authority(owner: &str) -> Result<Authority, SetupError> {
 
 /// The kind of an identity, which decides its files and its roles in the allowlist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A user who operates the cluster and approves plans.
     Operator,
     /// A user with read-only access.
@@ -126,7 +126,7 @@ pub(super) fn record_of(issued: &Issued) -> PathBuf {
 
 /// A certificate that the authority has issued.
 #[derive(Clone, Debug, Serialize)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// The common name.
     pub name: String,
     /// The serial number in hex.
@@ -150,7 +150,7 @@ pub struct Entry {
 }
 
 /// An authority's directory, locked against other `quorate pki` commands.
-pub struct Pki {
+pub(crate) struct Pki {
     pub(super) directory: PathBuf,
     pub(super) authority: Authority,
     /// Serial numbers, with the time of their revocation.
@@ -180,7 +180,7 @@ impl Pki {
     ///
     /// # Errors
     /// If `ca.pem` or `ca.key` is missing or unusable.
-    pub fn open(directory: &Path) -> Result<Self, SetupError> {
+    pub(crate) fn open(directory: &Path) -> Result<Self, SetupError> {
         let below = directory.join("authority");
         let directory = if below.is_dir() { below } else { directory.to_owned() };
         let (key_file, ca_file) = (directory.join("ca.key"), directory.join("ca.pem"));
@@ -220,7 +220,7 @@ impl Pki {
     }
 
     /// The path of the `ca.pem` that every host and user should have.
-    pub fn ca_file(&self) -> PathBuf {
+    pub(crate) fn ca_file(&self) -> PathBuf {
         self.directory.join("ca.pem")
     }
 
@@ -288,7 +288,7 @@ impl Pki {
     ///
     /// # Errors
     /// If a file in `issued` cannot be read.
-    pub fn entries(&self) -> Result<Vec<Entry>, SetupError> {
+    pub(crate) fn entries(&self) -> Result<Vec<Entry>, SetupError> {
         let issued = self.directory.join("issued");
         let files = std::fs::read_dir(&issued).map_err(|e| SetupError::file(&issued, e))?;
         let files = files.flatten().map(|file| file.path());
@@ -310,7 +310,7 @@ impl Pki {
     ///
     /// # Errors
     /// If the name is invalid, or one of the files exists.
-    pub fn issue(
+    pub(crate) fn issue(
         &self,
         name: &str,
         kind: Kind,
@@ -324,7 +324,7 @@ impl Pki {
     ///
     /// # Errors
     /// As [`Pki::issue`].
-    pub fn issue_in(
+    pub(crate) fn issue_in(
         &self,
         cluster: Option<&str>,
         (name, kind): (&str, Kind),
@@ -345,7 +345,7 @@ impl Pki {
     ///
     /// # Errors
     /// If the certificate is revoked or from another authority, or a file cannot be replaced.
-    pub fn renew(&self, directory: &Path, days: u32) -> Result<(Entry, Entry), SetupError> {
+    pub(crate) fn renew(&self, directory: &Path, days: u32) -> Result<(Entry, Entry), SetupError> {
         let file = directory.join("cert.pem");
         let old = self.entry(&file)?;
         let refused = |why| Err(SetupError::Invalid(format!("{} {why}", file.display())));
@@ -415,7 +415,7 @@ impl Pki {
     ///
     /// # Errors
     /// If none matches, or `ca.pem` cannot be replaced.
-    pub fn revoke(mut self, which: &str) -> Result<Vec<Entry>, SetupError> {
+    pub(crate) fn revoke(mut self, which: &str) -> Result<Vec<Entry>, SetupError> {
         let mut entries = self.matching(which)?;
         self.revoke_all(&mut entries)?;
         Ok(entries)
@@ -462,7 +462,7 @@ impl Pki {
 ///
 /// # Errors
 /// If there is no valid key to replace, or a file cannot be written.
-pub fn rotate_approval_key(directory: &Path) -> Result<(String, PathBuf), SetupError> {
+pub(crate) fn rotate_approval_key(directory: &Path) -> Result<(String, PathBuf), SetupError> {
     let file = directory.join("approval.key");
     let old = ApprovalKey::from_hex(&read_text(&file)?).map_err(|e| SetupError::file(&file, e))?;
     let kept = PathBuf::from(format!("approval.key.{}", &old.public_hex()[..8]));

@@ -7,7 +7,7 @@ use crate::os::{self, processes};
 
 /// Where a server keeps its files; the `postgres` section of `agent.yaml`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerPaths {
+pub(crate) struct ServerPaths {
     /// The data directory.
     pub data_dir: PathBuf,
     /// The directory of the Unix socket.
@@ -22,7 +22,7 @@ pub struct ServerPaths {
 
 impl ServerPaths {
     /// The usual paths for a data directory. `/var/lib/postgresql/15/main` implies Debian's layout.
-    pub fn of(data_dir: &Path) -> Self {
+    pub(crate) fn of(data_dir: &Path) -> Self {
         let debian = data_dir.strip_prefix("/var/lib/postgresql").ok().and_then(Path::to_str);
         let debian = debian.and_then(|rest| rest.trim_end_matches('/').split_once('/'));
         let debian = debian.filter(|(v, name)| v.parse::<u8>().is_ok() && !name.contains('/'));
@@ -39,7 +39,7 @@ impl ServerPaths {
 
     /// The server that runs on this host at `port`. Among several, the one that listens on `host`.
     /// Only root and the server's owner can find it.
-    pub fn running(host: &str, port: u16) -> Option<Self> {
+    pub(crate) fn running(host: &str, port: u16) -> Option<Self> {
         let mut found: Vec<_> = processes::all().filter_map(|pid| Self::at(pid, port)).collect();
         if found.len() > 1 {
             found.retain(|(_, address)| address == host);

@@ -16,7 +16,7 @@ const ROLE_CHANGE_TIMEOUT: Span = Span::secs(120);
 
 /// The result of a simulated fleet plan.
 #[derive(Clone, Debug, Serialize)]
-pub struct FleetOutcome {
+pub(crate) struct FleetOutcome {
     /// Final state of the fleet run.
     pub run: FleetRun,
     /// Simulated time it took.
@@ -30,14 +30,19 @@ pub struct FleetOutcome {
 }
 
 /// The fleet plan for these clusters in their current state.
-pub fn plan(stands: &[WarmCluster], terms: &Terms, requested_by: &str, reason: &str) -> FleetPlan {
+pub(crate) fn plan(
+    stands: &[WarmCluster],
+    terms: &Terms,
+    requested_by: &str,
+    reason: &str,
+) -> FleetPlan {
     let views: Vec<ClusterView> = stands.iter().map(WarmCluster::view).collect();
     let made = views.iter().map(|v| v.made).max().unwrap_or(WallTime(0));
     evacuation::plan(&views, terms, made, requested_by, reason)
 }
 
 /// Executes the plan on copies of the clusters.
-pub fn rehearse(stands: &[WarmCluster], plan: FleetPlan) -> FleetOutcome {
+pub(crate) fn rehearse(stands: &[WarmCluster], plan: FleetPlan) -> FleetOutcome {
     let mut worlds: Vec<World> = stands.iter().map(WarmCluster::world).collect();
     let began = worlds.iter().map(|w| w.now).max().unwrap_or(Timestamp(0));
     let mut run = FleetRun::new(plan);

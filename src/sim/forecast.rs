@@ -14,7 +14,7 @@ const RUNS_PER_WARM_CLUSTER: u64 = 50;
 
 /// Summary of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// Seed of the run.
     pub seed: u64,
     /// The longest time in which no write was acknowledged.
@@ -36,7 +36,7 @@ pub struct Sample {
 
 /// Statistics over many runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Forecast {
+pub(crate) struct Forecast {
     /// Name of the scenario.
     pub scenario: String,
     /// Number of runs.
@@ -87,7 +87,7 @@ impl From<&Outcome> for Sample {
 }
 
 /// Runs the scenario once per seed, and calls `played` after each run.
-pub fn samples(
+pub(crate) fn samples(
     cluster: &Cluster,
     policy: &Policy,
     conditions: &Conditions,
@@ -123,7 +123,7 @@ fn spread(outages: &[Span]) -> Vec<u64> {
 }
 
 /// Aggregates the samples into a forecast.
-pub fn sum_up(scenario: &str, samples: &[Sample]) -> Forecast {
+pub(crate) fn sum_up(scenario: &str, samples: &[Sample]) -> Forecast {
     let mut outages: Vec<Span> = samples.iter().filter(|s| s.writable).map(|s| s.outage).collect();
     outages.sort_unstable();
     // The nearest-rank percentile.

@@ -11,9 +11,9 @@
 //! ([`crate::sim::Conditions`]).
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub mod chaos;
+pub(crate) mod chaos;
 pub mod fleet;
-pub mod forecast;
+pub(crate) mod forecast;
 mod invariants;
 mod net;
 mod node;
@@ -21,9 +21,9 @@ mod plane;
 mod queue;
 mod random;
 pub(crate) mod recording;
-pub mod run;
+pub(crate) mod run;
 pub mod scenario;
-pub mod whatif;
+pub(crate) mod whatif;
 mod world;
 
 #[cfg(test)]
@@ -41,10 +41,9 @@ mod tests;
 #[cfg(test)]
 mod upgrade_tests;
 
-pub use invariants::oracle::Violation;
-pub use invariants::recovery_options::Walked;
+pub(crate) use invariants::oracle::Violation;
+pub(crate) use invariants::recovery_options::Walked;
 pub use run::{Outcome, WarmCluster, run};
 pub use scenario::Scenario;
-pub use scenario::fault::{Fault, Membership, Whom};
-pub use scenario::manual_changes::{Replacement, Setting};
-pub use world::{Conditions, Fact, World};
+pub(crate) use scenario::fault::{Fault, Whom};
+pub use world::Conditions;

@@ -280,10 +280,11 @@ fn a_layout_that_cannot_keep_its_keys_is_refused() {
 fn random_runs_across_regions_violate_no_invariant() {
     rustix::process::nice(19).unwrap();
     let days = (0..100)
-        .map(|seed| regions::day(seed, false))
-        .chain((100..130).map(|seed| regions::asynchronous_day(seed, false)))
-        .filter(|run| !run.violations.is_empty());
-    let broken: Vec<_> = days.map(|run| (run.seed, run.shape, run.violations[0].clone())).collect();
+        .map(|seed| (seed, regions::day(seed, false)))
+        .chain((100..130).map(|seed| (seed, regions::asynchronous_day(seed, false))))
+        .filter(|(_, run)| !run.violations.is_empty());
+    let broken: Vec<_> =
+        days.map(|(seed, run)| (seed, run.shape, run.violations[0].clone())).collect();
     assert!(broken.is_empty(), "{broken:#?}");
 }
 

@@ -26,57 +26,57 @@ const REST: Span = Span::millis(400);
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Outcome {
     /// Name of the scenario.
-    pub scenario: String,
+    pub(crate) scenario: String,
     /// Seed of the run.
-    pub seed: u64,
+    pub(crate) seed: u64,
     /// Id of the cluster.
-    pub cluster: String,
+    pub(crate) cluster: String,
     /// Id of the policy.
-    pub policy: String,
+    pub(crate) policy: String,
     /// The primary at the start; `None` if there was none, or in a multi-writer cluster.
-    pub primary_before: Option<NodeId>,
+    pub(crate) primary_before: Option<NodeId>,
     /// The primary at the end; `None` as for `primary_before`.
-    pub primary_after: Option<NodeId>,
+    pub(crate) primary_after: Option<NodeId>,
     /// The epoch at the start.
-    pub epoch_before: Epoch,
+    pub(crate) epoch_before: Epoch,
     /// The epoch at the end.
-    pub epoch_after: Epoch,
+    pub(crate) epoch_after: Epoch,
     /// Whether clients' writes are acknowledged at the end.
-    pub writable: bool,
+    pub(crate) writable: bool,
     /// The longest time after the first event in which no write was acknowledged.
-    pub outage: Span,
+    pub(crate) outage: Span,
     /// Recovery time of the last role change, as measured by the plane.
-    pub rto: Option<Span>,
+    pub(crate) rto: Option<Span>,
     /// Data-loss assessment of the last role change.
-    pub account: Option<LossAccount>,
+    pub(crate) account: Option<LossAccount>,
     /// How the former primary was fenced.
-    pub fence: Option<FenceRung>,
+    pub(crate) fence: Option<FenceRung>,
     /// How the last role change ended; `None` if none finished.
-    pub ended: Option<RunOutcome>,
+    pub(crate) ended: Option<RunOutcome>,
     /// That role change in full. It is not part of the saved result.
     #[serde(skip)]
-    pub run: Option<crate::model::view::RunView>,
+    pub(crate) run: Option<crate::model::view::RunView>,
     /// The plane's phase at the end.
-    pub phase: Phase,
+    pub(crate) phase: Phase,
     /// Number of writes acknowledged to clients.
-    pub acknowledged: usize,
+    pub(crate) acknowledged: usize,
     /// Multi-writer clusters: acknowledged writes that conflicted with an unseen write to the same
     /// key. One write of each pair is overwritten.
-    pub met: usize,
+    pub(crate) met: usize,
     /// Numbers of the acknowledged writes that were lost.
-    pub lost: Vec<u64>,
+    pub(crate) lost: Vec<u64>,
     /// The invariants that were violated; empty if all held.
-    pub violations: Vec<Violation>,
+    pub(crate) violations: Vec<Violation>,
     /// Expectations that were not met, and script events that matched no node.
-    pub unmet: Vec<String>,
+    pub(crate) unmet: Vec<String>,
     /// Simulated nanoseconds from the first event to the end.
-    pub took: Span,
+    pub(crate) took: Span,
     /// Number of events simulated.
-    pub events: u64,
+    pub(crate) events: u64,
     /// Counts of unhealthy states and of the recovery options tried in them.
-    pub walked: super::Walked,
+    pub(crate) walked: super::Walked,
     /// The event log.
-    pub facts: Vec<Fact>,
+    pub(crate) facts: Vec<Fact>,
 }
 
 /// A cluster warmed up and ready; each run is a clone of it.
@@ -109,7 +109,7 @@ impl WarmCluster {
 
     /// Runs the cluster without faults for `rest` longer.
     #[must_use]
-    pub fn rested(mut self, rest: Span) -> Self {
+    pub(crate) fn rested(mut self, rest: Span) -> Self {
         let until = self.world.now + rest;
         self.world.run_until(until);
         self
@@ -141,7 +141,7 @@ impl WarmCluster {
             .unwrap_or_else(|| unreachable!("a warm cluster has a running plane"))
     }
     /// The plane's view of the cluster.
-    pub fn view(&self) -> ClusterView {
+    pub(crate) fn view(&self) -> ClusterView {
         self.engine().view().clone()
     }
     /// What the loss of each node, site and region would do.
@@ -150,7 +150,7 @@ impl WarmCluster {
     }
 
     /// The plane's explanation of the current state.
-    pub fn explain(&self) -> Explanation {
+    pub(crate) fn explain(&self) -> Explanation {
         self.engine().explain()
     }
     /// The plane's verification checks.
@@ -161,13 +161,13 @@ impl WarmCluster {
     ///
     /// # Errors
     /// The reason why no plan was made.
-    pub fn propose(&self, order: PersonOrder) -> Result<Plan, String> {
+    pub(crate) fn propose(&self, order: PersonOrder) -> Result<Plan, String> {
         self.world.clone().operator_plans(0, order)
     }
 
     /// Requests a verification write, as an operator would, and returns the checks one second
     /// later.
-    pub fn verify_by_a_write(&self) -> (Vec<Part>, u64) {
+    pub(crate) fn verify_by_a_write(&self) -> (Vec<Part>, u64) {
         let mut world = self.world.clone();
         world.operator_requests(PersonOrder::Verify {
             reason: "requested on the command line".into(),
@@ -181,7 +181,7 @@ impl WarmCluster {
     ///
     /// # Errors
     /// The reason why no plan was made.
-    pub fn carry_out(&self, order: PersonOrder) -> Result<(Plan, Outcome), String> {
+    pub(crate) fn carry_out(&self, order: PersonOrder) -> Result<(Plan, Outcome), String> {
         let mut warm = self.clone();
         warm.world.keep_facts = true;
         warm.confirmed(&order, 1)
@@ -191,7 +191,11 @@ impl WarmCluster {
     ///
     /// # Errors
     /// The reason why no plan was made.
-    pub fn rehearse(&self, order: &PersonOrder, seed: u64) -> Result<(Plan, Outcome), String> {
+    pub(crate) fn rehearse(
+        &self,
+        order: &PersonOrder,
+        seed: u64,
+    ) -> Result<(Plan, Outcome), String> {
         self.reseeded(seed).confirmed(order, seed)
     }
 

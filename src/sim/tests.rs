@@ -253,12 +253,12 @@ fn random_multi_writer_runs_violate_no_invariant() {
         .map(|(a, b)| (a.parse::<u64>().unwrap(), b.parse::<u64>().unwrap()))
         .unwrap();
     let broken: Vec<String> = (from..to)
-        .map(|seed| chaos::sharing::day(seed, false))
-        .filter(|run| !run.violations.is_empty())
-        .map(|run| {
+        .map(|seed| (seed, chaos::sharing::day(seed, false)))
+        .filter(|(_, run)| !run.violations.is_empty())
+        .map(|(seed, run)| {
             format!(
                 "SEED={} ({}): {}: {}",
-                run.seed, run.shape, run.violations[0].law, run.violations[0].seen
+                seed, run.shape, run.violations[0].law, run.violations[0].seen
             )
         })
         .collect();
@@ -277,12 +277,13 @@ fn recovery_options_end_unattended_outages() {
         .unwrap();
     let mut walked = Walked::default();
     let mut broken = vec![];
-    for run in (from..to).map(|seed| chaos::unattended::day(seed, false)) {
+    for seed in from..to {
+        let run = chaos::unattended::day(seed, false);
         walked += run.walked;
         broken.extend(
             run.violations
                 .first()
-                .map(|v| format!("SEED={} ({}): {}: {}", run.seed, run.shape, v.law, v.seen)),
+                .map(|v| format!("SEED={} ({}): {}: {}", seed, run.shape, v.law, v.seen)),
         );
     }
     println!("{walked:?}");

@@ -22,7 +22,7 @@ const KNOWN_WITHIN: Span = Span::secs(30);
 const DELAY_LEAST: Span = Span(50_000);
 
 /// Conditions from the view's measurements, with defaults for whatever was not measured.
-pub fn conditions(cluster: &Cluster, view: &ClusterView) -> Conditions {
+pub(crate) fn conditions(cluster: &Cluster, view: &ClusterView) -> Conditions {
     let plain = Conditions::default();
     let heartbeat = view.nodes.iter().filter_map(|n| n.interval).min().unwrap_or(plain.heartbeat);
     let region = |node: &NodeId| cluster.node(node).map(|n| n.region.as_str());
@@ -77,7 +77,7 @@ pub fn conditions(cluster: &Cluster, view: &ClusterView) -> Conditions {
 }
 
 /// A simulated cluster in the state that `view` shows.
-pub fn stand(cluster: &Cluster, policy: &Policy, view: &ClusterView) -> WarmCluster {
+pub(crate) fn stand(cluster: &Cluster, policy: &Policy, view: &ClusterView) -> WarmCluster {
     let conditions = conditions(cluster, view);
     let holder = view.primary.as_ref().or(view.last_primary.as_ref());
     let index = holder.and_then(|p| cluster.nodes.iter().position(|n| n.node_id == *p));
@@ -91,7 +91,7 @@ pub fn stand(cluster: &Cluster, policy: &Policy, view: &ClusterView) -> WarmClus
 
 /// A simulated cluster in the state that `cluster.yaml` declares, after it has run for `rest`:
 /// nodes with `status: failed` are down, and those with `status: degraded` are promoted last.
-pub fn declared(
+pub(crate) fn declared(
     cluster: &Cluster,
     policy: &Policy,
     conditions: &Conditions,
@@ -126,7 +126,7 @@ fn without(mut warm: WarmCluster, off: &[NodeId]) -> WarmCluster {
 /// Simulates the plan's role change from the current state, as if it were confirmed now. `None` if
 /// the simulated plane would not make the same plan. Data loss is not simulated, because standbys
 /// start without lag; see the plan's own assessment. `rest` is called before each run.
-pub fn rehearse(
+pub(crate) fn rehearse(
     warm: &WarmCluster,
     plan: &Plan,
     made: WallTime,
@@ -174,11 +174,11 @@ pub(super) fn scenario(name: &str, fault: Fault) -> Scenario {
 }
 
 /// The primary's database is killed.
-pub fn process_dies() -> Scenario {
+pub(crate) fn process_dies() -> Scenario {
     scenario("if the primary died now", Fault::KillDatabase(vec![Whom::Primary]))
 }
 
 /// The primary's host loses power.
-pub fn host_dies() -> Scenario {
+pub(crate) fn host_dies() -> Scenario {
     scenario("if the primary's host died now", Fault::PowerOff(vec![Whom::Primary]))
 }

@@ -33,22 +33,22 @@ use crate::wire::message::{PeerMessage, PeerReply};
 #[derive(Clone, Debug)]
 pub struct Conditions {
     /// Time between two heartbeats of an agent.
-    pub heartbeat: Span,
+    pub(crate) heartbeat: Span,
     /// Typical time of a flush, per node.
-    pub flush: BTreeMap<NodeId, Span>,
+    pub(crate) flush: BTreeMap<NodeId, Span>,
     /// Typical one-way delay within a site.
-    pub delay_near: Span,
+    pub(crate) delay_near: Span,
     /// Typical one-way delay between regions.
-    pub delay_far: Span,
+    pub(crate) delay_far: Span,
     /// Time between two client writes; zero disables writes.
-    pub write_interval: Span,
+    pub(crate) write_interval: Span,
     /// Minimum and maximum duration of a promotion.
-    pub promotion: (Span, Span),
+    pub(crate) promotion: (Span, Span),
     /// Maximum drift of a host's clock from simulated time, in parts per million.
-    pub drift_ppm: u64,
+    pub(crate) drift_ppm: u64,
     /// Wall-clock time at the start, in milliseconds since 1970. Dated policy rules are evaluated
     /// against it.
-    pub begins: WallTime,
+    pub(crate) begins: WallTime,
 }
 
 impl Default for Conditions {
@@ -160,7 +160,7 @@ pub(super) struct Client {
 
 /// One entry of a run's event log.
 #[derive(Clone, Debug, PartialEq, serde::Serialize)]
-pub struct Fact {
+pub(crate) struct Fact {
     /// When it happened, in nanoseconds of simulated time.
     pub at: Timestamp,
     /// Source of the entry: a node, a plane, the operator or the script.
@@ -173,7 +173,7 @@ pub struct Fact {
 
 /// A cluster, its clients and its planes, on a virtual clock.
 #[derive(Clone, Debug)]
-pub struct World {
+pub(crate) struct World {
     pub(super) now: Timestamp,
     pub(super) random: Random,
     pub(super) queue: Queue<Event>,
@@ -227,13 +227,18 @@ pub(super) const PLANES: usize = 2;
 
 impl World {
     /// A running cluster: the declared primary holds the lease and all standbys follow it.
-    pub fn formed(cluster: &Cluster, policy: &Policy, conditions: &Conditions, seed: u64) -> Self {
+    pub(crate) fn formed(
+        cluster: &Cluster,
+        policy: &Policy,
+        conditions: &Conditions,
+        seed: u64,
+    ) -> Self {
         let primary = cluster.nodes.iter().position(|n| n.role == Role::Primary).unwrap_or(0);
         Self::formed_under(cluster, policy, conditions, seed, primary, Epoch(7))
     }
 
     /// Like `formed`, with the node at index `primary` as the primary of `epoch`.
-    pub fn formed_under(
+    pub(crate) fn formed_under(
         cluster: &Cluster,
         policy: &Policy,
         conditions: &Conditions,
@@ -308,7 +313,7 @@ impl World {
     }
 
     /// A cluster of empty hosts, which the declared primary bootstraps.
-    pub fn unformed(
+    pub(crate) fn unformed(
         cluster: &Cluster,
         policy: &Policy,
         conditions: &Conditions,

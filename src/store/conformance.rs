@@ -1,6 +1,6 @@
 //! Tests that every `Store` implementation must pass.
 
-use super::{Batch, Key, Keys, Memory, Sqlite, Store, verify};
+use super::{Batch, Key, Keys, Sqlite, Store, verify};
 use crate::model::record::Record;
 use crate::model::{Epoch, Timestamp, WallTime};
 
@@ -47,11 +47,6 @@ pub(super) fn keeps_what_it_was_given(store: &mut dyn Store) {
     let texts: Vec<_> = store.records(2, 10).unwrap().into_iter().map(|r| r.record.text).collect();
     assert_eq!(texts, ["record 2", "record 3"]);
     assert_eq!(verify(store).unwrap(), Ok(3));
-}
-
-#[test]
-fn the_memory_store_conforms() {
-    keeps_what_it_was_given(&mut Memory::default());
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl Key {
     }
 
     /// A label that reveals nothing about the key.
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         hex::encode(self.id)
     }
 
@@ -106,7 +106,7 @@ impl Keys {
     }
 
     /// The id of the key for new values.
-    pub fn current_id(&self) -> Option<String> {
+    pub(crate) fn current_id(&self) -> Option<String> {
         self.ring().current.as_deref().map(Key::id)
     }
 
@@ -149,7 +149,7 @@ impl Keys {
     ///
     /// # Errors
     /// [`KeyError::Failed`].
-    pub fn encrypt_line(&self, line: &str) -> Result<String, KeyError> {
+    pub(crate) fn encrypt_line(&self, line: &str) -> Result<String, KeyError> {
         let encode = |value| base64::engine::general_purpose::STANDARD.encode(value);
         Ok(self.encrypt("line", line.as_bytes())?.map_or_else(|| line.to_owned(), encode))
     }
@@ -158,7 +158,7 @@ impl Keys {
     ///
     /// # Errors
     /// [`KeyError`] if the key is missing or the line was changed.
-    pub fn decrypt_line(&self, line: &str) -> Result<String, KeyError> {
+    pub(crate) fn decrypt_line(&self, line: &str) -> Result<String, KeyError> {
         match base64::engine::general_purpose::STANDARD.decode(line) {
             Ok(value) if value.len() > ID_BYTES + SALT_BYTES => {
                 String::from_utf8(self.decrypt("line", &value)?).map_err(|_| KeyError::Damaged)

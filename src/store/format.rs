@@ -11,7 +11,7 @@ pub const VERSION: u32 = 2;
 
 /// The version of a store that has encrypted values, and the newest that this release reads. Other
 /// stores keep [`VERSION`], so that earlier releases still open them.
-pub const ENCRYPTED: u32 = 3;
+pub(crate) const ENCRYPTED: u32 = 3;
 
 /// Entry N is the SQL that turns version N + 1 into version N + 2.
 const MIGRATIONS: [&str; VERSION as usize - 1] = [

@@ -3,14 +3,13 @@
 //!
 //! `Store::append` makes a whole `Batch` durable in one transaction, and returns the `Receipt` that
 //! releases the decision's effects. `Sqlite` is the embedded default, and `etcd` shares it between
-//! several planes. `Memory` serves tests and simulations. All pass the same conformance tests. With
+//! several planes. Both pass the same conformance tests. With
 //! `Keys`, everything is stored encrypted.
 
 pub(crate) mod blocks;
 mod encryption;
-pub mod etcd;
+pub(crate) mod etcd;
 pub mod format;
-mod memory;
 pub(crate) mod revisions;
 mod sqlite;
 mod state_dir;
@@ -18,11 +17,11 @@ mod state_dir;
 #[cfg(test)]
 mod conformance;
 
-pub use encryption::{Key, KeyError, Keys};
-pub use memory::Memory;
+pub(crate) use encryption::KeyError;
+pub use encryption::{Key, Keys};
 pub(crate) use sqlite::Location;
 pub use sqlite::Sqlite;
-pub use state_dir::{StateDir, read_token, write_token};
+pub(crate) use state_dir::{StateDir, read_token, write_token};
 
 use crate::audit::{Broken, Verifier};
 use crate::engine::Durable;
@@ -167,12 +166,12 @@ impl StoreError {
     }
 
     /// Whether the disk failed, so that nothing this process reads back can be trusted.
-    pub fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         matches!(self, Self::Broken { .. })
     }
 
     /// Whether the store has to be opened again before it can be used.
-    pub fn is_final(&self) -> bool {
+    pub(crate) fn is_final(&self) -> bool {
         self.is_broken() || matches!(self, Self::NotLeader { .. } | Self::Replica(_))
     }
 }

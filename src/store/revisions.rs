@@ -66,7 +66,7 @@ mod tests {
             std::fs::read_to_string("tests/formats/2f1a715b/plane/state/revisions/1.json").unwrap();
         let directory = tempfile::tempdir().unwrap();
         let archive = Archive::in_directory(directory.path());
-        let mut store = crate::store::Memory::default();
+        let mut store = crate::store::Sqlite::open(&directory.path().join("store")).unwrap();
         archive.keep_stored(&store).unwrap();
         assert!(archive.newest().unwrap().is_none());
         store

@@ -37,7 +37,7 @@ const TRIGGER: &str = "CREATE TRIGGER IF NOT EXISTS record_is_final BEFORE UPDAT
 const BATCH: usize = 200;
 /// Journal entries kept; the oldest go first. About an hour of a five-node cluster at four reports
 /// a second.
-pub const JOURNAL_MAX: i64 = 100_000;
+const JOURNAL_MAX: i64 = 100_000;
 
 /// A store in one file.
 #[derive(Debug)]
@@ -151,16 +151,8 @@ impl Sqlite {
 
     /// Gives a read-only connection its keys.
     #[must_use]
-    pub fn with_keys(self, keys: Keys) -> Self {
+    pub(crate) fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
-    }
-
-    /// A second connection to this store, for reading only.
-    ///
-    /// # Errors
-    /// [`StoreError`] when it cannot be opened.
-    pub fn reader(&self) -> Result<Self, StoreError> {
-        self.location().open()
     }
 
     pub(crate) fn location(&self) -> Location {
@@ -199,12 +191,12 @@ impl Sqlite {
     }
 
     /// The path of the file.
-    pub fn place(&self) -> &str {
+    pub(crate) fn place(&self) -> &str {
         &self.place
     }
 
     /// The keys that it was opened with.
-    pub fn keys(&self) -> &Keys {
+    pub(crate) fn keys(&self) -> &Keys {
         &self.keys
     }
 
@@ -233,7 +225,7 @@ impl Sqlite {
     }
 
     /// Reads one document from another process's store; `None` if it is missing or unreadable.
-    pub fn document_of(path: &Path, name: &str) -> Option<String> {
+    pub(crate) fn document_of(path: &Path, name: &str) -> Option<String> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
         let connection = Connection::open_with_flags(path, flags).ok()?;
         connection.execute_batch(EXCLUSIVE_PRAGMAS).ok()?;
@@ -276,7 +268,7 @@ impl Sqlite {
     ///
     /// # Errors
     /// [`StoreError`]; the current file is still in place.
-    pub fn rewrite(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn rewrite(&mut self) -> Result<(), StoreError> {
         let path = PathBuf::from(&self.place);
         let beside = |end: &str| PathBuf::from(format!("{}{end}", self.place));
         let (next, log) = (beside("-next"), beside("-wal"));
@@ -314,7 +306,7 @@ impl Sqlite {
     ///
     /// # Errors
     /// [`StoreError`] when the store cannot be read.
-    pub fn scan(
+    pub(crate) fn scan(
         &self,
         numbers: RangeInclusive<u64>,
         mut each: impl FnMut(u64, &str) -> ControlFlow<()>,
@@ -412,7 +404,7 @@ impl Sqlite {
     ///
     /// # Errors
     /// [`StoreError`]; the store still opens with the same keys.
-    pub fn reencrypt(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn reencrypt(&mut self) -> Result<(), StoreError> {
         self.reencrypt_rows(|| {})?;
         self.rewrite()
     }

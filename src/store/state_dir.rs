@@ -8,7 +8,7 @@ use crate::model::leader::LeaderToken;
 
 /// The stores of one plane.
 #[derive(Clone, Debug)]
-pub struct StateDir {
+pub(crate) struct StateDir {
     /// `state_dir` of `plane.yaml`.
     pub path: PathBuf,
     /// The plane's only cluster; `None` if it has a directory of them.
@@ -19,13 +19,13 @@ pub struct StateDir {
 
 impl StateDir {
     /// Whether a cluster can have a store here. Ids also come from etcd, so they are checked.
-    pub fn holds(&self, id: &ClusterId) -> bool {
+    pub(crate) fn holds(&self, id: &ClusterId) -> bool {
         let is_name = !id.as_str().starts_with('.') && !id.as_str().contains('/');
         self.only.as_ref().map_or(is_name && !id.as_str().is_empty(), |only| only == id)
     }
 
     /// A cluster's own directory.
-    pub fn of(&self, id: &ClusterId) -> PathBuf {
+    pub(crate) fn of(&self, id: &ClusterId) -> PathBuf {
         match self.only {
             Some(_) => self.path.clone(),
             None => self.path.join("clusters").join(id.as_str()),
@@ -33,7 +33,7 @@ impl StateDir {
     }
 
     /// The clusters that have a store, whether or not they are still configured.
-    pub fn stored(&self) -> Vec<ClusterId> {
+    pub(crate) fn stored(&self) -> Vec<ClusterId> {
         let entries = std::fs::read_dir(self.path.join("clusters")).into_iter().flatten().flatten();
         let listed = entries.map(|entry| ClusterId::new(entry.file_name().to_string_lossy()));
         let mut ids: Vec<_> = self.only.clone().map_or_else(|| listed.collect(), |only| vec![only]);
@@ -46,7 +46,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StoreError`] if it cannot be opened, or a key is missing.
-    pub fn open(&self, id: &ClusterId) -> Result<Sqlite, StoreError> {
+    pub(crate) fn open(&self, id: &ClusterId) -> Result<Sqlite, StoreError> {
         let directory = self.of(id);
         std::fs::create_dir_all(&directory).map_err(|e| failed(&directory, "be created", &e))?;
         Sqlite::open_with_keys(&directory.join(STORE), self.keys.clone())
@@ -56,7 +56,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StoreError`] if its file cannot be read.
-    pub fn token(&self) -> Result<LeaderToken, StoreError> {
+    pub(crate) fn token(&self) -> Result<LeaderToken, StoreError> {
         read_token(&self.path)
     }
 
@@ -64,7 +64,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StoreError`] if its file cannot be read or written.
-    pub fn remember(&self, token: LeaderToken) -> Result<(), StoreError> {
+    pub(crate) fn remember(&self, token: LeaderToken) -> Result<(), StoreError> {
         if token > self.token()? { write_token(&self.path, token) } else { Ok(()) }
     }
 }
@@ -80,7 +80,7 @@ fn failed(path: &Path, doing: &'static str, error: &std::io::Error) -> StoreErro
 ///
 /// # Errors
 /// [`StoreError`] if the file cannot be read.
-pub fn read_token(directory: &Path) -> Result<LeaderToken, StoreError> {
+pub(crate) fn read_token(directory: &Path) -> Result<LeaderToken, StoreError> {
     let path = directory.join(TOKEN);
     match std::fs::read_to_string(&path) {
         Ok(text) => text.parse::<LeaderToken>().map_err(|error| StoreError::Damaged {
@@ -97,7 +97,7 @@ pub fn read_token(directory: &Path) -> Result<LeaderToken, StoreError> {
 ///
 /// # Errors
 /// [`StoreError`]; the previous token stays.
-pub fn write_token(directory: &Path, token: LeaderToken) -> Result<(), StoreError> {
+pub(crate) fn write_token(directory: &Path, token: LeaderToken) -> Result<(), StoreError> {
     let path = directory.join(TOKEN);
     let written = std::fs::create_dir_all(directory);
     let written = written.and_then(|()| crate::os::write_durably(&path, format!("{token}\n")));

@@ -16,7 +16,7 @@ mod sentinel;
 mod sentinel_switchover;
 
 pub(crate) use import::Import;
-pub use observer::Observer;
+pub(crate) use observer::Observer;
 pub(crate) use postgres::{Logins, Servers};
 
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ use crate::model::topology::Cluster;
 use crate::model::view::Verdict;
 
 /// How often a cluster is polled.
-pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The most members or Sentinels that are asked.
 const ASKED_MAX: usize = 64;
 
@@ -191,7 +191,7 @@ impl Client {
     }
 
     /// Checks the plan against the cluster, and asks the tool once.
-    pub async fn switch_over(&self, plan: &Plan) -> Attempt {
+    pub(crate) async fn switch_over(&self, plan: &Plan) -> Attempt {
         let (from, to, now) = match self.recheck(plan).await {
             Ok(found) => found,
             Err(why) => return Attempt::Refused(format!("nothing was started: {why}")),
@@ -217,7 +217,7 @@ impl Client {
     ///
     /// # Errors
     /// A message, if a server still has a temporary setting.
-    pub async fn restore(&self, settings: &[Setting]) -> Result<(), String> {
+    pub(crate) async fn restore(&self, settings: &[Setting]) -> Result<(), String> {
         match &self.api {
             Api::Sentinel(sentinels) => sentinels.restore(settings).await,
             _ => Ok(()),

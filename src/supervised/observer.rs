@@ -21,7 +21,7 @@ const RECORDS_MAX: usize = 200;
 const WAITS_TIMED_FOR: Span = Span::millis(2_500);
 
 /// One cluster's client and engine.
-pub struct Observer {
+pub(crate) struct Observer {
     client: Client,
     engine: Engine,
     history: History,
@@ -69,14 +69,6 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
 }
 
 impl Observer {
-    /// Polls the cluster for the first time.
-    ///
-    /// # Errors
-    /// As [`Client::new`] and [`Client::observe`].
-    pub async fn connect(supervisor: Supervisor) -> Result<Self, String> {
-        Self::log_in(supervisor, None).await
-    }
-
     /// The same, with logins to PostgreSQL. It succeeds even if they all fail.
     pub(crate) async fn log_in(
         supervisor: Supervisor,
@@ -118,7 +110,7 @@ impl Observer {
     }
 
     /// Polls the cluster again.
-    pub async fn poll(&mut self) {
+    pub(crate) async fn poll(&mut self) {
         let observed = self.client.observe().await.map(Box::new);
         self.feed(Input::Supervisor(Event::Observed(observed)));
     }
@@ -133,7 +125,7 @@ impl Observer {
     }
 
     /// The cluster as of the last poll.
-    pub fn view(&self) -> ClusterView {
+    pub(crate) fn view(&self) -> ClusterView {
         self.assessed(Some(&self.history))
     }
 
@@ -163,7 +155,7 @@ impl Observer {
     ///
     /// # Errors
     /// Why there can be none.
-    pub fn plan(&mut self, proposal: Proposal) -> Result<Plan, crate::model::NotDone> {
+    pub(crate) fn plan(&mut self, proposal: Proposal) -> Result<Plan, crate::model::NotDone> {
         self.engine.would_propose("operator", &proposal)?;
         self.feed(Input::Person { who: "operator".into(), order: PersonOrder::Propose(proposal) });
         self.engine
@@ -174,7 +166,7 @@ impl Observer {
     }
 
     /// Asks the tool to carry out the plan, and polls again.
-    pub async fn switch_over(&mut self, plan: &Plan) -> Attempt {
+    pub(crate) async fn switch_over(&mut self, plan: &Plan) -> Attempt {
         let attempt = self.client.switch_over(plan).await;
         self.poll().await;
         attempt

@@ -25,28 +25,28 @@ use crate::config::TlsFiles;
 #[error("{who} at {address} {why}")]
 pub struct Refused {
     /// The server that was called: `the plane`, or a node's name.
-    pub who: String,
+    pub(crate) who: String,
     /// The server's `host:port`.
-    pub address: String,
+    pub(crate) address: String,
     /// What went wrong, phrased to follow the server's name and address.
-    pub why: String,
+    pub(crate) why: String,
     /// Whether the server may have acted on the request.
-    pub outcome_unknown: bool,
+    pub(crate) outcome_unknown: bool,
     /// The server denied this identity, which is reported as a refusal and not as an error.
-    pub not_allowed: bool,
+    pub(crate) not_allowed: bool,
     /// The connection was refused: the host is up, but the server is not running.
     pub closed: bool,
     /// The plane has several clusters, and the request named none.
-    pub needs_cluster: bool,
+    pub(crate) needs_cluster: bool,
     /// The plane is not the leader.
-    pub not_leading: Option<NotLeading>,
+    pub(crate) not_leading: Option<NotLeading>,
     /// The request did not reach the server.
-    pub unreachable: bool,
+    pub(crate) unreachable: bool,
 }
 
 /// No connection was established, so the request was not sent and had no effect.
 #[derive(Debug, thiserror::Error)]
-pub enum NotConnected {
+pub(crate) enum NotConnected {
     /// Any other connection error, with its message.
     #[error("{0}")]
     Failed(String),
@@ -140,13 +140,13 @@ const BUSY_MAX: Duration = Duration::from_secs(2);
 /// Timeout of the TCP handshake, and of the TLS handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(900);
 /// Timeout of messages between agents. A lease message that takes longer is useless.
-pub const PEER_TIMEOUT: Duration = Duration::from_millis(900);
+const PEER_TIMEOUT: Duration = Duration::from_millis(900);
 /// Timeout of a user's request.
-pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of a call that may read a whole table.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 /// The size limit of a message, in bytes.
-pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// The largest reply to a user. A page of the audit log may hold very long records of earlier releases.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 
@@ -187,7 +187,7 @@ impl Client {
         Ok(Self { who: server_label(name), servers, current: Arc::default(), cluster: None })
     }
     /// A client for each of its servers.
-    pub fn each(&self) -> Vec<Self> {
+    pub(crate) fn each(&self) -> Vec<Self> {
         let only = |server: &(String, Channel)| Self {
             servers: [server.clone()].into(),
             current: Arc::default(),
@@ -203,7 +203,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Refused`] when the address or the certificates cannot be used.
-    pub fn watcher(address: &str, name: &str, files: &TlsFiles) -> Result<Self, Refused> {
+    pub(crate) fn watcher(address: &str, name: &str, files: &TlsFiles) -> Result<Self, Refused> {
         Self::connect(address, name, &read(files, address, name)?, |endpoint| endpoint)
     }
     /// A user's client of their plane.
@@ -229,7 +229,7 @@ impl Client {
         request
     }
     /// The server's `host:port`.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.server().0
     }
     /// The underlying gRPC channel.
@@ -358,7 +358,7 @@ impl Client {
     }
 
     /// Converts a gRPC status into an error for the user.
-    pub fn refused(&self, status: &tonic::Status) -> Refused {
+    pub(crate) fn refused(&self, status: &tonic::Status) -> Refused {
         let text = deepest(status);
         let connected = !was_not_connected(status);
         // Transport errors have a source; errors returned by the server do not.
@@ -415,7 +415,7 @@ fn was_not_connected(status: &tonic::Status) -> bool {
 }
 
 /// The connection error behind `status`; `None` if a connection was established.
-pub fn not_connected(status: &tonic::Status) -> Option<&NotConnected> {
+pub(crate) fn not_connected(status: &tonic::Status) -> Option<&NotConnected> {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(status);
     while let Some(error) = cause {
         if let Some(found) = error.downcast_ref() {

@@ -30,9 +30,9 @@ use crate::model::{Span, WallTime};
 #[error("{file}: {why}")]
 pub struct TlsError {
     /// The path of the file.
-    pub file: String,
+    pub(crate) file: String,
     /// What is wrong with the file.
-    pub why: String,
+    pub(crate) why: String,
 }
 
 impl TlsError {
@@ -153,12 +153,12 @@ impl Credentials {
 
     /// Enforces an allowlist's pins on every connection, in both directions.
     #[must_use]
-    pub fn pinned(self, pins: &Pins) -> Self {
+    pub(crate) fn pinned(self, pins: &Pins) -> Self {
         Self(self.0, Arc::new(Mutex::new(Arc::new(pins.clone()))))
     }
 
     /// Replaces the pins, in every clone.
-    pub fn repin(&self, pins: &Pins) {
+    pub(crate) fn repin(&self, pins: &Pins) {
         *self.1.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(pins.clone());
     }
 
@@ -167,7 +167,7 @@ impl Credentials {
     }
 
     /// Why peers with these pins would refuse this process; `None` if they would not.
-    pub fn refused_by(&self, pins: &Pins) -> Option<String> {
+    pub(crate) fn refused_by(&self, pins: &Pins) -> Option<String> {
         let loaded = self.now();
         pins.refuses_certificate(&loaded.name, &loaded.own.cert[0])
     }
@@ -186,7 +186,7 @@ impl Credentials {
     }
 
     /// Reads the files again if they changed. May wait for the disk.
-    pub fn look(&self) {
+    pub(crate) fn look(&self) {
         // Only one check runs at a time, so that a hung disk blocks only one thread.
         let Ok(mut known) = self.0.reading.try_lock() else { return };
         let found = stamps(&self.0.files, self.0.renewed.as_ref());
@@ -229,14 +229,14 @@ impl Credentials {
 
     /// Why peers would reject these files for the node called `name`; `None` if they would not.
     /// Expiry is reported by [`Credentials::certificates`].
-    pub fn unfit_for_node(&self, name: &str) -> Option<String> {
+    pub(crate) fn unfit_for_node(&self, name: &str) -> Option<String> {
         let loaded = self.now();
         let unfit = self.unfit_for_user(name).or_else(|| loaded.rejected[1].clone());
         unfit.or_else(|| self.pins().refuses_certificate(name, &loaded.own.cert[0]))
     }
 
     /// The same for a user, whose certificate need not be valid for a server.
-    pub fn unfit_for_user(&self, name: &str) -> Option<String> {
+    pub(crate) fn unfit_for_user(&self, name: &str) -> Option<String> {
         let loaded = self.now();
         if loaded.name != name {
             return Some(format!("it is issued to {:?}, not {name:?}", loaded.name));
@@ -249,7 +249,7 @@ impl Credentials {
     }
 
     /// Reloads the files if they changed, waiting at most `READ_MAX` for the disk.
-    pub async fn refresh(&self) {
+    pub(crate) async fn refresh(&self) {
         let me = self.clone();
         let look = tokio::task::spawn_blocking(move || me.look());
         // After a timeout, the previous credentials stay in use.
@@ -263,7 +263,7 @@ impl Credentials {
     }
 
     /// The remaining validity of each certificate.
-    pub fn certificates(&self, wall: WallTime) -> Vec<Certificate> {
+    pub(crate) fn certificates(&self, wall: WallTime) -> Vec<Certificate> {
         self.now().validity.iter().map(|found| certificate(found, found.what, wall)).collect()
     }
 }
@@ -276,7 +276,11 @@ fn now_ms() -> i64 {
 ///
 /// # Errors
 /// When it cannot be read.
-pub fn certificate_in(path: &Path, what: &str, wall: WallTime) -> Result<Certificate, TlsError> {
+pub(crate) fn certificate_in(
+    path: &Path,
+    what: &str,
+    wall: WallTime,
+) -> Result<Certificate, TlsError> {
     let all = validities("", path, &certificates(path)?)?;
     let first = all.iter().min_by_key(|v| v.until).unwrap_or(&all[0]);
     Ok(certificate(first, what, wall))

@@ -13,7 +13,7 @@ use crate::model::{ClusterId, Digest, NotDone, WallTime};
 
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// The plane refused it for this cluster.
     #[error("{0}: {1}")]
     Refused(ClusterId, NotDone),
@@ -26,16 +26,16 @@ pub enum Failure {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unapproved {
     /// Its cluster.
-    pub cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The plan.
-    pub plan: Plan,
+    pub(crate) plan: Plan,
     /// When its request expires.
-    pub deadline: WallTime,
+    pub(crate) deadline: WallTime,
 }
 
 impl Unapproved {
     /// The plans of a region's evacuation that `who` may approve.
-    pub fn in_views(views: &[&ClusterView], region: &str, who: &str) -> Vec<Self> {
+    pub(crate) fn in_views(views: &[&ClusterView], region: &str, who: &str) -> Vec<Self> {
         let find = |part: &&EvacuationPart| {
             let view = views.iter().find(|view| view.cluster == part.change.cluster)?;
             let request =
@@ -80,7 +80,7 @@ impl Client {
     ///
     /// # Errors
     /// The first refusal.
-    pub async fn check_evacuation(&self, plan: &FleetPlan) -> Result<(), Failure> {
+    pub(crate) async fn check_evacuation(&self, plan: &FleetPlan) -> Result<(), Failure> {
         for change in plan.moves() {
             self.ask(&change.cluster, CallRequest::Evacuation(EvacuationRequest::Check)).await?;
         }
@@ -92,7 +92,7 @@ impl Client {
     ///
     /// # Errors
     /// The first failed call. Starting again replaces the parts that were stored.
-    pub async fn start_evacuation(
+    pub(crate) async fn start_evacuation(
         &self,
         plan: &FleetPlan,
         key: &ApprovalKey,
@@ -145,7 +145,7 @@ impl Client {
     ///
     /// # Errors
     /// The first refusal; the earlier approvals stay.
-    pub async fn approve_evacuation(
+    pub(crate) async fn approve_evacuation(
         &self,
         plans: &[Unapproved],
         (key, who): (&ApprovalKey, &str),
@@ -164,7 +164,7 @@ impl Client {
     ///
     /// # Errors
     /// The first failure.
-    pub async fn stop_evacuation(
+    pub(crate) async fn stop_evacuation(
         &self,
         parts: &[EvacuationPart],
         reason: &str,

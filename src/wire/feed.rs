@@ -17,16 +17,16 @@ use super::{from_json, program, unreadable};
 use crate::model::view::ClusterView;
 
 /// The metadata key in a watch response that lists the caller's permissions.
-pub const MAY: &str = "quorate-may";
+pub(crate) const MAY: &str = "quorate-may";
 /// The response header that lists the user's permissions, separated by commas.
 pub(crate) const PERMISSIONS: &str = "quorate-permissions";
 /// The metadata key that is present if the user is an auditor who can only read.
-pub const AUDITOR: &str = "quorate-auditor";
+pub(crate) const AUDITOR: &str = "quorate-auditor";
 
 /// The most patches kept for clients that reconnect.
-pub const REMEMBERED_MAX: usize = 256;
+pub(crate) const REMEMBERED_MAX: usize = 256;
 /// A client that is more events behind than this gets a new snapshot.
-pub const BEHIND_MAX: usize = 64;
+const BEHIND_MAX: usize = 64;
 
 /// The server side: publishes views, and sends the differences to clients.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ impl Feed {
     }
 
     /// Whether any client is watching.
-    pub fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         self.newest.receiver_count() > 0
     }
 
@@ -142,7 +142,7 @@ pub type EventStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, tonic::Statu
 
 /// The client side: rebuilds the view from a snapshot and patches.
 #[derive(Debug, Default)]
-pub struct Picture {
+pub(crate) struct Picture {
     stream_id: String,
     sequence: u64,
     value: serde_json::Value,
@@ -150,7 +150,7 @@ pub struct Picture {
 
 impl Picture {
     /// The request that resumes the stream after the last applied event.
-    pub fn resume(&self) -> WatchRequest {
+    pub(crate) fn resume(&self) -> WatchRequest {
         WatchRequest { stream_id: self.stream_id.clone(), sequence: self.sequence }
     }
 
@@ -158,7 +158,7 @@ impl Picture {
     ///
     /// # Errors
     /// If the event is unreadable or out of sequence. The caller must then start a new watch.
-    pub fn take(&mut self, event: WatchEvent) -> Result<ClusterView, String> {
+    pub(crate) fn take(&mut self, event: WatchEvent) -> Result<ClusterView, String> {
         match event.body {
             Some(Body::Snapshot(body)) => {
                 self.value = from_json(&body).map_err(|e| format!("unreadable snapshot: {e}"))?

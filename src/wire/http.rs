@@ -31,18 +31,18 @@ pub struct Reply {
 
 impl Reply {
     /// A JSON document.
-    pub fn json(code: StatusCode, body: &impl serde::Serialize) -> Self {
+    pub(crate) fn json(code: StatusCode, body: &impl serde::Serialize) -> Self {
         Self { code, content_type: JSON, body: serde_json::to_vec(body).unwrap_or_default() }
     }
 
     /// Metrics for Prometheus.
-    pub fn metrics(metrics: Metrics) -> Self {
+    pub(crate) fn metrics(metrics: Metrics) -> Self {
         let content_type = "text/plain; version=0.0.4; charset=utf-8";
         Self { code: StatusCode::OK, content_type, body: metrics.into_text().into_bytes() }
     }
 
     /// The status, content type and body as a response.
-    pub fn into_http(self) -> Response<Full<Bytes>> {
+    pub(crate) fn into_http(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(Bytes::from(self.body)));
         *response.status_mut() = self.code;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
@@ -54,7 +54,7 @@ impl Reply {
 ///
 /// # Errors
 /// If the listener cannot be used.
-pub fn serve(
+pub(crate) fn serve(
     name: &str,
     listener: std::net::TcpListener,
     answer: impl Fn(&Uri) -> Reply + Clone + Send + 'static,

@@ -13,7 +13,7 @@ const PAGE: u64 = 1_000;
 
 /// A read that failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadError {
+pub(crate) enum ReadError {
     /// The plane was not reached, or denied the caller.
     #[error(transparent)]
     Call(#[from] super::Refused),
@@ -38,7 +38,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn history(
+    pub(crate) async fn history(
         &self,
         from: Option<WallTime>,
         to: Option<WallTime>,
@@ -53,7 +53,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`], also if there is none.
-    pub async fn incident(&self, id: Option<&str>) -> Result<Incident, ReadError> {
+    pub(crate) async fn incident(&self, id: Option<&str>) -> Result<Incident, ReadError> {
         match (self.past(HistoryRequest::Incident(id.map(ToOwned::to_owned))).await?, id) {
             (CallReply::Incident(Some(incident)), _) => Ok(*incident),
             (CallReply::Incident(None), Some(id)) => {
@@ -70,7 +70,10 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn timeline(&self, incident: &Incident) -> Result<Vec<ChainedRecord>, ReadError> {
+    pub(crate) async fn timeline(
+        &self,
+        incident: &Incident,
+    ) -> Result<Vec<ChainedRecord>, ReadError> {
         let (first, later) = (incident.records.first, &incident.records.later);
         let end = (incident.records.last + 1).min(first + TIMELINE_MAX);
         let pages = (first..end).step_by(PAGE as usize).map(|at| (at, PAGE.min(end - at)));
@@ -89,7 +92,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn journal(&self, incident: &str) -> Result<String, ReadError> {
+    pub(crate) async fn journal(&self, incident: &str) -> Result<String, ReadError> {
         self.pages(|offset| HistoryRequest::Journal { incident: incident.into(), offset }).await
     }
 

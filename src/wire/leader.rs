@@ -12,7 +12,7 @@ const TOKEN: &str = "quorate-leader-token";
 
 /// Why a plane takes no requests. The request had no effect, and another plane may take it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotLeading {
+pub(crate) enum NotLeading {
     /// The plane with this name leads.
     #[error("is a standby; the leader is {0}")]
     Follows(String),
@@ -38,7 +38,7 @@ const FOLLOWS: &str = "this plane is a standby; the leader is ";
 
 impl NotLeading {
     /// The reason, if that is what `status` is.
-    pub fn of(status: &Status) -> Option<Self> {
+    pub(crate) fn of(status: &Status) -> Option<Self> {
         let (kind, message) = (status.metadata().get(NOT_LEADING)?, status.message());
         Some(match message.strip_prefix(FOLLOWS) {
             Some(name) if kind == "follows" => Self::Follows(name.to_owned()),
@@ -48,12 +48,12 @@ impl NotLeading {
 }
 
 /// The sender's token; the default one if it is an earlier release.
-pub fn token_in(metadata: &MetadataMap) -> LeaderToken {
+pub(crate) fn token_in(metadata: &MetadataMap) -> LeaderToken {
     metadata.get(TOKEN).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or_default()
 }
 
 /// Adds a token to a request or a response.
-pub fn add_token(metadata: &mut MetadataMap, token: LeaderToken) {
+pub(crate) fn add_token(metadata: &mut MetadataMap, token: LeaderToken) {
     if let Ok(value) = token.to_string().parse() {
         metadata.insert(TOKEN, value);
     }
@@ -63,7 +63,7 @@ pub fn add_token(metadata: &mut MetadataMap, token: LeaderToken) {
 ///
 /// # Errors
 /// The explanation, for both of them.
-pub fn check_token(plane: LeaderToken, obeyed: LeaderToken) -> Result<(), String> {
+pub(crate) fn check_token(plane: LeaderToken, obeyed: LeaderToken) -> Result<(), String> {
     if plane >= obeyed {
         return Ok(());
     }

@@ -87,53 +87,53 @@ pub enum PeerReply {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Hello {
     /// The agent's node and incarnation.
-    pub member: Member,
+    pub(crate) member: Member,
     /// The version of its voter set; 0 when none is installed.
-    pub voters_version: u64,
+    pub(crate) voters_version: u64,
     /// Its voter set; `None` when none is installed.
     #[serde(default)]
-    pub voters: Option<VoterSet>,
+    pub(crate) voters: Option<VoterSet>,
     /// The last epoch that it knows to be won.
     #[serde(default)]
-    pub won: Option<EpochSync>,
+    pub(crate) won: Option<EpochSync>,
     /// The newest timeline that an epoch's winner reported having opened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub line: Option<TimelineHistory>,
+    pub(crate) line: Option<TimelineHistory>,
     /// Whether its database is running.
-    pub resource_runs: bool,
+    pub(crate) resource_runs: bool,
     /// The lease releases that it knows of.
-    pub releases: Vec<ReleaseNotice>,
+    pub(crate) releases: Vec<ReleaseNotice>,
     /// Its stored write shares, in a cluster with several writers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shares: Option<Shares>,
+    pub(crate) shares: Option<Shares>,
     /// The number of writes to its voter store.
     #[serde(default)]
-    pub writes: u64,
+    pub(crate) writes: u64,
     /// The last known `writes` of each peer, used to detect a store restored from a backup.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub known: Vec<(Member, u64)>,
+    pub(crate) known: Vec<(Member, u64)>,
     /// The highest timeline opened by a manual promotion, which no epoch may reuse.
     #[serde(default)]
-    pub taken: Epoch,
+    pub(crate) taken: Epoch,
     /// An unmanaged server accepts writes on this node, although another is the bootstrap node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub contests: bool,
+    pub(crate) contests: bool,
     /// The timeline of its server, if that is a standby of the current primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub relays: Option<u32>,
+    pub(crate) relays: Option<u32>,
     /// The version of the protocol that it supports; 0 from an agent without synchronous fallback.
     #[serde(default)]
-    pub protocol: u32,
+    pub(crate) protocol: u32,
     /// Its part in the last major upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub upgrade: Option<Box<crate::model::upgrade::UpgradeState>>,
+    pub(crate) upgrade: Option<Box<crate::model::upgrade::UpgradeState>>,
     /// Its latest report, used to build a cluster view without a plane.
-    pub report: Option<Box<NodeReport>>,
+    pub(crate) report: Option<Box<NodeReport>>,
 }
 
 impl Hello {
     /// Limits the message to the contents of `record`, which is durable.
-    pub fn rest_on(&mut self, record: &VoterRecord) {
+    pub(crate) fn rest_on(&mut self, record: &VoterRecord) {
         self.voters_version = record.voters.as_ref().map_or(0, |set| set.version);
         self.voters.clone_from(&record.voters);
         self.won = record.last_won().cloned();
@@ -336,7 +336,7 @@ pub enum HistoryRequest {
 
 impl CallRequest {
     /// Whether it asks for a change; the others only read.
-    pub fn is_change(&self) -> bool {
+    pub(crate) fn is_change(&self) -> bool {
         match self {
             Self::Order(_)
             | Self::Approval(_)
@@ -378,12 +378,12 @@ impl CallRequest {
     }
 
     /// Whether sending it twice could do something twice.
-    pub fn has_effect(&self) -> bool {
+    pub(crate) fn has_effect(&self) -> bool {
         self.is_change() || matches!(self, Self::TestChannel { .. } | Self::ReloadClusters(_))
     }
 
     /// Describes the request, for audit records.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         match self {
             CallRequest::View => "the cluster status".into(),
             CallRequest::Order(order) => order.words(),

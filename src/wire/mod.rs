@@ -10,13 +10,13 @@
 pub(crate) mod certificates;
 pub mod channel;
 mod configuration;
-pub mod credentials;
+pub(crate) mod credentials;
 pub mod evacuation;
 mod expiry;
 pub mod feed;
 pub(crate) mod heartbeats;
-pub mod http;
-pub mod incidents;
+pub(crate) mod http;
+pub(crate) mod incidents;
 pub(crate) mod inspection;
 pub(crate) mod installed;
 pub mod leader;
@@ -24,14 +24,14 @@ pub(crate) mod libpq_tls;
 pub(crate) mod links;
 pub mod message;
 pub mod metrics;
-pub mod node_changes;
+pub(crate) mod node_changes;
 pub mod outbound;
 pub mod redis;
-pub mod refusals;
+pub(crate) mod refusals;
 mod renewed;
-pub mod resolver;
+pub(crate) mod resolver;
 mod revocable;
-pub mod signing;
+pub(crate) mod signing;
 pub mod tls;
 mod trusted_file;
 mod verify;
@@ -39,7 +39,7 @@ pub(crate) mod warming;
 
 pub use channel::{Client, Refused};
 pub use heartbeats::ReportEncoder;
-pub use leader::NotLeading;
+pub(crate) use leader::NotLeading;
 pub use message::{CallReply, CallRequest, FromAgent, Hello, PeerMessage, PeerReply, ToAgent};
 
 /// The code that `build.rs` generates from `quorate.proto`.
@@ -105,12 +105,12 @@ pub(crate) const WORKLOAD: &str = "workload";
 const CLUSTER: &str = "quorate-cluster";
 
 /// The cluster that a request names.
-pub fn cluster_of<T>(request: &tonic::Request<T>) -> Option<&str> {
+pub(crate) fn cluster_of<T>(request: &tonic::Request<T>) -> Option<&str> {
     request.metadata().get(CLUSTER).map(|id| id.to_str().unwrap_or("?"))
 }
 
 /// The package's version, without the commit.
-pub const PROGRAM: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
 static WITH_COMMIT: std::sync::OnceLock<String> = std::sync::OnceLock::new();
 
@@ -145,7 +145,7 @@ fn unreadable(kind: &str, sender: &str, error: &dyn std::fmt::Display) -> String
 }
 
 /// The refusal of a command that cannot be read, so that the plane stops waiting for it.
-pub fn refuse_unreadable(envelope: &proto::Envelope, why: &str) -> Option<FromAgent> {
+pub(crate) fn refuse_unreadable(envelope: &proto::Envelope, why: &str) -> Option<FromAgent> {
     let message: serde_json::Value = from_json(&envelope.body).ok()?;
     let id = message["command"]["id"].as_str()?.to_owned();
     Some(FromAgent::Reply(crate::model::command::CommandReply { id, outcome: Err(why.to_owned()) }))

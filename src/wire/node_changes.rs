@@ -21,7 +21,7 @@ const VOTERS_WITHIN: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 /// How long a signature on a change or a plan is valid, in milliseconds. A primary may checkpoint
 /// for ten minutes before it is told to stop, and the agent checks the signature again then.
-pub const GOOD_FOR_MS: i64 = 15 * 60_000;
+pub(crate) const GOOD_FOR_MS: i64 = 15 * 60_000;
 /// An agent counts as reachable if its last heartbeat is more recent than this.
 const REACHABLE_WITHIN: Span = Span::secs(5);
 
@@ -44,7 +44,7 @@ pub enum NodeChange {
 
 /// The operator who signs a voter change.
 #[derive(Debug)]
-pub struct Signer<'a> {
+pub(crate) struct Signer<'a> {
     /// The operator's approval key.
     pub key: &'a ApprovalKey,
     /// The operator's identity name.
@@ -71,7 +71,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub async fn change_node(
+    pub(crate) async fn change_node(
         &self,
         change: NodeChange,
         node: &NodeId,
@@ -299,7 +299,7 @@ fn voter_order(
 ///
 /// # Errors
 /// If the node is not in `cluster.yaml` or its agent is unreachable.
-pub fn member(view: &ClusterView, node: &NodeId) -> Result<Member, String> {
+pub(crate) fn member(view: &ClusterView, node: &NodeId) -> Result<Member, String> {
     let found = view.nodes.iter().find(|n| n.node == *node);
     let found = found.ok_or_else(|| {
         format!("{node} is not in cluster.yaml: add it there first, and start its agent")
@@ -317,7 +317,7 @@ pub fn member(view: &ClusterView, node: &NodeId) -> Result<Member, String> {
 ///
 /// # Errors
 /// If there is no such primary.
-pub fn holder(view: &ClusterView) -> Result<&NodeReport, String> {
+pub(crate) fn holder(view: &ClusterView) -> Result<&NodeReport, String> {
     let node = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
     let report = node.and_then(|n| n.report.as_ref()).filter(|r| r.holding.is_some());
     report.ok_or_else(|| "no reachable node is the primary".into())

@@ -23,7 +23,7 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const CLOSE_MAX: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// The innermost cause of an error, which is the informative one.
-pub fn cause(error: &dyn std::error::Error) -> String {
+pub(crate) fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
 
@@ -32,7 +32,7 @@ pub fn cause(error: &dyn std::error::Error) -> String {
 ///
 /// # Errors
 /// If the certificates cannot be read.
-pub fn tls(ca: Option<&Path>, encrypted: bool) -> Result<ClientConfig, String> {
+pub(crate) fn tls(ca: Option<&Path>, encrypted: bool) -> Result<ClientConfig, String> {
     tls_as(None, ca, encrypted)
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn tls_as(
 ///
 /// # Errors
 /// If it is unreadable or empty.
-pub fn password(login: &Login) -> Result<Option<SecretString>, String> {
+pub(crate) fn password(login: &Login) -> Result<Option<SecretString>, String> {
     let read = |path: &Path| {
         let text = crate::config::read_text(path).map_err(|problem| problem.to_string())?;
         match text.trim_end_matches(['\r', '\n']) {

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 /// The default limit for connecting, and for each reply.
-pub const REPLY_MAX: Duration = Duration::from_secs(1);
+const REPLY_MAX: Duration = Duration::from_secs(1);
 
 /// How to authenticate to a server.
 #[derive(Clone, Debug, Default)]
@@ -93,7 +93,7 @@ impl From<Error> for String {
 pub struct Connection(MultiplexedConnection);
 
 /// Splits `host:port`. An IPv6 address may be in brackets.
-pub fn host_and_port(address: &str) -> Option<(&str, u16)> {
+pub(crate) fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host.trim_start_matches('[').trim_end_matches(']'), port.parse().ok()?))
 }
@@ -141,7 +141,7 @@ impl Connection {
     ///
     /// # Errors
     /// As for [`Connection::tcp`].
-    pub async fn unix(socket: &Path, login: &Login) -> Result<Self, Error> {
+    pub(crate) async fn unix(socket: &Path, login: &Login) -> Result<Self, Error> {
         let opened = async {
             let mut opened =
                 Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None, REPLY_MAX).await?;
@@ -200,7 +200,10 @@ impl Connection {
     ///
     /// # Errors
     /// As for [`Connection::call`], for the first command that fails.
-    pub async fn pipeline<T: FromRedisValue>(&mut self, commands: &[&[&str]]) -> Result<T, Error> {
+    pub(crate) async fn pipeline<T: FromRedisValue>(
+        &mut self,
+        commands: &[&[&str]],
+    ) -> Result<T, Error> {
         let mut pipeline = redis::pipe();
         for words in commands {
             pipeline.add_command(redis::Cmd::new()).arg(words);
@@ -212,7 +215,7 @@ impl Connection {
     ///
     /// # Errors
     /// As for [`Connection::call`].
-    pub async fn info(&mut self) -> Result<Info, Error> {
+    pub(crate) async fn info(&mut self) -> Result<Info, Error> {
         Ok(Info::parse(&self.call::<String>(&["INFO"]).await?))
     }
 }
@@ -250,13 +253,13 @@ pub struct Info(BTreeMap<String, String>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     /// The host that it announces.
-    pub host: String,
+    pub(crate) host: String,
     /// The port that it announces.
-    pub port: u16,
+    pub(crate) port: u16,
     /// Its initial synchronisation is complete.
-    pub online: bool,
+    pub(crate) online: bool,
     /// The offset in its last acknowledgement, which is up to a second old.
-    pub offset: u64,
+    pub(crate) offset: u64,
 }
 
 /// A value in a list such as `keys=3,expires=0`.
@@ -272,7 +275,7 @@ impl Info {
     }
 
     /// A value; empty if the server has none of that name.
-    pub fn text(&self, name: &str) -> &str {
+    pub(crate) fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
@@ -289,7 +292,7 @@ impl Info {
     }
 
     /// The server's version, as its own project counts.
-    pub fn version(&self) -> &str {
+    pub(crate) fn version(&self) -> &str {
         self.0.get("valkey_version").map_or(self.text("redis_version"), String::as_str)
     }
 
@@ -299,12 +302,12 @@ impl Info {
     }
 
     /// Identifies the history of its data.
-    pub fn replid(&self) -> &str {
+    pub(crate) fn replid(&self) -> &str {
         self.text("master_replid")
     }
 
     /// How many bytes of that history it has applied.
-    pub fn offset(&self) -> u64 {
+    pub(crate) fn offset(&self) -> u64 {
         self.number("master_repl_offset").unwrap_or(0)
     }
 
@@ -314,22 +317,22 @@ impl Info {
     }
 
     /// The host and port that it replicates from; `None` on a primary.
-    pub fn upstream(&self) -> Option<(&str, u16)> {
+    pub(crate) fn upstream(&self) -> Option<(&str, u16)> {
         Some((self.text("master_host"), self.text("master_port").parse().ok()?))
     }
 
     /// Whether it is connected to its upstream, and past the initial synchronisation.
-    pub fn is_linked(&self) -> bool {
+    pub(crate) fn is_linked(&self) -> bool {
         self.text("master_link_status") == "up"
     }
 
     /// Whether it is reading a snapshot, from disk or from its upstream.
-    pub fn is_loading(&self) -> bool {
+    pub(crate) fn is_loading(&self) -> bool {
         self.text("loading") == "1" || self.text("async_loading") == "1"
     }
 
     /// Whether a full synchronisation is in progress.
-    pub fn is_syncing(&self) -> bool {
+    pub(crate) fn is_syncing(&self) -> bool {
         self.text("master_sync_in_progress") == "1"
     }
 
@@ -340,7 +343,7 @@ impl Info {
     }
 
     /// The number of keys in all databases.
-    pub fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.numbered("db").filter_map(|list| field(list, "keys")?.parse::<u64>().ok()).sum()
     }
 
@@ -369,7 +372,7 @@ impl Info {
     }
 
     /// The replicas that are connected to it.
-    pub fn replicas(&self) -> Vec<Replica> {
+    pub(crate) fn replicas(&self) -> Vec<Replica> {
         let replica = |list| {
             Some(Replica {
                 host: field(list, "ip")?.to_owned(),

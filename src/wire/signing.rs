@@ -28,7 +28,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If the key cannot sign.
-    pub fn seal(&self, statement: &Statement) -> Result<Seal, String> {
+    pub(crate) fn seal(&self, statement: &Statement) -> Result<Seal, String> {
         self.sign(CONTEXT, statement)
     }
 
@@ -53,14 +53,14 @@ impl Credentials {
 
 /// The certificate authorities that an auditor trusts.
 #[derive(Debug)]
-pub struct Authorities(Vec<CertificateDer<'static>>);
+pub(crate) struct Authorities(Vec<CertificateDer<'static>>);
 
 impl Authorities {
     /// Reads a PEM file.
     ///
     /// # Errors
     /// If it cannot be read or has no certificate.
-    pub fn read(path: &Path) -> Result<Self, TlsError> {
+    pub(crate) fn read(path: &Path) -> Result<Self, TlsError> {
         credentials::certificates(path).map(Self)
     }
 
@@ -69,7 +69,7 @@ impl Authorities {
     ///
     /// # Errors
     /// Why the seal is not to be trusted.
-    pub fn verify(&self, seal: &Seal) -> Result<(), String> {
+    pub(crate) fn verify(&self, seal: &Seal) -> Result<(), String> {
         let signer = self.signer(CONTEXT, seal, seal.claimed().ok_or("it is damaged")?.at)?;
         match super::tls::common_name(&signer).unwrap_or_default() {
             name if name == "plane" => Ok(()),

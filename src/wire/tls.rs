@@ -10,7 +10,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 
-pub use super::credentials::{Credentials, TlsError};
+pub use super::credentials::Credentials;
+pub(crate) use super::credentials::TlsError;
 use super::refusals::Refusals;
 use super::revocable::Revocable;
 
@@ -97,7 +98,7 @@ async fn handshake(
 ///
 /// # Errors
 /// `unauthenticated` when there is none.
-pub fn caller<T>(request: &tonic::Request<T>) -> Result<String, tonic::Status> {
+pub(crate) fn caller<T>(request: &tonic::Request<T>) -> Result<String, tonic::Status> {
     let none = || tonic::Status::unauthenticated("no client certificate with a common name");
     let certificates = request.peer_certs().ok_or_else(none)?;
     let first = certificates.first().ok_or_else(none)?;
@@ -110,7 +111,7 @@ impl Credentials {
     ///
     /// # Errors
     /// `unauthenticated` when there is no name, or the name is pinned to another certificate.
-    pub fn caller<T>(&self, request: &tonic::Request<T>) -> Result<String, tonic::Status> {
+    pub(crate) fn caller<T>(&self, request: &tonic::Request<T>) -> Result<String, tonic::Status> {
         let chain = request.peer_certs().unwrap_or_default();
         self.name_in(chain.first().map_or(&[], |der| der)).map_err(tonic::Status::unauthenticated)
     }
@@ -119,7 +120,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If it has none, or the name is pinned to another certificate.
-    pub fn name_in(&self, der: &[u8]) -> Result<String, String> {
+    pub(crate) fn name_in(&self, der: &[u8]) -> Result<String, String> {
         let name = common_name(der).ok_or("no client certificate with a common name")?;
         self.pins().refuses_certificate(&name, der).map_or(Ok(name), Err)
     }
@@ -128,7 +129,10 @@ impl Credentials {
     ///
     /// # Errors
     /// If the handshake fails, or the allowlist refuses the certificate or the cipher suite.
-    pub async fn accept_https(&self, tcp: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+    pub(crate) async fn accept_https(
+        &self,
+        tcp: TcpStream,
+    ) -> std::io::Result<TlsStream<TcpStream>> {
         let stream = TlsAcceptor::from(Arc::clone(&self.now().https)).accept(tcp).await?;
         self.admit(stream.get_ref().1, None)?;
         Ok(stream)
@@ -136,7 +140,7 @@ impl Credentials {
 }
 
 /// The common name in a DER certificate.
-pub fn common_name(der: &[u8]) -> Option<String> {
+pub(crate) fn common_name(der: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
     Some(name.to_owned())

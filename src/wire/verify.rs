@@ -26,7 +26,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::call`]. It is then unknown whether the write was made.
-    pub async fn prove(&self, reason: &str) -> Result<CallReply, Refused> {
+    pub(crate) async fn prove(&self, reason: &str) -> Result<CallReply, Refused> {
         let before = match self.call(&CallRequest::View).await? {
             CallReply::View(view) => proof(&view),
             _ => None,

@@ -10,28 +10,28 @@ use crate::os;
 
 /// The time at which the database became idle, shared by all clones. Initially not idle.
 #[derive(Clone, Debug, Default)]
-pub struct Rest(Arc<AtomicU64>);
+pub(crate) struct Rest(Arc<AtomicU64>);
 
 impl Rest {
     /// Records whether the latest health check found the database idle.
-    pub fn note(&self, rests: bool) {
+    pub(crate) fn note(&self, rests: bool) {
         if rests != self.is_on() {
             self.0.store(if rests { os::now().0 } else { 0 }, Ordering::Relaxed);
         }
     }
 
     /// Whether the database is idle now.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.0.load(Ordering::Relaxed) > 0
     }
 
     /// Whether the database was idle at `then` and at every health check since.
-    pub fn is_on_since(&self, then: Timestamp) -> bool {
+    pub(crate) fn is_on_since(&self, then: Timestamp) -> bool {
         (1..=then.0).contains(&self.0.load(Ordering::Relaxed))
     }
 
     /// Sleeps for `usual`, and repeats while the database stays idle, up to `most` times in total.
-    pub async fn pause(&self, usual: Duration, most: u32) {
+    pub(crate) async fn pause(&self, usual: Duration, most: u32) {
         let began = os::now();
         for _ in 0..most {
             tokio::time::sleep(usual).await;

@@ -13,20 +13,20 @@
 
 mod background;
 mod catch_up;
-pub mod combined;
+pub(crate) mod combined;
 mod copy_rule;
 pub(super) mod database;
 mod idle;
-pub mod none;
+pub(crate) mod none;
 pub mod postgres;
 pub mod redis;
-pub mod service;
+pub(crate) mod service;
 pub mod sim;
 pub(crate) mod stalls;
-pub mod unmanaged;
+pub(crate) mod unmanaged;
 mod write_log;
 
-pub use idle::Rest;
+pub(crate) use idle::Rest;
 // One database has backups, so they need no interface yet.
 pub(super) use postgres::backup;
 
@@ -48,7 +48,7 @@ pub(crate) const ONE_WRITER: &str =
 
 /// A message from an adapter to the runtime.
 #[derive(Clone, Debug)]
-pub enum Seen {
+pub(crate) enum Seen {
     /// The current state: the input for decisions, the facts for reports, and the postmaster's PID
     /// if the server is running.
     Now(Box<(Resource, ResourceFacts, Option<u32>)>),
@@ -58,7 +58,7 @@ pub enum Seen {
 
 /// Whether a peer's database streams from this node, according to the peer's agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Receiver {
+pub(crate) enum Receiver {
     /// The peer streams from this node.
     Here,
     /// The peer was told to follow this node, but its server is starting or not responding, so its
@@ -88,26 +88,26 @@ impl Receiver {
 #[derive(Clone, Debug)]
 pub struct Word {
     /// When the report was requested.
-    pub asked: Timestamp,
+    pub(crate) asked: Timestamp,
     /// Whether the peer streams from this node.
-    pub receiver: Receiver,
+    pub(crate) receiver: Receiver,
     /// The LSN up to which the peer has flushed WAL.
-    pub flushed: Lsn,
+    pub(crate) flushed: Lsn,
     /// The nodes that may stream from the peer through a replication slot.
-    pub keeps: Vec<NodeId>,
+    pub(crate) keeps: Vec<NodeId>,
     /// The names of the peer's logical replication slots.
-    pub logical: Vec<String>,
+    pub(crate) logical: Vec<String>,
     /// It is a standby that was told to follow this node, whether or not it streams now.
-    pub follows: bool,
+    pub(crate) follows: bool,
     /// The database that its agent is configured for does not exist there.
-    pub database_missing: bool,
+    pub(crate) database_missing: bool,
     /// Its Redis.
-    pub redis: RedisWord,
+    pub(crate) redis: RedisWord,
 }
 
 /// What a peer's agent reports about its Redis.
 #[derive(Clone, Debug, Default)]
-pub struct RedisWord {
+pub(crate) struct RedisWord {
     /// As primary: its replication ID.
     pub replication_id: Option<ReplicationId>,
     /// The timeline of its data; 0 without any.
@@ -132,7 +132,7 @@ impl RedisWord {
 
 impl Word {
     /// Extracts the fields from `report`, which was requested at `asked`.
-    pub fn of(report: &NodeReport, asked: Timestamp, me: &NodeId) -> Self {
+    pub(crate) fn of(report: &NodeReport, asked: Timestamp, me: &NodeId) -> Self {
         let serving = report.resource.serving.as_ref();
         let slots = serving.map_or(&[][..], |s| &s.slots);
         Self {
@@ -159,7 +159,7 @@ pub type Words = BTreeMap<NodeId, Word>;
 
 /// The runtime's end of an adapter.
 #[derive(Debug)]
-pub struct Handle {
+pub(crate) struct Handle {
     /// The goal and its sequence number.
     pub goal: watch::Sender<(u64, Goal)>,
     /// The ID of the command that requests a write proof.
@@ -184,7 +184,7 @@ pub struct Handle {
 
 /// Requests to a running primary.
 #[derive(Debug)]
-pub struct Asked {
+pub(crate) struct Asked {
     /// The ID of the command that requests a write proof.
     pub prove: watch::Receiver<String>,
     /// The ID of the step that requests a checkpoint.
@@ -195,28 +195,28 @@ pub struct Asked {
 #[derive(Debug)]
 pub struct Port {
     /// The goal and its sequence number; 0 means that there is no goal yet.
-    pub goal: watch::Receiver<(u64, Goal)>,
+    pub(crate) goal: watch::Receiver<(u64, Goal)>,
     /// Requests to a running primary.
-    pub asked: Asked,
+    pub(crate) asked: Asked,
     /// Identifies the data that this node's voter expects. Other data is neither started nor
     /// replaced.
-    pub data: watch::Receiver<DataMark>,
+    pub(crate) data: watch::Receiver<DataMark>,
     /// The peers' latest reports.
-    pub words: watch::Receiver<Words>,
+    pub(crate) words: watch::Receiver<Words>,
     /// The policy's `unsynchronised` after a reload; `None` until then.
-    pub unsynchronised: watch::Receiver<Option<Unsynchronised>>,
+    pub(crate) unsynchronised: watch::Receiver<Option<Unsynchronised>>,
     /// Who has accepted that the Redis beside PostgreSQL may lose writes.
-    pub acceptance: watch::Receiver<Acceptance>,
+    pub(crate) acceptance: watch::Receiver<Acceptance>,
     /// Set by the adapter while the database is idle.
-    pub rest: Rest,
+    pub(crate) rest: Rest,
     /// Messages to the runtime.
-    pub seen: mpsc::Sender<Seen>,
+    pub(crate) seen: mpsc::Sender<Seen>,
     /// The running `backup` section.
-    pub backup: watch::Receiver<Option<BackupSettings>>,
+    pub(crate) backup: watch::Receiver<Option<BackupSettings>>,
 }
 
 /// Creates the channels between the runtime and an adapter.
-pub fn pair() -> (Handle, Port) {
+pub(crate) fn pair() -> (Handle, Port) {
     let start = Goal::Standby { upstream: None, may_init: false };
     let (goal, goal_port) = watch::channel((0, start));
     let (prove, prove_port) = watch::channel(String::new());

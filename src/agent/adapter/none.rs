@@ -5,7 +5,7 @@ use crate::agent::machine::Resource;
 use crate::model::observation::{ResourceFacts, ResourceState};
 
 /// Runs the adapter until the runtime closes its channels.
-pub async fn run(mut port: Port) {
+pub(crate) async fn run(mut port: Port) {
     loop {
         let settled = port.goal.borrow_and_update().0;
         let resource = Resource { settled, ..Resource::default() };

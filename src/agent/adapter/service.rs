@@ -53,7 +53,7 @@ pub(in crate::agent) async fn check(
 }
 
 /// Runs the adapter until the runtime closes its channels.
-pub async fn run(service: Service, (host, service_port): (String, u16), mut port: Port) {
+pub(crate) async fn run(service: Service, (host, service_port): (String, u16), mut port: Port) {
     let mut checker = Checker::default();
     let mut facts =
         ResourceFacts { kind: DatabaseKind::Service.word().into(), ..ResourceFacts::default() };

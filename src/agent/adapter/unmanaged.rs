@@ -29,7 +29,7 @@ const SERVICE_MAX: Span = Span::secs(5);
 /// Marker file in the state directory: this node's server is unmanaged, even while it is stopped.
 pub(crate) const WAITS: &str = "beside";
 /// Marker file in the state directory: an operator has started the adoption.
-pub const BEGUN: &str = "begun";
+pub(crate) const BEGUN: &str = "begun";
 /// The contents of that file if the server had no standby then.
 pub(crate) const ALONE: &str = "alone\n";
 

@@ -23,25 +23,25 @@ impl<T: Clone> Deadline<T> {
     ///
     /// # Errors
     /// If no file descriptor is available.
-    pub fn new() -> std::io::Result<Self> {
+    pub(crate) fn new() -> std::io::Result<Self> {
         Ok(Self { armed: Mutex::new(None), alarm: Alarm::new()? })
     }
 
     /// Sets the deadline, or clears it with `None`.
-    pub fn set(&self, armed: Option<(Timestamp, T)>) {
+    pub(crate) fn set(&self, armed: Option<(Timestamp, T)>) {
         let mut known = self.locked();
         *known = armed;
         self.ring_for(known.as_ref());
     }
 
     /// The current deadline and its value; `None` if not set.
-    pub fn armed(&self) -> Option<(Timestamp, T)> {
+    pub(crate) fn armed(&self) -> Option<(Timestamp, T)> {
         self.locked().clone()
     }
 
     /// Blocks until a deadline passes, then clears and returns it. Calls `idle` every two seconds
     /// while none is set.
-    pub fn passed(&self, idle: impl Fn()) -> (Timestamp, T) {
+    pub(crate) fn passed(&self, idle: impl Fn()) -> (Timestamp, T) {
         loop {
             if self.armed().is_none() {
                 idle();

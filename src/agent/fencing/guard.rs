@@ -34,18 +34,18 @@ const STARTS_WITHIN: Span = Span::secs(5);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Armed {
     /// When the guard kills.
-    pub until: Timestamp,
+    pub(crate) until: Timestamp,
     /// The guard kills every process whose working directory is one of these.
-    pub folders: Folders,
+    pub(crate) folders: Folders,
 }
 
 /// The path of the guard's socket in the agent's state directory.
-pub fn socket(state_dir: &Path) -> PathBuf {
+pub(crate) fn socket(state_dir: &Path) -> PathBuf {
     state_dir.join("guard.sock")
 }
 
 /// The path of the file in which the guard records its last kill.
-pub fn evidence(state_dir: &Path) -> PathBuf {
+pub(crate) fn evidence(state_dir: &Path) -> PathBuf {
     state_dir.join("guard.evidence")
 }
 
@@ -54,7 +54,7 @@ pub fn evidence(state_dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// If the socket cannot be created.
-pub fn run(state_dir: &Path) -> std::io::Result<()> {
+pub(crate) fn run(state_dir: &Path) -> std::io::Result<()> {
     // The process was started as /proc/self/exe and would otherwise be listed as `exe`.
     let _ = os::sys::name_thread(c"quorate-guard");
     let path = socket(state_dir);
@@ -189,7 +189,7 @@ fn watch(deadline: &Arc<Deadline<Folders>>, demoter: &Demoter, state_dir: &Path)
 pub struct Guard {
     stream: UnixStream,
     /// The guard's process id.
-    pub pid: u32,
+    pub(crate) pid: u32,
 }
 
 impl Guard {
@@ -198,7 +198,7 @@ impl Guard {
     ///
     /// # Errors
     /// If the guard cannot be started or does not reply.
-    pub fn replace(state_dir: &Path) -> std::io::Result<Self> {
+    pub(crate) fn replace(state_dir: &Path) -> std::io::Result<Self> {
         for old in guards_of(state_dir) {
             os::signal(old, rustix::process::Signal::KILL);
         }
@@ -243,7 +243,7 @@ impl Guard {
     }
 
     /// Whether a guard for this state directory is running, judging by command lines.
-    pub fn is_left(state_dir: &Path) -> bool {
+    pub(crate) fn is_left(state_dir: &Path) -> bool {
         !guards_of(state_dir).is_empty()
     }
 
@@ -267,7 +267,10 @@ impl Guard {
     ///
     /// # Errors
     /// If no guard replies in time.
-    pub fn adopt_within(state_dir: &Path, within: Span) -> std::io::Result<(Self, Option<Armed>)> {
+    pub(crate) fn adopt_within(
+        state_dir: &Path,
+        within: Span,
+    ) -> std::io::Result<(Self, Option<Armed>)> {
         use std::io::ErrorKind::{ConnectionRefused, NotFound};
         let until = os::now() + within;
         // A guard exists if it accepted the connection, even without replying.
@@ -289,7 +292,7 @@ impl Guard {
     ///
     /// # Errors
     /// If the guard does not echo exactly these values. The server must then not be writable.
-    pub fn arm(&mut self, armed: &Armed) -> std::io::Result<()> {
+    pub(crate) fn arm(&mut self, armed: &Armed) -> std::io::Result<()> {
         let found = self.exchange(&format!("until {}", words(Some(armed))))?;
         // The guard has already acted on a deadline that has passed.
         let served = found.is_none() && os::now() >= armed.until;
@@ -311,26 +314,26 @@ impl Guard {
     ///
     /// # Errors
     /// If the guard does not reply.
-    pub fn stand_down(&mut self) -> std::io::Result<()> {
+    pub(crate) fn stand_down(&mut self) -> std::io::Result<()> {
         self.exchange("stand-down").map(|_| ())
     }
 
     /// Whether the guard runs a different binary than this agent, as after an upgrade.
-    pub fn is_outdated(&self) -> bool {
+    pub(crate) fn is_outdated(&self) -> bool {
         let program = |of: &str| os::FolderId::of(Path::new(&format!("/proc/{of}/exe"))).ok();
         program(&self.pid.to_string()).zip(program("self")).is_some_and(|(its, own)| its != own)
     }
 
     /// Whether the guard has closed the connection. It sends nothing unprompted, so a readable
     /// socket means EOF.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
         poll(&mut [PollFd::new(&self.stream, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
     }
 
     /// Returns a function that blocks until the guard closes the connection. Replies do not wake
     /// it.
-    pub fn wait_for_end(&self) -> Option<impl FnOnce() + Send + use<>> {
+    pub(crate) fn wait_for_end(&self) -> Option<impl FnOnce() + Send + use<>> {
         use rustix::event::{PollFd, PollFlags, poll};
         let stream = self.stream.try_clone().ok()?;
         Some(move || {

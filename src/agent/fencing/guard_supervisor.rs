@@ -28,7 +28,7 @@ struct Order {
 
 /// The supervisor's status, sent to the agent's loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub(crate) struct Kept {
     /// The number of the newest order that the guard has acknowledged.
     pub confirmed: u64,
     /// The guard's PID; `None` if no guard responds.
@@ -39,7 +39,7 @@ pub struct Kept {
 
 /// The agent loop's handle to the supervisor thread.
 #[derive(Debug)]
-pub struct Keeper {
+pub(crate) struct Keeper {
     order: Arc<(Mutex<Order>, Condvar)>,
     /// Status updates, oldest first.
     pub kept: mpsc::UnboundedReceiver<Kept>,
@@ -88,7 +88,7 @@ impl Keeper {
     }
 
     /// Sets the time at which the guard kills the server (`None`: never). Does not block.
-    pub fn order(&mut self, until: Option<Timestamp>) {
+    pub(crate) fn order(&mut self, until: Option<Timestamp>) {
         let mut order = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);
         *order = Order { number: order.number + 1, until };
         self.order.1.notify_all();
@@ -103,26 +103,26 @@ impl Keeper {
     }
 
     /// Call when a health check finds no writable server, so an earlier guard is no longer needed.
-    pub fn nothing_writes(&mut self) {
+    pub(crate) fn nothing_writes(&mut self) {
         if std::mem::take(&mut self.waits) {
             self.order(None);
         }
     }
 
     /// Records a status update from the thread.
-    pub fn note(&mut self, kept: &Kept) {
+    pub(crate) fn note(&mut self, kept: &Kept) {
         let before = self.pending.len();
         self.pending.retain(|(number, _)| *number > kept.confirmed);
         self.guarded |= self.pending.len() < before;
     }
 
     /// When the oldest unacknowledged deadline was sent; `None` if all are acknowledged.
-    pub fn unconfirmed(&self) -> Option<Timestamp> {
+    pub(crate) fn unconfirmed(&self) -> Option<Timestamp> {
         self.pending.front().map(|(_, at)| *at)
     }
 
     /// Whether the guard is armed and has acknowledged the newest deadline.
-    pub fn is_guarded(&self) -> bool {
+    pub(crate) fn is_guarded(&self) -> bool {
         self.guarded && self.pending.is_empty()
     }
 }

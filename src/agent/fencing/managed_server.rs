@@ -30,15 +30,15 @@ pub struct Server {
     /// The postmaster's PID and start time.
     pub process: Process,
     /// The id of the boot in which it was started.
-    pub boot: String,
+    pub(crate) boot: String,
     /// The data directory it was started in.
-    pub folder: FolderId,
+    pub(crate) folder: FolderId,
     /// The path of that directory at the time; empty if recorded by an older agent.
     #[serde(default)]
-    pub path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The data's system identifier; 0 if unknown or recorded by an older agent.
     #[serde(default)]
-    pub system: u64,
+    pub(crate) system: u64,
 }
 
 impl Server {
@@ -68,7 +68,7 @@ struct Former {
 
 /// What is needed to find and kill this node's server. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct ManagedServer(Arc<Shared>, Option<Box<Self>>);
+pub(crate) struct ManagedServer(Arc<Shared>, Option<Box<Self>>);
 
 /// What differs between the kinds of server.
 #[derive(Debug)]
@@ -121,7 +121,7 @@ pub(crate) fn has_ever_run(state_dir: &Path) -> bool {
 }
 
 /// The path of `server.json`.
-pub fn file(state_dir: &Path) -> PathBuf {
+pub(crate) fn file(state_dir: &Path) -> PathBuf {
     state_dir.join("server.json")
 }
 
@@ -131,14 +131,6 @@ pub fn file(state_dir: &Path) -> PathBuf {
 /// A message, if the record exists but cannot be read.
 pub fn recorded(state_dir: &Path) -> Result<Option<Server>, String> {
     recorded_as(state_dir, &POSTGRES)
-}
-
-/// Like [`recorded`], for the node's Redis.
-///
-/// # Errors
-/// The same.
-pub fn recorded_redis(state_dir: &Path) -> Result<Option<Server>, String> {
-    recorded_as(state_dir, &REDIS)
 }
 
 fn recorded_as(state_dir: &Path, kind: &Kind) -> Result<Option<Server>, String> {
@@ -165,7 +157,7 @@ impl ManagedServer {
     ///
     /// # Errors
     /// See [`recorded`].
-    pub fn open(
+    pub(crate) fn open(
         state_dir: &Path,
         data_dir: &Path,
         socket_dir: &Path,
@@ -184,14 +176,14 @@ impl ManagedServer {
     ///
     /// # Errors
     /// See [`recorded`].
-    pub fn open_redis(state_dir: &Path, redis: &RedisConfig) -> Result<Self, String> {
+    pub(crate) fn open_redis(state_dir: &Path, redis: &RedisConfig) -> Result<Self, String> {
         Self::open_as(&REDIS, state_dir, &redis.data_dir, redis.socket.clone(), redis.port)
     }
 
     /// A handle whose directories include those of `other`, for a guard and a self-fence that kill
     /// both servers.
     #[must_use]
-    pub fn and(&self, other: Option<Self>) -> Self {
+    pub(crate) fn and(&self, other: Option<Self>) -> Self {
         Self(Arc::clone(&self.0), other.map(Box::new))
     }
 
@@ -222,7 +214,7 @@ impl ManagedServer {
     }
 
     /// Describes a server that listens in this one's place, and that no agent started.
-    pub fn foreign(&self) -> Option<String> {
+    pub(crate) fn foreign(&self) -> Option<String> {
         let listeners = self.listeners();
         let is_foreign = |l: &Listener| {
             l.may_be(self.0.kind.names) && !l.pid.is_some_and(|pid| self.is_recorded(pid))
@@ -276,12 +268,12 @@ impl ManagedServer {
     }
 
     /// The server that was started or adopted last.
-    pub fn server(&self) -> Option<Server> {
+    pub(crate) fn server(&self) -> Option<Server> {
         self.with(|known| known.server.clone())
     }
 
     /// Whether that process is the server that was started or adopted here.
-    pub fn is_recorded(&self, pid: u32) -> bool {
+    pub(crate) fn is_recorded(&self, pid: u32) -> bool {
         Process::of(pid).is_some_and(|p| self.server().is_some_and(|s| s.process == p))
     }
 
@@ -291,7 +283,7 @@ impl ManagedServer {
     /// # Errors
     /// If the record cannot be written. It is then kept in memory, and [`ManagedServer::save`]
     /// retries.
-    pub fn note(&self, pid: u32) -> std::io::Result<()> {
+    pub(crate) fn note(&self, pid: u32) -> std::io::Result<()> {
         let gone = || std::io::Error::other(format!("process {pid} has exited"));
         let process = Process::of(pid).ok_or_else(gone)?;
         let directory = FolderId::of(&self.0.data_dir)?;
@@ -331,7 +323,7 @@ impl ManagedServer {
     /// identifier matters because an operator may have reused the directory for another database.
     /// Always false for another device, which may be a snapshot, and on a file system without
     /// creation times, where the inode may have been reused.
-    pub fn was_in(&self, directory: &FolderId, system: Option<u64>) -> bool {
+    pub(crate) fn was_in(&self, directory: &FolderId, system: Option<u64>) -> bool {
         let Some(system) = system.filter(|system| *system > 0) else { return false };
         let boot = boot_id();
         let same = |f: &Former| (f.folder, f.system) == (*directory, system) && f.boot == boot;
@@ -340,7 +332,7 @@ impl ManagedServer {
 
     /// The mount point that held the data directory when a server last ran, if the directory is now
     /// on another volume. A database must not be created under an unmounted mount point.
-    pub fn missing_volume(&self) -> Option<PathBuf> {
+    pub(crate) fn missing_volume(&self) -> Option<PathBuf> {
         let volume = self.with(|known| known.former.last().map(|former| former.volume.clone()))?;
         // The operator overrides this check by removing the file.
         let now = os::mounts::of(&self.0.data_dir).filter(|_| self.0.former.exists())?;
@@ -350,17 +342,17 @@ impl ManagedServer {
     }
 
     /// The path of the file that lists this node's former data directories.
-    pub fn folders_file(&self) -> &Path {
+    pub(crate) fn folders_file(&self) -> &Path {
         &self.0.former
     }
 
     /// Records that a server was killed in a renamed data directory.
-    pub fn note_ended(&self, what: String) {
+    pub(crate) fn note_ended(&self, what: String) {
         self.with(|known| known.ended.push(what));
     }
 
     /// Returns and clears the messages recorded by `note_ended`.
-    pub fn take_ended(&self) -> Vec<String> {
+    pub(crate) fn take_ended(&self) -> Vec<String> {
         self.with(|known| std::mem::take(&mut known.ended))
     }
 
@@ -368,7 +360,7 @@ impl ManagedServer {
     ///
     /// # Errors
     /// If the write fails.
-    pub fn save(&self) -> std::io::Result<()> {
+    pub(crate) fn save(&self) -> std::io::Result<()> {
         let (server, saved) = self.with(|known| (known.server.clone(), known.saved));
         let Some(server) = server.filter(|_| !saved) else { return Ok(()) };
         // A record of numbers and a string serialises without failing.
@@ -399,14 +391,14 @@ impl ManagedServer {
     }
 
     /// The possible working directories of the server's processes, as last seen. Does no disk I/O.
-    pub fn known_folders(&self) -> Folders {
+    pub(crate) fn known_folders(&self) -> Folders {
         self.with(|known| known.server.as_ref().map(|s| s.folder).into_iter().chain(known.path))
             .chain(self.1.iter().flat_map(|other| other.known_folders()))
             .collect()
     }
 
     /// Like `known_folders`, after checking the configured path again.
-    pub fn folders(&self) -> Folders {
+    pub(crate) fn folders(&self) -> Folders {
         if let Some(other) = &self.1 {
             other.folders();
         }
@@ -422,7 +414,7 @@ impl ManagedServer {
 
     /// Whether the configured path is missing, or is not the directory that the running server was
     /// started in. Other I/O errors prove nothing and give false.
-    pub fn moved_away(&self) -> bool {
+    pub(crate) fn moved_away(&self) -> bool {
         let Some(server) = self.server() else { return false };
         match FolderId::of(&self.0.data_dir) {
             Ok(now) => now != server.folder,
@@ -436,7 +428,7 @@ impl ManagedServer {
     }
 
     /// The server's remaining processes.
-    pub fn remaining(&self) -> Vec<u32> {
+    pub(crate) fn remaining(&self) -> Vec<u32> {
         let server = self.server().map(|s| s.process).filter(Process::still_runs);
         let mut found = os::processes_in(&self.folders());
         found.extend(server.map(|s| s.pid));
@@ -449,7 +441,7 @@ impl ManagedServer {
     /// Kills the processes left in the data directory if none of them belongs to the server, such
     /// as WAL-G's background prefetch or a user's shell. They write no WAL, so a clean shutdown
     /// stays clean. Blocks until none is left, or `until`.
-    pub fn end_bystanders(&self, until: Timestamp) {
+    pub(crate) fn end_bystanders(&self, until: Timestamp) {
         let is_servers = |pid: &u32| os::processes::has_servers_name(*pid);
         let mut message = false;
         while os::now() < until {
@@ -480,7 +472,7 @@ impl ManagedServer {
     /// # Errors
     /// A message, if a process survives or a foreign process listens in the server's place. The
     /// server is then not reported as stopped.
-    pub fn kill(&self, until: Timestamp) -> Result<Stopped, String> {
+    pub(crate) fn kill(&self, until: Timestamp) -> Result<Stopped, String> {
         let server = self.server();
         let process = server.as_ref().map(|s| s.process);
         let (mut killed, _) = os::kill_all_in(&self.known_folders(), process, until);
@@ -542,7 +534,7 @@ impl ManagedServer {
 
     /// Evidence that no process of the server remains and no PostgreSQL listens in its place;
     /// `None` otherwise.
-    pub fn is_gone(&self) -> Option<Stopped> {
+    pub(crate) fn is_gone(&self) -> Option<Stopped> {
         let latched = self.latch().is_some_and(Latch::set);
         let quiet = self.remaining().is_empty()
             && !self.listeners().iter().any(|l| l.may_be(self.0.kind.names));
@@ -572,9 +564,9 @@ impl ManagedServer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stopped {
     /// How many processes had to be killed.
-    pub killed: u32,
+    pub(crate) killed: u32,
     /// A description of what was checked.
-    pub looked: String,
+    pub(crate) looked: String,
 }
 
 #[cfg(test)]

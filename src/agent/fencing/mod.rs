@@ -12,11 +12,11 @@
 //! and proves that it has stopped. `standby_latch` then makes it start as a standby. `copies`
 //! detects writable servers on copies of this node's data.
 
-pub mod copies;
+pub(crate) mod copies;
 pub(super) mod deadline;
 pub(super) mod demotion;
 pub mod guard;
-pub mod guard_supervisor;
+pub(crate) mod guard_supervisor;
 pub mod managed_server;
-pub mod self_fence;
+pub(crate) mod self_fence;
 pub(super) mod standby_latch;

@@ -56,12 +56,12 @@ impl Fence {
     }
 
     /// Kills the server at `until`, unless the deadline is changed first.
-    pub fn arm(&self, until: Timestamp) {
+    pub(crate) fn arm(&self, until: Timestamp) {
         self.set(Some(until));
     }
 
     /// Clears the deadline. Call only when no writable server is running.
-    pub fn stand_down(&self) {
+    pub(crate) fn stand_down(&self) {
         self.set(None);
     }
 

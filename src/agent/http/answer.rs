@@ -15,7 +15,7 @@ const PRIMARY_POSITION_AGE_MAX: Span = Span::secs(10);
 
 /// The response to a health check.
 #[derive(Debug)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// 200 if the check passes, 503 if it fails, 400 or 404 for an invalid request.
     pub code: StatusCode,
     /// The node's state, and the reason for a failure.
@@ -24,7 +24,7 @@ pub struct Answer {
 
 /// The JSON body of a response.
 #[derive(Debug, Serialize)]
-pub struct Body {
+pub(crate) struct Body {
     node: Arc<str>,
     cluster: Arc<str>,
     role: &'static str,
@@ -140,7 +140,7 @@ impl Asked {
 }
 
 /// The response for `path` at `now`. An unknown state gives 503.
-pub fn answer(path: &str, query: &str, facts: &RouterFacts, now: Timestamp) -> Answer {
+pub(crate) fn answer(path: &str, query: &str, facts: &RouterFacts, now: Timestamp) -> Answer {
     let (code, why) = match judge(path, query, facts, now) {
         Ok(Ok(())) => (StatusCode::OK, String::new()),
         Ok(Err(why)) => (StatusCode::SERVICE_UNAVAILABLE, why),

@@ -11,7 +11,7 @@ use crate::model::{Epoch, NodeId, Position, Span, Timestamp};
 
 /// A node's state as of the last iteration of the agent's loop.
 #[derive(Clone, Debug, Default)]
-pub struct RouterFacts {
+pub(crate) struct RouterFacts {
     /// The node's id.
     pub node: Arc<str>,
     /// The cluster's id.
@@ -67,7 +67,7 @@ pub struct RouterFacts {
 
 /// A server that is not adopted yet. Load balancers need answers between Patroni's stop and the adoption.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct UnmanagedFacts {
+pub(crate) struct UnmanagedFacts {
     pub(crate) is_primary: bool,
     pub(crate) is_standby: bool,
     pub(crate) has_active_manager: bool,

@@ -11,8 +11,8 @@ mod metrics;
 
 use tokio::sync::watch;
 
-pub use answer::{Answer, answer};
-pub use facts::{RouterFacts, UnmanagedFacts};
+pub(crate) use answer::answer;
+pub(crate) use facts::{RouterFacts, UnmanagedFacts};
 
 use crate::os;
 use crate::wire::http::{self, Reply};

@@ -16,7 +16,7 @@ use crate::wire::message::PeerMessage;
 
 /// Why an epoch is claimed.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reason {
+pub(crate) enum Reason {
     /// This node is the candidate of a plan from the plane.
     Armed {
         /// The plan to carry out.
@@ -36,7 +36,7 @@ pub enum Reason {
 
 /// The progress of an attempt.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// Polls the voters until a majority would grant.
     Asking {
         /// When to send the next round.
@@ -61,7 +61,7 @@ pub enum Stage {
 
 /// An attempt to win an epoch.
 #[derive(Clone, Debug)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub(super) reason: Reason,
     pub(super) stage: Stage,
     /// The highest epoch that any voter reported.

@@ -10,7 +10,7 @@ use crate::model::{Digest, Epoch, Timestamp};
 impl Machine {
     /// Handles a command. `authority` is the caller's check of the signatures that the policy
     /// requires.
-    pub fn order(
+    pub(crate) fn order(
         &mut self,
         now: Timestamp,
         order: Order,
@@ -229,7 +229,7 @@ impl Machine {
     }
 
     /// Marks the armed plan as done once this node holds the lease and its promotion has completed.
-    pub fn note_done(&mut self) {
+    pub(crate) fn note_done(&mut self) {
         if let (Some(armed), LeaseState::Holding { promoted: Some(_), .. }) =
             (&mut self.last_armed, &self.lease_state)
             && armed.stage == ArmedStage::Promoting

@@ -12,7 +12,7 @@ use crate::model::injected_bugs::{Bug, planted};
 use crate::model::{DataFault, DataMark, Epoch, Member, Span, Timestamp};
 
 /// How often the high-water mark of flushed WAL is saved while it advances.
-pub const MARK_INTERVAL: Span = Span::secs(1);
+pub(crate) const MARK_INTERVAL: Span = Span::secs(1);
 /// A high-water mark write slower than this noticeably delays replies.
 pub(super) const MARK_SLOW: Span = Span::millis(50);
 /// A timeline at most this far above the newest epoch is assumed to come from a promotion.
@@ -21,7 +21,7 @@ const TAKEN_MAX: u64 = 1_000;
 impl Machine {
     /// Why the local data has no position; `None` if it is sound. Without a position the node still
     /// votes, but its WAL counts for no grant and it cannot be a candidate.
-    pub fn data_fault(&self) -> Option<DataFault> {
+    pub(crate) fn data_fault(&self) -> Option<DataFault> {
         if !self.resource.has_data || self.is_witness() || self.is_data_in_upgrade() {
             return None;
         }

@@ -14,7 +14,7 @@ const SOURCE_INTERVAL: Span = Span::millis(200);
 
 /// The state of a WAL fetch.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Fetching {
+pub(crate) struct Fetching {
     /// The claim that was won.
     pub(super) claim: Box<Claim>,
     /// The claim's result, with its fence level and data loss.

@@ -8,7 +8,7 @@ use crate::wire::message::PeerMessage;
 
 /// Whether and how this node holds the lease.
 #[derive(Clone, Debug)]
-pub enum LeaseState {
+pub(crate) enum LeaseState {
     /// This node does not hold the lease.
     None,
     /// The agent restarted under a live guard, and is checking whether the voters still grant the
@@ -63,7 +63,7 @@ impl LeaseState {
         }
     }
     /// The holder's state if this node holds a valid lease at `now`.
-    pub fn held(&self, now: Timestamp) -> Option<&Holder> {
+    pub(crate) fn held(&self, now: Timestamp) -> Option<&Holder> {
         match self {
             LeaseState::Holding { holder, .. } if holder.holds(now) => Some(holder),
             LeaseState::None
@@ -479,7 +479,7 @@ impl Machine {
 
     /// Handles a host shutdown: stops the server as for a switchover, and releases any lease once
     /// the stop is proved.
-    pub fn leave(&mut self, now: Timestamp) -> Output {
+    pub(crate) fn leave(&mut self, now: Timestamp) -> Output {
         self.process(now, |machine, output| {
             if let LeaseState::Holding { stopping, .. } = &mut machine.lease_state {
                 stopping.get_or_insert((Digest::new(""), now + PLANNED_STOP_MAX));
@@ -490,7 +490,7 @@ impl Machine {
     }
 
     /// Sets since when the guard has not acknowledged the newest deadline; `None` if it has.
-    pub fn guarded(&mut self, now: Timestamp, unconfirmed: Option<Timestamp>) -> Output {
+    pub(crate) fn guarded(&mut self, now: Timestamp, unconfirmed: Option<Timestamp>) -> Output {
         self.process(now, |machine, _| machine.unguarded = unconfirmed)
     }
 

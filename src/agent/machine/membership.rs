@@ -31,7 +31,7 @@ pub(super) const REACHABLE_WITHIN: Span = Span::millis(2_500);
 
 /// A membership change that the primary was asked to make.
 #[derive(Clone, Debug, PartialEq)]
-pub struct MembershipChange {
+pub(crate) struct MembershipChange {
     order: VoterOrder,
     resend: Timestamp,
     /// Why the change is waiting; empty if it is progressing.

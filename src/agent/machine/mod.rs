@@ -43,10 +43,10 @@ mod stalemate_tests;
 mod tests;
 
 use attempt::fine;
-pub use attempt::{Attempt, Reason, Stage};
-pub use data::MARK_INTERVAL;
+pub(crate) use attempt::{Attempt, Reason};
+pub(crate) use data::MARK_INTERVAL;
 
-pub use lease_state::LeaseState;
+pub(crate) use lease_state::LeaseState;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +64,7 @@ use crate::wire::message::PeerMessage;
 
 /// The desired state of the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Goal {
+pub(crate) enum Goal {
     /// No server process runs, or a Redis is [fenced](Manner::Kill).
     Stopped(Manner),
     /// The primary stops accepting writes once `successor` has all of them. A database that is not
@@ -120,7 +120,7 @@ impl Goal {
 
 /// How to stop the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
+pub(crate) enum Manner {
     /// Checkpoint, send all WAL to the standbys, then stop. Forced only when the time limit is
     /// reached.
     Graceful,
@@ -131,7 +131,7 @@ pub enum Manner {
 
 /// The node that a standby streams WAL from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Upstream {
+pub(crate) struct Upstream {
     /// The upstream's node id.
     pub node: NodeId,
     /// The epoch in which that node is followed.
@@ -145,7 +145,7 @@ pub struct Upstream {
 
 /// The adapter's observations that decisions depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Resource {
+pub(crate) struct Resource {
     /// The id of the last goal that was reached; 0 if none.
     pub settled: u64,
     /// Whether the server could acknowledge a write.
@@ -200,7 +200,7 @@ pub struct Resource {
 /// An action that the machine asks the runtime to carry out.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "effects are few and are consumed immediately")]
-pub enum Effect {
+pub(crate) enum Effect {
     /// Send a message to a peer. Its reply comes back as an input.
     Send(NodeId, PeerMessage),
     /// Set the resource's goal. The id tells reaching this goal apart from having reached an
@@ -228,7 +228,7 @@ pub enum Effect {
 /// The result of one input.
 #[derive(Debug, Default)]
 #[must_use = "make the record durable, then carry out the effects"]
-pub struct Output {
+pub(crate) struct Output {
     /// The record to make durable before any effect; `None` if it is unchanged.
     pub persist: Option<VoterRecord>,
     /// The effects to carry out afterwards, in order.
@@ -237,7 +237,7 @@ pub struct Output {
 
 /// The fixed configuration of one agent.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// The cluster's id.
     pub cluster: ClusterId,
     /// This node's identity.
@@ -276,7 +276,7 @@ pub struct Setup {
 
 /// What was found on the host when the agent started.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub(crate) struct Found {
     /// The server is running, and a live guard is armed for it.
     pub running_guarded: bool,
     /// A server that no agent started is running, and this node was never in a cluster. The server
@@ -288,7 +288,7 @@ pub struct Found {
 
 /// The agent's state machine.
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub(crate) struct Machine {
     setup: Setup,
     voter: Voter,
     lease_state: LeaseState,
@@ -380,7 +380,7 @@ const BOOTSTRAP_INTERVAL: Span = Span::millis(100);
 impl Machine {
     /// Starts from the record read from disk. An earlier role is not trusted: the resource is
     /// detached, unless it runs under a live guard and the voters still grant the lease.
-    pub fn start(
+    pub(crate) fn start(
         now: Timestamp,
         setup: Setup,
         record: VoterRecord,
@@ -461,28 +461,28 @@ impl Machine {
     }
 
     /// The voter's durable record.
-    pub fn record(&self) -> &VoterRecord {
+    pub(crate) fn record(&self) -> &VoterRecord {
         self.voter.record()
     }
     /// This node's voter.
-    pub fn voter(&self) -> &Voter {
+    pub(crate) fn voter(&self) -> &Voter {
         &self.voter
     }
     /// Whether and how this node holds the lease.
-    pub fn tenure(&self) -> &LeaseState {
+    pub(crate) fn tenure(&self) -> &LeaseState {
         &self.lease_state
     }
     /// The desired state of the resource.
-    pub fn goal(&self) -> &Goal {
+    pub(crate) fn goal(&self) -> &Goal {
         &self.goal
     }
     /// The identity of the local data.
-    pub fn data(&self) -> &DataFound {
+    pub(crate) fn data(&self) -> &DataFound {
         &self.resource.data
     }
     /// Why a membership change is waiting, or else why the agent last refused or gave up something;
     /// empty if neither applies.
-    pub fn complaint(&self) -> &str {
+    pub(crate) fn complaint(&self) -> &str {
         let waits = self.membership_change.as_ref().map(|change| change.waits.as_str());
         let upgrade = self.voter.record().upgrade.as_ref().filter(|own| own.is_open());
         let problem = upgrade.and_then(|own| own.problem.as_deref());
@@ -490,7 +490,7 @@ impl Machine {
     }
     /// The progress of the current or last plan that this node was armed with; `None` if there was
     /// none.
-    pub fn armed(&self) -> Option<ArmedFacts> {
+    pub(crate) fn armed(&self) -> Option<ArmedFacts> {
         self.attempt
             .as_ref()
             .and_then(|a| a.facts(&self.voter, self.now))
@@ -504,7 +504,7 @@ impl Machine {
     }
 
     /// What the agent is doing, for display; empty when it is idle.
-    pub fn activity(&self) -> String {
+    pub(crate) fn activity(&self) -> String {
         if self.beside {
             return "waiting for the local server to be adopted".into();
         }
@@ -525,7 +525,7 @@ impl Machine {
     }
 
     /// Whether a primary is renewing its lease here on time and this agent is idle.
-    pub fn is_steady(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_steady(&self, now: Timestamp) -> bool {
         let left = self.voter.lease_left(now) + Span(self.setup.terms.renew_interval().0 * 3 / 2);
         left >= self.setup.terms.duration
             && !self.voter.record().is_released()
@@ -533,7 +533,7 @@ impl Machine {
     }
 
     /// The earliest time at which `wakeup` must be called; `None` if no timer is pending.
-    pub fn next_wakeup(&self) -> Option<Timestamp> {
+    pub(crate) fn next_wakeup(&self) -> Option<Timestamp> {
         if self.setup.declared_shares.is_some() {
             return None;
         }
@@ -554,12 +554,12 @@ impl Machine {
     }
 
     /// Handles the passing of time.
-    pub fn wakeup(&mut self, now: Timestamp) -> Output {
+    pub(crate) fn wakeup(&mut self, now: Timestamp) -> Output {
         self.process(now, |_, _| {})
     }
 
     /// Handles a new observation from the adapter.
-    pub fn observed(&mut self, now: Timestamp, resource: Resource) -> Output {
+    pub(crate) fn observed(&mut self, now: Timestamp, resource: Resource) -> Output {
         self.process(now, |machine, output| {
             let before = std::mem::replace(&mut machine.resource, resource);
             if before.replays_first != machine.resource.replays_first {
@@ -588,18 +588,18 @@ impl Machine {
 
     /// Sets whether the voter record can be made durable. While it cannot, this node does not vote,
     /// even for itself, and claims no epoch.
-    pub fn saved(&mut self, now: Timestamp, saves: bool) -> Output {
+    pub(crate) fn saved(&mut self, now: Timestamp, saves: bool) -> Output {
         self.process(now, |machine, output| {
             machine.saves = saves;
             output.effects.push(Effect::Report);
         })
     }
     /// The value last passed to `saved`.
-    pub fn saves(&self) -> bool {
+    pub(crate) fn saves(&self) -> bool {
         self.saves
     }
     /// Since when the guard has not acknowledged the newest deadline, as last passed to `guarded`.
-    pub fn unguarded(&self) -> Option<Timestamp> {
+    pub(crate) fn unguarded(&self) -> Option<Timestamp> {
         self.unguarded
     }
 
@@ -694,24 +694,24 @@ impl Machine {
 
     /// The high-water mark: the flushed WAL position in the voter's record; `None` if there is
     /// none.
-    pub fn mark(&self) -> Option<Position> {
+    pub(crate) fn mark(&self) -> Option<Position> {
         self.voter.record().data.high
     }
 
     /// Sets whether the unmanaged server is writable although it should be a standby, which blocks
     /// bootstrap.
-    pub fn contest(&mut self, contests: bool) {
+    pub(crate) fn contest(&mut self, contests: bool) {
         self.contests = contests;
     }
 
     /// Whether any peer reports a voter set, which means that a cluster exists.
-    pub fn peers_belong(&self) -> bool {
+    pub(crate) fn peers_belong(&self) -> bool {
         self.met.values().any(|met| met.version > 0)
     }
 
     /// Reports that the unmanaged server has stopped. From now on only this agent starts the
     /// server. `adopted` is true if an operator requested the takeover.
-    pub fn alone(&mut self, now: Timestamp, adopted: bool) -> Output {
+    pub(crate) fn alone(&mut self, now: Timestamp, adopted: bool) -> Output {
         self.process(now, |machine, output| {
             (machine.beside, machine.contests, machine.adopted) = (false, false, adopted);
             output.effects.push(Effect::Report);
@@ -724,7 +724,7 @@ impl Machine {
     }
 
     /// The voter's state, for reports.
-    pub fn vote_facts(&self, now: Timestamp) -> VoteFacts {
+    pub(crate) fn vote_facts(&self, now: Timestamp) -> VoteFacts {
         let record = self.voter.record();
         VoteFacts {
             epoch: record.epoch,
@@ -750,7 +750,7 @@ impl Machine {
     }
 
     /// The lease that this node holds, for reports; `None` if it holds none.
-    pub fn holding_facts(&self, now: Timestamp) -> Option<HoldingFacts> {
+    pub(crate) fn holding_facts(&self, now: Timestamp) -> Option<HoldingFacts> {
         self.lease_state.held(now).map(|holder| HoldingFacts {
             epoch: holder.epoch(),
             left: holder.held_until().map_or(Span::ZERO, |until| now.until(until)),

@@ -56,7 +56,7 @@ impl Machine {
     }
 
     /// Applies a reloaded policy. An attempt that is already scheduled keeps its time.
-    pub fn adopt_policy(&mut self, strategy: Strategy, reclaim_after: Span) {
+    pub(crate) fn adopt_policy(&mut self, strategy: Strategy, reclaim_after: Span) {
         (self.setup.strategy, self.setup.reclaim_after) = (strategy, reclaim_after);
     }
 

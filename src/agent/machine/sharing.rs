@@ -9,7 +9,7 @@ use crate::model::{Epoch, NodeId};
 impl Machine {
     /// The shares in force: the last ones received, or else those in the cluster file. `None` with
     /// a single primary.
-    pub fn shares(&self) -> Option<&Shares> {
+    pub(crate) fn shares(&self) -> Option<&Shares> {
         self.setup
             .declared_shares
             .as_ref()

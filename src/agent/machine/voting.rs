@@ -13,7 +13,7 @@ use crate::wire::message::{Hello, PeerMessage, PeerReply};
 
 impl Machine {
     /// Handles a peer's message. The reply may be sent only after the output's record is durable.
-    pub fn message(
+    pub(crate) fn message(
         &mut self,
         now: Timestamp,
         message: PeerMessage,
@@ -252,7 +252,7 @@ impl Machine {
     }
 
     /// Handles a peer's reply.
-    pub fn reply(&mut self, now: Timestamp, from: &NodeId, reply: PeerReply) -> Output {
+    pub(crate) fn reply(&mut self, now: Timestamp, from: &NodeId, reply: PeerReply) -> Output {
         self.process(now, |machine, output| match reply {
             PeerReply::Ack(ack) => machine.acked(&ack),
             PeerReply::Answer(answer) => machine.answered(answer),

@@ -94,7 +94,7 @@ fn weight_changes(backend: &str, state: &str, shares: &Shares) -> Result<Vec<Str
 ///
 /// # Errors
 /// As [`update`].
-pub async fn set_weights(
+pub(crate) async fn set_weights(
     backend: &Backend,
     shares: &Shares,
 ) -> Result<(bool, BTreeMap<NodeId, u32>), String> {

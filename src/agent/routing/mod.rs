@@ -10,7 +10,7 @@
 
 pub mod dns;
 pub mod haproxy;
-pub mod pause_guard;
+pub(crate) mod pause_guard;
 mod peer;
 pub mod pgbouncer;
 pub(crate) mod pooler_files;

@@ -53,7 +53,7 @@ impl PauseGuard {
 ///
 /// # Errors
 /// If its input is invalid, or PgBouncer could not be resumed.
-pub async fn run() -> Result<(), String> {
+pub(crate) async fn run() -> Result<(), String> {
     let mut line = String::new();
     std::io::stdin().read_line(&mut line).map_err(|error| error.to_string())?;
     let (pooler, limit): (Pooler, Span) =

@@ -30,7 +30,7 @@ const DIVERSION: &str = "; Diversion ";
 pub(super) const COMMAND_MAX: Span = Span::secs(2);
 
 /// The contents of the included file.
-pub fn file(pooler: &Pooler, target: &Target) -> String {
+pub(crate) fn file(pooler: &Pooler, target: &Target) -> String {
     let Target { epoch, host, port, diversion, .. } = target;
     let mut text = format!("{HEADER}{epoch}\n");
     text.extend((!diversion.is_unused()).then(|| format!("{DIVERSION}{}\n", diversion.version)));
@@ -293,7 +293,7 @@ impl Paused<'_> {
     }
 
     /// Resumes the databases, or else leaves that to the guard, which keeps trying.
-    pub async fn resume(self) {
+    pub(crate) async fn resume(self) {
         if resume(&self.pooler).await.is_ok() {
             let _ = std::fs::remove_file(pause_file(&self.pooler));
             self.guard.dismiss().await;
@@ -349,7 +349,7 @@ pub(in crate::agent) async fn resume_forgotten(pooler: &Pooler) -> Intervened {
 ///
 /// # Errors
 /// If one outlasts the budget. The databases are resumed then.
-pub async fn pause(pooler: &Pooler) -> Result<Paused<'_>, String> {
+pub(crate) async fn pause(pooler: &Pooler) -> Result<Paused<'_>, String> {
     let (budget, mut paused) = (pooler.pause_budget, pooler.clone());
     paused.databases.retain(|name, _| name == FALLBACK || !pooler.databases.contains_key(FALLBACK));
     // Each PAUSE occupies a connection until its transactions have ended.

@@ -12,7 +12,7 @@ const USUAL_MIN: Span = Span::millis(100);
 
 /// The heartbeats of one agent.
 #[derive(Debug)]
-pub struct HeartbeatSchedule {
+pub(crate) struct HeartbeatSchedule {
     /// The interval between heartbeats.
     pub every: Span,
     /// The renewal interval; `None` if heartbeats are not aligned with it.
@@ -25,7 +25,7 @@ pub struct HeartbeatSchedule {
 
 impl HeartbeatSchedule {
     /// Creates a schedule whose first heartbeat is due immediately.
-    pub fn of(config: &AgentConfig) -> Self {
+    pub(crate) fn of(config: &AgentConfig) -> Self {
         Self::new(config.heartbeat, config.cluster.lease)
     }
 
@@ -38,13 +38,13 @@ impl HeartbeatSchedule {
     }
 
     /// When the next heartbeat is due.
-    pub fn due(&self) -> Timestamp {
+    pub(crate) fn due(&self) -> Timestamp {
         self.due
     }
 
     /// Notes a sent or received renewal. Renewals in quick succession, as in a role change, trigger
     /// no extra heartbeats.
-    pub fn note_renewal(&mut self, now: Timestamp) {
+    pub(crate) fn note_renewal(&mut self, now: Timestamp) {
         self.renewed = Some(now);
         if self.renewals.is_some() && now.since(self.last).0 >= self.every.0 / 2 {
             self.due = now;
@@ -53,7 +53,7 @@ impl HeartbeatSchedule {
 
     /// Notes a sent heartbeat. When not aligned with renewals, the next has up to 10% jitter, so
     /// that agents started together do not stay synchronised.
-    pub fn note_beat(&mut self, now: Timestamp, random: impl FnOnce() -> u8) {
+    pub(crate) fn note_beat(&mut self, now: Timestamp, random: impl FnOnce() -> u8) {
         let tenth = self.every.0 / 10;
         let jitter = || 2 * tenth * u64::from(random()) / u64::from(u8::MAX);
         self.last = now;
@@ -62,7 +62,7 @@ impl HeartbeatSchedule {
 
     /// The number of heartbeats until the next renewal if the last heartbeat coincided with one;
     /// otherwise 1.
-    pub fn until_next_renewal(&self) -> u64 {
+    pub(crate) fn until_next_renewal(&self) -> u64 {
         let with_one = self.renewed.is_some_and(|at| self.last.since(at).0 < self.every.0 / 2);
         self.renewals.filter(|_| with_one).map_or(1, |renewals| renewals.0 / self.every.0)
     }

@@ -21,7 +21,7 @@ const COPIES_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The latest results of the host checks.
 #[derive(Clone, Debug, Default)]
-pub struct Rooms {
+pub(crate) struct Rooms {
     rooms: Arc<Mutex<Vec<Room>>>,
     copies: Arc<Mutex<Vec<String>>>,
     stale: Arc<Mutex<Vec<String>>>,
@@ -32,18 +32,6 @@ fn locked<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 impl Rooms {
-    /// Starts the threads. They exit when the last clone of the result is dropped.
-    ///
-    /// # Errors
-    /// If a thread cannot be started.
-    pub fn start(
-        config: &AgentConfig,
-        credentials: Credentials,
-        server: Option<&ManagedServer>,
-    ) -> std::io::Result<Self> {
-        Self::watching(watch::channel(Arc::new(config.clone())).1, credentials, server)
-    }
-
     /// Like `start`, for a configuration that may be reloaded.
     pub(super) fn watching(
         running: watch::Receiver<Arc<AgentConfig>>,
@@ -94,24 +82,24 @@ impl Rooms {
     }
 
     /// Disk space at the last check.
-    pub fn found(&self) -> Vec<Room> {
+    pub(crate) fn found(&self) -> Vec<Room> {
         locked(&self.rooms).clone()
     }
 
     /// Configuration files that have changed and were not reloaded.
-    pub fn stale(&self) -> Vec<String> {
+    pub(crate) fn stale(&self) -> Vec<String> {
         locked(&self.stale).clone()
     }
 
     /// A message for each server that runs on a copy of this node's data.
-    pub fn copies(&self) -> Vec<String> {
+    pub(crate) fn copies(&self) -> Vec<String> {
         locked(&self.copies).clone()
     }
 }
 
 /// Disk space for the state directory, the data directory, and any WAL or tablespace directory on
 /// another device.
-pub fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
+pub(crate) fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
     let mut found = vec![disk_usage("state", state_dir)];
     let Some(data_dir) = data_dir else { return found };
     found.push(disk_usage("data", data_dir));

@@ -11,10 +11,10 @@
 mod attach;
 mod audit_heads;
 mod endpoints;
-pub mod grpc;
+pub(crate) mod grpc;
 pub(crate) mod hba;
 pub(super) mod heartbeat;
-pub mod host_checks;
+pub(crate) mod host_checks;
 mod inputs;
 mod inspection;
 mod logical;
@@ -22,7 +22,7 @@ mod lookups;
 mod maintenance;
 mod node_list;
 mod passwords;
-pub mod peers;
+pub(crate) mod peers;
 pub(super) mod reads;
 mod reload;
 mod restore;
@@ -33,11 +33,11 @@ mod start;
 mod upgrade;
 mod vitals;
 mod volumes;
-pub mod voter_store;
+pub(crate) mod voter_store;
 mod warming;
 mod workload;
 
-pub use super::start_error::StartError;
+pub(crate) use super::start_error::StartError;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -86,7 +86,7 @@ const ADAPTER_STOPPED: &str = "the database adapter stopped because of an intern
 /// A request from gRPC to the main loop.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-pub enum Request {
+pub(crate) enum Request {
     /// A peer's message.
     Peer(PeerMessage, oneshot::Sender<PeerReply>),
     /// A command from the plane.
@@ -95,7 +95,7 @@ pub enum Request {
 
 /// The state that the loop publishes to other tasks.
 #[derive(Clone, Debug, Default)]
-pub struct Shown {
+pub(crate) struct Shown {
     /// This agent's newest report; `None` before the first.
     pub report: Option<NodeReport>,
     /// Each peer's newest report, and when it arrived.
@@ -161,7 +161,7 @@ struct Agent {
 ///
 /// # Errors
 /// [`StartError`], if the agent cannot start or cannot continue.
-pub async fn run(config: AgentConfig) -> Result<(), StartError> {
+pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
     database::check_startable(&config)?;
     let mut database = database::of(&config);
     // Deal with an unguarded server before anything else that may fail the startup.

@@ -27,7 +27,7 @@ const FIRST_ANSWER_MAX: Span = Span::secs(1);
 
 /// A peer's reply.
 #[derive(Debug)]
-pub struct Answered {
+pub(crate) struct Answered {
     /// The peer that replied.
     pub from: NodeId,
     /// The reply's contents.
@@ -38,7 +38,7 @@ pub struct Answered {
 
 /// The connections to all peers.
 #[derive(Debug)]
-pub struct Peers {
+pub(crate) struct Peers {
     all: BTreeMap<NodeId, Peer>,
     started: Timestamp,
     heartbeat: Span,
@@ -89,7 +89,7 @@ fn unasked_max(lease: Span) -> Span {
 }
 
 /// A connection is pinged after this much silence, which is longer than the idle probe interval.
-pub fn ping_after(lease: Span) -> std::time::Duration {
+pub(crate) fn ping_after(lease: Span) -> std::time::Duration {
     Span(unasked_max(lease).0 * 5 / 4).max(Span::secs(1)).std()
 }
 
@@ -98,7 +98,7 @@ impl Peers {
     ///
     /// # Errors
     /// When an address or a certificate cannot be used.
-    pub fn start(
+    pub(crate) fn start(
         config: &AgentConfig,
         credentials: &Credentials,
         answers: &mpsc::Sender<Answered>,
@@ -126,7 +126,7 @@ impl Peers {
     }
 
     /// Sends a message, or drops it if the queue is full. Senders repeat what they need.
-    pub fn send(&self, to: &NodeId, message: PeerMessage) {
+    pub(crate) fn send(&self, to: &NodeId, message: PeerMessage) {
         if let Some(Peer { queue, .. }) = self.all.get(to) {
             // Frequently repeated messages leave half the queue free for the others.
             let repeated =
@@ -141,7 +141,7 @@ impl Peers {
     /// Called on each heartbeat to send hellos. If `at_rest`, it probes less often and preferably
     /// together with a renewal, when the peers are awake anyway. `next` is the number of heartbeats
     /// until the next such opportunity.
-    pub fn probe(&mut self, at_rest: bool, next: u64) {
+    pub(crate) fn probe(&mut self, at_rest: bool, next: u64) {
         let every = if at_rest { self.beats_at_rest } else { 1 };
         for peer in self.all.values_mut() {
             if peer.asking.beat(every, next) {
@@ -151,7 +151,7 @@ impl Peers {
     }
 
     /// Records a reply.
-    pub fn note(&mut self, answered: &Answered) {
+    pub(crate) fn note(&mut self, answered: &Answered) {
         let Some(peer) = self.all.get_mut(&answered.from) else { return };
         (peer.answer, peer.asking.unasked) = (Some((os::now(), answered.took)), 0);
         if let PeerReply::Hello(hello) = &answered.reply {
@@ -160,7 +160,7 @@ impl Peers {
     }
 
     /// The latest probe result for every peer.
-    pub fn probes(&self) -> Vec<PeerProbe> {
+    pub(crate) fn probes(&self) -> Vec<PeerProbe> {
         let now = os::now();
         let probe = |(node, peer): (&NodeId, &Peer)| PeerProbe {
             node: node.clone(),

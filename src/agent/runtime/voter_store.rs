@@ -24,7 +24,7 @@ const RESERVE: u64 = 128 << 10;
 
 /// The voter's saved record, and any newer one that is not saved yet.
 #[derive(Debug)]
-pub struct Record {
+pub(crate) struct Record {
     state_dir: PathBuf,
     store: Sqlite,
     /// The identity of the open file. A deleted or replaced file still accepts writes, but a later
@@ -47,7 +47,7 @@ impl Record {
     ///
     /// # Errors
     /// If the store cannot be read, or belongs to another node.
-    pub fn open(config: &AgentConfig) -> Result<Self, StartError> {
+    pub(crate) fn open(config: &AgentConfig) -> Result<Self, StartError> {
         let path = config.state_dir.join(FILE);
         let mut store = Sqlite::open_alone(&path)?;
         let saved = load(&mut store, config)?;
@@ -67,13 +67,13 @@ impl Record {
     }
 
     /// What a process that starts now would read.
-    pub fn saved(&self) -> &VoterRecord {
+    pub(crate) fn saved(&self) -> &VoterRecord {
         &self.saved
     }
 
     /// Whether the record is durable and further writes are expected to succeed, so the agent may
     /// vote.
-    pub fn is_saved(&self) -> bool {
+    pub(crate) fn is_saved(&self) -> bool {
         self.whole && self.newer.is_none() && self.trouble.is_empty() && !self.scant
     }
 
@@ -81,7 +81,7 @@ impl Record {
     ///
     /// # Errors
     /// [`StoreError`] if the disk failed. The process must then exit.
-    pub fn keep(&mut self, record: VoterRecord) -> Result<(), StoreError> {
+    pub(crate) fn keep(&mut self, record: VoterRecord) -> Result<(), StoreError> {
         self.newer = Some(record);
         self.try_again()
     }
@@ -91,7 +91,7 @@ impl Record {
     ///
     /// # Errors
     /// [`StoreError`] if the disk failed. The process must then exit.
-    pub fn renounce(&mut self, node: &NodeId) -> Result<VoterRecord, StoreError> {
+    pub(crate) fn renounce(&mut self, node: &NodeId) -> Result<VoterRecord, StoreError> {
         match new_incarnation(node) {
             Ok(fresh) => {
                 self.keep(fresh.clone())?;
@@ -108,7 +108,7 @@ impl Record {
     ///
     /// # Errors
     /// [`StoreError`] if the disk failed. The process must then exit.
-    pub fn beat(&mut self) -> Result<(), StoreError> {
+    pub(crate) fn beat(&mut self) -> Result<(), StoreError> {
         let (free, total) = os::disk(&self.state_dir);
         self.scant = total > 0 && free < RESERVE;
         self.check_store_file()?;
@@ -190,7 +190,7 @@ impl Record {
     }
 
     /// Why the agent has no vote, and how to fix that; empty if it has one.
-    pub fn complaint(&self, holds: bool) -> String {
+    pub(crate) fn complaint(&self, holds: bool) -> String {
         if self.is_saved() {
             return String::new();
         }

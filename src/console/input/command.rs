@@ -9,21 +9,20 @@ macro_rules! actions {
     ($($name:ident $text:literal $short:literal $doc:literal;)*) => {
         /// One named command.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[expect(missing_docs, reason = "each has its sentence in `doc`")]
-        pub enum Action { $($name),* }
+        pub(crate) enum Action { $($name),* }
         impl Action {
             /// All commands, in display order.
-            pub const ALL: &[Action] = &[$(Action::$name),*];
+            pub(crate) const ALL: &[Action] = &[$(Action::$name),*];
             /// The name used in keymaps and at the prompt.
-            pub fn name(self) -> &'static str {
+            pub(crate) fn name(self) -> &'static str {
                 match self { $(Action::$name => $text),* }
             }
             /// A short label for the key bar.
-            pub fn short(self) -> &'static str {
+            pub(crate) fn short(self) -> &'static str {
                 match self { $(Action::$name => $short),* }
             }
             /// The description shown in the help and at the prompt.
-            pub fn doc(self) -> &'static str {
+            pub(crate) fn doc(self) -> &'static str {
                 match self { $(Action::$name => $doc),* }
             }
         }
@@ -152,7 +151,7 @@ actions! {
 
 impl Action {
     /// Whether the command leads to a change in production. Such a command has no key.
-    pub fn is_mutating(self) -> bool {
+    pub(crate) fn is_mutating(self) -> bool {
         matches!(
             self,
             Action::Switchover
@@ -197,7 +196,7 @@ impl Action {
     }
 
     /// The node change that the command requests. It takes effect without a plan.
-    pub fn of_a_node(self) -> Option<NodeChange> {
+    pub(crate) fn of_a_node(self) -> Option<NodeChange> {
         Some(match self {
             Action::Drain => NodeChange::Drain,
             Action::Undrain => NodeChange::Undrain,
@@ -210,7 +209,7 @@ impl Action {
     }
 
     /// Whether the command takes a node name.
-    pub fn takes_node(self) -> bool {
+    pub(crate) fn takes_node(self) -> bool {
         matches!(self, Action::Switchover | Action::FreeReplay | Action::AcceptLoss)
             || matches!(
                 self,
@@ -220,7 +219,7 @@ impl Action {
     }
 
     /// Whether the name is reserved for a screen that is not implemented yet.
-    pub fn is_reserved(self) -> bool {
+    pub(crate) fn is_reserved(self) -> bool {
         self == Action::OnCall
     }
 
@@ -229,7 +228,7 @@ impl Action {
     ///
     /// # Errors
     /// If there is no such command. The message suggests the nearest name.
-    pub fn parse(input: &str) -> Result<(Action, &str), String> {
+    pub(crate) fn parse(input: &str) -> Result<(Action, &str), String> {
         let (word, rest) = input.trim().split_once(' ').unwrap_or((input.trim(), ""));
         let begins = |a: &Action| a.name().starts_with(word) || a.label().starts_with(word);
         if let Some(action) =
@@ -245,7 +244,7 @@ impl Action {
     }
 
     /// Looks up a command by its exact name.
-    pub fn by_name(name: &str) -> Option<Action> {
+    pub(crate) fn by_name(name: &str) -> Option<Action> {
         let is_named = |a: &Action| a.name() == name || a.label() == name;
         Action::ALL.iter().copied().find(is_named)
     }
@@ -256,7 +255,7 @@ impl Action {
     }
 
     /// The equivalent CLI command, if there is one.
-    pub fn twin(self) -> Option<&'static str> {
+    pub(crate) fn twin(self) -> Option<&'static str> {
         Some(match self {
             Action::Switchover => "quorate switchover --to NODE",
             Action::FreeReplay => "quorate plan --to NODE --free-replay",
@@ -328,7 +327,7 @@ impl Action {
     }
 
     /// Why the command is unavailable now; `None` if it is available.
-    pub fn unavailable(self, model: &Model) -> Option<String> {
+    pub(crate) fn unavailable(self, model: &Model) -> Option<String> {
         if self.is_reserved() {
             return Some("not implemented in this version".into());
         }

@@ -10,11 +10,11 @@ use crate::model::{ClusterId, Digest, Epoch, NodeId, Span, Timestamp};
 use crate::presentation::number;
 
 /// A view older than this is stale, and no change can be made from it.
-pub const STALE: Span = Span::secs(3);
+pub(crate) const STALE: Span = Span::secs(3);
 /// Minimum time that a dialog must be open before it can be confirmed.
-pub const READ_FOR: Span = Span::secs(1);
+pub(crate) const READ_FOR: Span = Span::secs(1);
 /// The message for a confirmation that came before `READ_FOR` had passed.
-pub const READ_FIRST: &str = "read this dialog first: it opened less than a second ago";
+pub(crate) const READ_FIRST: &str = "read this dialog first: it opened less than a second ago";
 /// The word to type before the node name if the data loss is unknown.
 const UNKNOWN: &str = "unknown";
 
@@ -29,26 +29,26 @@ pub struct TypedProof {
 
 impl TypedProof {
     /// The reason that was typed.
-    pub fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         &self.reason
     }
     /// The digest to sign: the plan's, or its break-glass form.
-    pub fn signed_digest(&self) -> Digest {
+    pub(crate) fn signed_digest(&self) -> Digest {
         if self.break_glass { break_glass_digest(&self.plan) } else { self.plan.clone() }
     }
     /// The plan that was read.
-    pub fn plan(&self) -> &Digest {
+    pub(crate) fn plan(&self) -> &Digest {
         &self.plan
     }
     /// The name that was typed.
-    pub fn demoted(&self) -> &NodeId {
+    pub(crate) fn demoted(&self) -> &NodeId {
         &self.demoted
     }
 }
 
 /// An input field of the dialog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Field {
+pub(crate) enum Field {
     /// The word `unknown`, which explicitly accepts unknown data loss.
     Loss,
     /// The name of the node to demote.
@@ -59,7 +59,7 @@ pub enum Field {
 
 /// The state of an open confirmation dialog.
 #[derive(Clone, Debug)]
-pub struct Confirm {
+pub(crate) struct Confirm {
     cluster: ClusterId,
     epoch: Epoch,
     digest: Digest,
@@ -83,7 +83,7 @@ pub struct Confirm {
 
 /// The change that invalidated a confirmation dialog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub(crate) struct Broken {
     /// `cluster`, `epoch`, `plan` or `picture`.
     pub part: &'static str,
     /// A description of the change, such as `epoch 41 → 42`.
@@ -92,7 +92,7 @@ pub struct Broken {
 
 /// The result of pressing Enter.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Entered {
+pub(crate) enum Entered {
     /// The field was empty, or the dialog is no longer valid.
     Cancelled,
     /// The input was rejected, with this message.
@@ -108,7 +108,7 @@ impl Confirm {
     ///
     /// # Errors
     /// If no plan is pending, or the plan demotes no node.
-    pub fn open(view: &ClusterView, now: Timestamp) -> Result<Self, String> {
+    pub(crate) fn open(view: &ClusterView, now: Timestamp) -> Result<Self, String> {
         let plan =
             view.plan.clone().ok_or("no plan is pending; create one with :switchover NODE")?;
         let demoted = plan.demoted().cloned().ok_or("the plan demotes no node")?;
@@ -129,7 +129,7 @@ impl Confirm {
     }
 
     /// Takes the reason, and moves on to the next field.
-    pub fn give_reason(&mut self, reason: &str) {
+    pub(crate) fn give_reason(&mut self, reason: &str) {
         reason.trim().clone_into(&mut self.reason);
         // Redis is not promoted with a loss that the plan does not accept.
         let loss = if self.plan.accept_unknown_loss {
@@ -148,7 +148,7 @@ impl Confirm {
     }
 
     /// The change that invalidates the dialog, if there is one.
-    pub fn broken_by(&self, view: &ClusterView, age: Span) -> Option<Broken> {
+    pub(crate) fn broken_by(&self, view: &ClusterView, age: Span) -> Option<Broken> {
         let broken = |part, why| Some(Broken { part, why });
         if age > STALE {
             return broken("picture", format!("the status is {} old", number::since(age)));
@@ -186,23 +186,23 @@ impl Confirm {
     }
 
     /// The name to type.
-    pub fn demoted(&self) -> &NodeId {
+    pub(crate) fn demoted(&self) -> &NodeId {
         &self.demoted
     }
     /// The plan's digest.
-    pub fn digest(&self) -> &Digest {
+    pub(crate) fn digest(&self) -> &Digest {
         &self.digest
     }
     /// The epoch that the dialog is valid for.
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
     /// The cluster that the dialog is valid for.
-    pub fn cluster(&self) -> &ClusterId {
+    pub(crate) fn cluster(&self) -> &ClusterId {
         &self.cluster
     }
     /// What has to be typed now; empty for the reason, which is free text.
-    pub fn wanted(&self) -> &str {
+    pub(crate) fn wanted(&self) -> &str {
         match self.field {
             Field::Reason => "",
             Field::Loss => UNKNOWN,
@@ -210,18 +210,18 @@ impl Confirm {
         }
     }
     /// The earliest time at which the dialog can be confirmed.
-    pub fn ready_at(&self) -> Timestamp {
+    pub(crate) fn ready_at(&self) -> Timestamp {
         self.opened + READ_FOR
     }
     /// The number of leading characters typed correctly, and the number required.
-    pub fn matching(&self) -> (usize, usize) {
+    pub(crate) fn matching(&self) -> (usize, usize) {
         let wanted = self.wanted();
         let same = self.typed.chars().zip(wanted.chars()).take_while(|(a, b)| a == b).count();
         (same, wanted.chars().count())
     }
 
     /// Handles Enter in the active field.
-    pub fn enter(&mut self, now: Timestamp) -> Entered {
+    pub(crate) fn enter(&mut self, now: Timestamp) -> Entered {
         if self.broken.is_some() || self.typed.is_empty() {
             return Entered::Cancelled;
         }

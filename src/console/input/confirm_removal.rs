@@ -7,7 +7,7 @@ use crate::model::{NodeId, Timestamp};
 
 /// The state of an open removal dialog.
 #[derive(Clone, Debug)]
-pub struct Sure {
+pub(crate) struct Sure {
     /// The node to remove.
     pub node: NodeId,
     /// The operator's reason.
@@ -23,14 +23,14 @@ pub struct Sure {
 
 impl Sure {
     /// Opens the dialog for a node in `view`.
-    pub fn ask(view: &ClusterView, node: NodeId, reason: String, now: Timestamp) -> Self {
+    pub(crate) fn ask(view: &ClusterView, node: NodeId, reason: String, now: Timestamp) -> Self {
         let (typed, hint) = (String::new(), String::new());
         Self { node, reason, voters: view.voters, typed, hint, opened: now }
     }
 
     /// How many voters may fail without losing the quorum, before and after the removal. An even
     /// number of voters tolerates no more failures than the odd number below it.
-    pub fn may_fail(&self) -> (usize, usize) {
+    pub(crate) fn may_fail(&self) -> (usize, usize) {
         (self.voters.saturating_sub(1) / 2, self.voters.saturating_sub(2) / 2)
     }
 
@@ -38,7 +38,7 @@ impl Sure {
     ///
     /// # Errors
     /// If the typed name is wrong, or the dialog has not been open long enough to be read.
-    pub fn enter(&mut self, now: Timestamp) -> Result<(), String> {
+    pub(crate) fn enter(&mut self, now: Timestamp) -> Result<(), String> {
         if self.typed != self.node.as_str() {
             let typed = std::mem::take(&mut self.typed);
             return Err(format!("{typed:?} is not {}", self.node));

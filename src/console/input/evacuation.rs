@@ -17,7 +17,7 @@ use crate::wire::evacuation::Unapproved;
 
 /// The state of the open dialog. What it shows is what is signed.
 #[derive(Clone, Debug)]
-pub struct EvacuationDialog {
+pub(crate) struct EvacuationDialog {
     /// The region, whose name has to be typed.
     pub region: String,
     /// What is sent.
@@ -159,7 +159,7 @@ fn change(
 
 impl EvacuationDialog {
     /// One row for each cluster and warning.
-    pub fn rows(&self) -> Vec<String> {
+    pub(crate) fn rows(&self) -> Vec<String> {
         match &self.change {
             EvacuationChange::Start(plan) => {
                 let cannot =

@@ -25,7 +25,7 @@ pub(crate) const ONLY_PLANS: &str = "This requests a plan. Nothing changes until
 
 /// An open form.
 #[derive(Clone, Debug)]
-pub struct Form {
+pub(crate) struct Form {
     intent: Intent,
     pub(crate) title: String,
     /// What sending it does.

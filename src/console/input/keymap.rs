@@ -20,7 +20,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
 
 /// A key that can be bound, with or without Ctrl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Key {
+pub(crate) struct Key {
     code: Code,
     control: bool,
 }
@@ -45,7 +45,7 @@ enum Code {
 impl Key {
     /// Converts a terminal event; `None` for keys that cannot be bound. Alt counts as Esc, because
     /// multiplexers merge the two.
-    pub fn from_event(event: &KeyEvent) -> Option<Key> {
+    pub(crate) fn from_event(event: &KeyEvent) -> Option<Key> {
         if event.modifiers.contains(KeyModifiers::ALT) {
             return Some(Key { code: Code::Esc, control: false });
         }
@@ -110,7 +110,7 @@ impl Key {
     }
 
     /// The key's label on the screen.
-    pub fn label(self) -> String {
+    pub(crate) fn label(self) -> String {
         let name = match self.code {
             Code::Char(' ') => "Space".to_owned(),
             Code::Char(c) => c.to_string(),
@@ -147,7 +147,7 @@ pub struct Keymap {
 
 /// The result of looking up a key sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub(crate) enum Found {
     /// The sequence is bound to this command.
     Action(Action),
     /// The sequence is a prefix of a longer binding.
@@ -261,7 +261,7 @@ impl Keymap {
     }
 
     /// Looks up a key sequence.
-    pub fn find(&self, keys: &[Key]) -> Found {
+    pub(crate) fn find(&self, keys: &[Key]) -> Found {
         if let Some(action) = self.keys.get(keys) {
             return Found::Action(*action);
         }
@@ -269,11 +269,11 @@ impl Keymap {
         if begins { Found::Prefix } else { Found::Nothing }
     }
     /// The command bound to a single key.
-    pub fn action(&self, key: Key) -> Option<Action> {
+    pub(crate) fn action(&self, key: Key) -> Option<Action> {
         self.keys.get(&vec![key]).copied()
     }
     /// The next keys after these, with the command each one leads to.
-    pub fn after(&self, keys: &[Key]) -> Vec<(String, Action)> {
+    pub(crate) fn after(&self, keys: &[Key]) -> Vec<(String, Action)> {
         self.keys
             .iter()
             .filter(|(k, _)| k.len() > keys.len() && k.starts_with(keys))
@@ -282,7 +282,7 @@ impl Keymap {
     }
 
     /// The keys of a command.
-    pub fn keys_of(&self, action: Action) -> Vec<String> {
+    pub(crate) fn keys_of(&self, action: Action) -> Vec<String> {
         let mut keys: Vec<&Vec<Key>> =
             self.keys.iter().filter(|(_, a)| **a == action).map(|(k, _)| k).collect();
         // Short sequences and keys without Ctrl come first.
@@ -299,6 +299,6 @@ fn sequence(text: &str) -> Result<Vec<Key>, String> {
 }
 
 /// The label of a key sequence.
-pub fn labels(keys: &[Key]) -> String {
+pub(crate) fn labels(keys: &[Key]) -> String {
     keys.iter().map(|k| k.label()).collect::<Vec<_>>().join(" ")
 }

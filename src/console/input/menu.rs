@@ -13,7 +13,7 @@ use crate::console::screen;
 
 /// An open menu.
 #[derive(Clone, Debug)]
-pub struct Menu {
+pub(crate) struct Menu {
     pub(crate) title: String,
     /// The question, if the items are answers.
     pub(crate) question: String,

@@ -7,8 +7,8 @@
 //! removing a voter opens a `Sure` dialog. `permissions` decides what this user is offered.
 
 pub mod command;
-pub mod confirm;
-pub mod confirm_removal;
+pub(crate) mod confirm;
+pub(crate) mod confirm_removal;
 pub(super) mod demo;
 pub mod evacuation;
 pub(super) mod form;

@@ -12,7 +12,7 @@ use crate::console::screen::{self, Done};
 pub(crate) const TOGETHER: &str = "Enter arrived together with the text: press Enter again";
 
 /// Performs an action, or reports why it is unavailable.
-pub fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
+pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
     if let Some(why) = action.unavailable(model) {
         model.tell(format!("{}: {why}", action.name()), true);
         return vec![];

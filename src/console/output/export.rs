@@ -23,7 +23,7 @@ fn cells(buffer: &Buffer, y: u16) -> impl Iterator<Item = &Cell> {
 }
 
 /// Lines of text, without trailing spaces.
-pub fn text(buffer: &Buffer) -> String {
+pub(crate) fn text(buffer: &Buffer) -> String {
     let area = buffer.area;
     let mut out = String::new();
     for y in 0..area.height {
@@ -35,7 +35,7 @@ pub fn text(buffer: &Buffer) -> String {
 }
 
 /// Lines of text with ANSI colour codes.
-pub fn ansi(buffer: &Buffer) -> String {
+pub(crate) fn ansi(buffer: &Buffer) -> String {
     let area = buffer.area;
     let mut out = String::new();
     for y in 0..area.height {
@@ -104,7 +104,7 @@ fn style_of(cell: &Cell, ground: &str, ink: &str) -> CellStyle {
 
 /// An SVG image with its own background. Each character is positioned individually, because
 /// browsers differ in how they stretch longer runs and drop spaces.
-pub fn svg(buffer: &Buffer, theme: &Theme) -> String {
+pub(crate) fn svg(buffer: &Buffer, theme: &Theme) -> String {
     let ground = hex(theme.ground.unwrap_or((0x0f, 0x14, 0x1a)));
     let plain = if theme.is_dark() { (0xd3, 0xda, 0xe3) } else { (0x1f, 0x29, 0x33) };
     let ink = hex(theme.style(Role::Text).fg.and_then(rgb).unwrap_or(plain));

@@ -6,7 +6,7 @@
 //! sequence for copying.
 
 pub(super) mod clipboard;
-pub mod export;
+pub(crate) mod export;
 pub(super) mod keyboard;
 pub(super) mod paint;
 pub(super) mod screenshot;

@@ -30,7 +30,7 @@ const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// If the theme or keymap is invalid, or the file cannot be written.
-pub async fn still(
+pub(crate) async fn still(
     identities: Vec<Identity>,
     options: Options,
     size: (u16, u16),

@@ -6,14 +6,14 @@ use std::collections::VecDeque;
 use crate::model::Timestamp;
 
 /// Length of the history, in seconds.
-pub const SECONDS: usize = 600;
+pub(crate) const SECONDS: usize = 600;
 /// An idle plane sends about once a second, so samples up to this many seconds apart leave no gap.
 const JITTER: u64 = 3;
 const SECOND: u64 = 1_000_000_000;
 
 /// The history of one metric of one node.
 #[derive(Clone, Debug, Default)]
-pub struct Trace {
+pub(crate) struct Trace {
     last: Option<u64>,
     samples: VecDeque<Option<u64>>,
     peak: Option<u64>,
@@ -21,7 +21,7 @@ pub struct Trace {
 
 impl Trace {
     /// Starts from the history in a view, which has two samples per second and ends at `now`.
-    pub fn begin(before: &[Option<u64>], now: Timestamp) -> Self {
+    pub(crate) fn begin(before: &[Option<u64>], now: Timestamp) -> Self {
         let per_second = before.rchunks(2).rev().map(|two| two.iter().flatten().max().copied());
         Self {
             last: (!before.is_empty()).then_some(now.0 / SECOND),
@@ -31,7 +31,7 @@ impl Trace {
     }
 
     /// Records a sample; `None` means that the value is unknown.
-    pub fn note(&mut self, now: Timestamp, value: Option<u64>) {
+    pub(crate) fn note(&mut self, now: Timestamp, value: Option<u64>) {
         let second = now.0 / SECOND;
         let missing = self.last.map_or(1, |last| second.saturating_sub(last));
         let newest = self.samples.back().copied().flatten();
@@ -54,20 +54,15 @@ impl Trace {
         self.last = Some(second);
     }
 
-    /// The highest value in the history.
-    pub fn peak(&self) -> Option<u64> {
-        self.peak
-    }
-
     /// The second to treat as the present at `end`, so that a slightly late view leaves no gap.
-    pub fn second(&self, end: Timestamp) -> u64 {
+    pub(crate) fn second(&self, end: Timestamp) -> u64 {
         let last = self.last.unwrap_or(0);
         let end = end.0 / SECOND;
         if (last..=last + JITTER).contains(&end) { last } else { end }
     }
 
     /// The samples as (seconds before `end`, value), oldest first. An ongoing silence is a gap too.
-    pub fn samples(&self, end: Timestamp) -> impl Iterator<Item = (usize, u64)> + '_ {
+    pub(crate) fn samples(&self, end: Timestamp) -> impl Iterator<Item = (usize, u64)> + '_ {
         let last = self.last.unwrap_or(0);
         let end = self.second(end);
         self.samples.iter().rev().enumerate().rev().filter_map(move |(before, value)| {
@@ -77,7 +72,7 @@ impl Trace {
     }
 
     /// The highest value in each of `cells` equal intervals of the history, oldest first.
-    pub fn worst(&self, end: Timestamp, cells: usize) -> Vec<Option<u64>> {
+    pub(crate) fn worst(&self, end: Timestamp, cells: usize) -> Vec<Option<u64>> {
         let mut worst = vec![None; cells];
         for (ago, value) in self.samples(end) {
             let part = (SECONDS - 1 - ago.min(SECONDS - 1)) * cells / SECONDS;
@@ -111,9 +106,7 @@ mod tests {
         assert_eq!(seen[4], (10, 9));
         assert_eq!(lag.samples(at(102)).last(), Some((0, 9)), "as it was then");
         assert_eq!(lag.samples(at(154)).last(), Some((42, 1)), "and nothing since");
-        assert_eq!(lag.peak(), Some(9));
         lag.note(at(100_000), None);
-        assert_eq!(lag.peak(), None);
         assert_eq!(lag.samples(at(100_000)).count(), 0);
         assert!(lag.samples.len() <= SECONDS);
     }

@@ -231,8 +231,9 @@ fn the_audit_screen_filters_records_and_verifies_the_chain() {
     assert!(text(&m).contains("showing 1 of 4 loaded"), "{}", text(&m));
     // Bare words match a rule number, a record number or a time of day.
     let records = fixtures::orders_eu().records;
-    let passes =
-        |word: &str| records.iter().filter(|r| super::super::view::record_passes(r, word)).count();
+    let passes = |word: &str| {
+        records.iter().filter(|r| crate::console::screen::audit::record_passes(r, word)).count()
+    };
     assert_eq!((passes("302"), passes("312"), passes("38"), passes("03:06:3")), (1, 3, 1, 1));
     assert_eq!(passes("nobody:knows"), 0);
     let mut forged = fixtures::orders_eu();

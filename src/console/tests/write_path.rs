@@ -166,7 +166,8 @@ fn only_the_demo_can_break_its_lab() {
 fn the_random_drill_hides_the_cause_until_it_and_the_remedy_are_chosen() {
     let library = crate::runbook::Library::load(None).unwrap();
     let drill = crate::drill::random::drill(&library, Incident::ReadOnly, false).unwrap();
-    let mut session = crate::drill::Session::new(drill, "me", false, fixtures::pay_ledger());
+    let mut session =
+        crate::drill::session::Session::new(drill, "me", false, fixtures::pay_ledger());
     let broken = read_only().assessed().into_owned();
     session.advance(Default::default(), Some(broken.clone()), None);
     let tells = |progress: DrillProgress| {

@@ -6,7 +6,7 @@
 //! light terminal, `contrast` checks readability, and `reload` watches an edited file.
 
 pub(super) mod background;
-pub mod contrast;
+pub(crate) mod contrast;
 pub(super) mod reload;
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::config::problem::nearest;
 use crate::presentation::Ink;
 
 /// The built-in themes, as (name, TOML text).
-pub const BUILT_IN: &[(&str, &str)] = &[
+pub(crate) const BUILT_IN: &[(&str, &str)] = &[
     ("dark", include_str!("../../../themes/dark.toml")),
     ("light", include_str!("../../../themes/light.toml")),
     ("term16", include_str!("../../../themes/term16.toml")),
@@ -33,13 +33,12 @@ macro_rules! roles {
     ($($name:ident = $text:literal;)*) => {
         /// A semantic role, to which a theme assigns a style.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[expect(missing_docs, reason = "the file's own word is the name")]
-        pub enum Role { $($name),* }
+        pub(crate) enum Role { $($name),* }
         impl Role {
             /// Every role that a theme file can style, in declaration order.
-            pub const ALL: &[Role] = &[$(Role::$name),*];
+            pub(crate) const ALL: &[Role] = &[$(Role::$name),*];
             /// Its name in a theme file.
-            pub fn name(self) -> &'static str {
+            pub(crate) fn name(self) -> &'static str {
                 match self { $(Role::$name => $text),* }
             }
         }
@@ -87,7 +86,7 @@ impl From<Ink> for Role {
 
 impl Role {
     /// The badge role that corresponds to a text style.
-    pub fn badge(ink: Ink) -> Role {
+    pub(crate) fn badge(ink: Ink) -> Role {
         match ink {
             Ink::Good => Role::GoodBadge,
             Ink::Warn => Role::WarnBadge,
@@ -116,7 +115,7 @@ pub enum Depth {
 
 impl Depth {
     /// From the environment: `NO_COLOR`, `COLORTERM`, `TERM`.
-    pub fn of(no_color: Option<&str>, colorterm: Option<&str>, term: Option<&str>) -> Depth {
+    pub(crate) fn of(no_color: Option<&str>, colorterm: Option<&str>, term: Option<&str>) -> Depth {
         match (no_color, colorterm, term) {
             (Some(set), _, _) if !set.is_empty() => Depth::None,
             (_, _, Some("dumb")) => Depth::None,
@@ -137,10 +136,10 @@ impl Depth {
 #[derive(Clone, Debug)]
 pub struct Theme {
     /// The name of a built-in theme, or the path of a theme file.
-    pub name: String,
+    pub(crate) name: String,
     /// The background that the theme is designed for. It is painted only if the terminal is known
     /// to be light and the theme dark, or the reverse.
-    pub ground: Option<(u8, u8, u8)>,
+    pub(crate) ground: Option<(u8, u8, u8)>,
     depth: Depth,
     styles: BTreeMap<Role, Style>,
 }
@@ -151,7 +150,7 @@ impl Theme {
     ///
     /// # Errors
     /// One message per problem.
-    pub fn parse(name: &str, text: &str, depth: Depth) -> Result<Theme, Vec<String>> {
+    pub(crate) fn parse(name: &str, text: &str, depth: Depth) -> Result<Theme, Vec<String>> {
         let table: toml::Table =
             text.parse().map_err(|e: toml::de::Error| vec![e.to_string().trim().to_owned()])?;
         let mut problems = Vec::new();
@@ -236,13 +235,13 @@ impl Theme {
     }
 
     /// Whether the theme is for a dark background, which is assumed if it names none.
-    pub fn is_dark(&self) -> bool {
+    pub(crate) fn is_dark(&self) -> bool {
         self.ground.is_none_or(|(r, g, b)| u32::from(r) + u32::from(g) + u32::from(b) < 384)
     }
 
     /// The default theme for a colour depth. `fgbg` is `COLORFGBG`, in which some terminals report
     /// their foreground and background, such as `0;15`.
-    pub fn name_for(depth: Depth, fgbg: Option<&str>) -> &'static str {
+    pub(crate) fn name_for(depth: Depth, fgbg: Option<&str>) -> &'static str {
         let ground = fgbg.and_then(|both| both.rsplit(';').next());
         match depth {
             Depth::None => "mono",
@@ -254,7 +253,7 @@ impl Theme {
 
     /// The background to paint, given whether the terminal's own is light. `None` keeps the
     /// terminal's background.
-    pub fn ground_on(&self, light: Option<bool>) -> Option<Color> {
+    pub(crate) fn ground_on(&self, light: Option<bool>) -> Option<Color> {
         let (r, g, b) = self.ground.filter(|_| self.depth != Depth::None)?;
         let own_is_light = contrast::ink_is_dark((r, g, b));
         light.filter(|light| *light != own_is_light)?;
@@ -262,7 +261,7 @@ impl Theme {
     }
 
     /// The theme to use if the terminal turns out to be light; `None` below 256 colours.
-    pub fn for_light(depth: Depth) -> Option<Theme> {
+    pub(crate) fn for_light(depth: Depth) -> Option<Theme> {
         matches!(depth, Depth::Indexed | Depth::True).then(|| Self::built_in("light", depth))?
     }
 
@@ -274,7 +273,7 @@ impl Theme {
     }
 
     /// The style for text on a user-chosen background: black or white, whichever is more readable.
-    pub fn on(&self, ground: Option<(u8, u8, u8)>) -> Style {
+    pub(crate) fn on(&self, ground: Option<(u8, u8, u8)>) -> Style {
         let style = self.style(Role::Environment);
         let (Some((r, g, b)), true) = (ground, style.bg.is_some()) else { return style };
         let dark = contrast::ink_is_dark((r, g, b));
@@ -283,7 +282,7 @@ impl Theme {
     }
 
     /// The style of a role.
-    pub fn style(&self, role: Role) -> Style {
+    pub(crate) fn style(&self, role: Role) -> Style {
         self.styles.get(&role).copied().unwrap_or_default()
     }
 }

@@ -7,7 +7,7 @@ use crate::presentation::headline::Mark;
 
 /// Which characters the terminal can draw.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Glyphs {
+pub(crate) enum Glyphs {
     /// Unicode, including rounded corners.
     #[default]
     Full,
@@ -42,10 +42,10 @@ pub(crate) struct Frame {
 
 impl Glyphs {
     /// All glyph sets, in the order of the Settings screen.
-    pub const ALL: [Glyphs; 3] = [Glyphs::Full, Glyphs::Blocks, Glyphs::Ascii];
+    pub(crate) const ALL: [Glyphs; 3] = [Glyphs::Full, Glyphs::Blocks, Glyphs::Ascii];
 
     /// The name used in settings.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Glyphs::Full => "full",
             Glyphs::Blocks => "blocks",
@@ -53,7 +53,7 @@ impl Glyphs {
         }
     }
     /// Looks up a glyph set by name.
-    pub fn by_name(name: &str) -> Option<Self> {
+    pub(crate) fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|g| g.name() == name)
     }
     fn pick(self, unicode: &'static str, ascii: &'static str) -> &'static str {

@@ -37,16 +37,15 @@ use super::event::Link;
 use super::input::command::Action;
 use super::model::{Model, Overlay, Screen};
 use super::screen;
-pub use super::screen::audit::record_passes;
 use super::theme::Role;
 use crate::presentation::{Ink, SIMULATED, Said};
 use glyph::Border;
-pub use glyph::Glyphs;
+pub(crate) use glyph::Glyphs;
 pub(super) use overlay::{HINT_AFTER, scroll_max};
 pub(super) use page::{Page, Panel};
 
 /// Minimum terminal size (columns, rows). A smaller terminal shows only a notice.
-pub const SIZE_MIN: (u16, u16) = (72, 21);
+pub(crate) const SIZE_MIN: (u16, u16) = (72, 21);
 
 /// Below this height, in rows, secondary information makes way for the recovery options.
 pub(super) const ROOMY_ROWS: u16 = 30;

@@ -73,7 +73,7 @@ impl Schedule {
 impl Controller {
     /// Follows the running jobs, and starts those that are due. Called on a timer.
     pub(crate) fn tend_jobs(&mut self, now: Timestamp, wall: WallTime) -> Decision {
-        let mut transaction = Transaction::new(now, wall, KIND);
+        let mut transaction = Transaction::new(now, wall);
         self.adopt_jobs(&mut transaction);
         self.follow_jobs(&mut transaction);
         for job in Arc::clone(&self.schedule.jobs).iter() {

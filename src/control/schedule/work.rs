@@ -164,8 +164,7 @@ impl Controller {
         name: &str,
         result: Result<String, String>,
     ) -> Decision {
-        let (mut transaction, (state, details)) =
-            (Transaction::new(now, wall, KIND), ending(result));
+        let (mut transaction, (state, details)) = (Transaction::new(now, wall), ending(result));
         if let Some(Running { run, .. }) = self.schedule.entry(name).running.take() {
             self.end_job(&mut transaction, JobRun { state, details, ..run });
         }

@@ -24,7 +24,7 @@ const WAL_LISTED_WITHIN: Span = Span::secs(5);
 
 /// The last backup and the last verification that an operator requested, if they failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct BackupFailures {
+pub(crate) struct BackupFailures {
     /// When the backup failed, and why.
     backup: Option<(WallTime, String)>,
     verification: Option<String>,
@@ -55,7 +55,7 @@ impl Engine {
     ///
     /// # Errors
     /// If there is none, or it is busy.
-    pub fn backup_node(
+    pub(crate) fn backup_node(
         &self,
         task: BackupTask,
         wanted: Option<&NodeId>,

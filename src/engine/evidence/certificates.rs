@@ -12,7 +12,7 @@ const ENGINE_LIMIT: Span = Span::secs(14 * 24 * 3_600);
 
 /// Whether the certificate expires soon. Short-lived certificates are renewed late, so for them the
 /// threshold is a quarter of their lifetime.
-pub fn is_ending(certificate: &Certificate) -> bool {
+pub(crate) fn is_ending(certificate: &Certificate) -> bool {
     certificate.left < WARN_BEFORE_EXPIRY.min(Span(certificate.lifetime.0 / 4))
 }
 

@@ -16,21 +16,21 @@ use crate::model::topology::Detection;
 use crate::model::{Span, Timestamp};
 
 /// The number of intervals kept.
-pub const WINDOW: usize = 200;
+pub(crate) const WINDOW: usize = 200;
 /// The number of intervals needed for an estimate.
-pub const SAMPLES_MIN: usize = 5;
+const SAMPLES_MIN: usize = 5;
 /// With fewer samples than this, one long gap would distort the estimate.
 const SAMPLES_STABLE: usize = 30;
 /// With fewer than [`SAMPLES_MIN`] samples, a node is suspect after this much silence.
-pub const FEW_SUSPECT: Span = Span::secs(1);
+const FEW_SUSPECT: Span = Span::secs(1);
 /// With fewer than `SAMPLES_MIN` samples, a node counts as failed after this much silence.
-pub const FEW_FAILED: Span = Span::secs(3);
+const FEW_FAILED: Span = Span::secs(3);
 /// φ × 1000 when the probability underflows.
-pub const PHI_MAX: u64 = 300_000;
+const PHI_MAX: u64 = 300_000;
 
 /// The detector's assessment of the time since the last heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Silence {
+pub(crate) enum Silence {
     /// Too few heartbeats to tell.
     Unknown,
     /// Heartbeats arrive as usual.
@@ -72,12 +72,12 @@ impl Detector {
     }
 
     /// Changes the detection settings, and keeps the samples.
-    pub fn adopt(&mut self, detection: Detection) {
+    pub(crate) fn adopt(&mut self, detection: Detection) {
         self.detection = detection;
     }
 
     /// The mean heartbeat interval; `None` with too few samples.
-    pub fn interval(&self) -> Option<Span> {
+    pub(crate) fn interval(&self) -> Option<Span> {
         (self.intervals.len() >= SAMPLES_MIN)
             .then(|| Span(self.sum / self.intervals.len() as u64 * 1_000))
     }
@@ -112,14 +112,14 @@ impl Detector {
     }
 
     /// Restarts the silence at `now`, because the observer itself was stalled.
-    pub fn forgive(&mut self, now: Timestamp) {
+    pub(crate) fn forgive(&mut self, now: Timestamp) {
         if self.last.is_some() {
             self.last = Some(now);
         }
     }
 
     /// When the next heartbeat becomes overdue. Silence before then is normal.
-    pub fn due(&self) -> Timestamp {
+    pub(crate) fn due(&self) -> Timestamp {
         let Some(last) = self.last.filter(|_| self.intervals.len() >= SAMPLES_MIN) else {
             return Timestamp(0);
         };
@@ -132,7 +132,7 @@ impl Detector {
     }
 
     /// The time since the last heartbeat; `None` if there was none.
-    pub fn age(&self, now: Timestamp) -> Option<Span> {
+    pub(crate) fn age(&self, now: Timestamp) -> Option<Span> {
         self.last.map(|last| now.since(last))
     }
 
@@ -171,7 +171,7 @@ impl Detector {
     }
 
     /// Assesses the silence at `now`.
-    pub fn silence(&self, now: Timestamp) -> Silence {
+    pub(crate) fn silence(&self, now: Timestamp) -> Silence {
         let Some(last) = self.last else { return Silence::Unknown };
         // Nothing is unusual before the next heartbeat is due. Counting mode continues, because it
         // tracks recovery after a failure.

@@ -18,7 +18,7 @@ fn is_low_on_space(space: &Room, least: u64) -> bool {
 }
 
 /// Whether the plane's state directory, which holds the audit log, is low on space.
-pub fn is_short(space: &Room, policy: &Policy) -> bool {
+pub(crate) fn is_short(space: &Room, policy: &Policy) -> bool {
     is_low_on_space(space, policy.constraints.disk_free_min)
 }
 

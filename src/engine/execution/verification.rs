@@ -18,7 +18,7 @@ pub(crate) const RECENT: Span = Span::secs(1);
 /// The sum of the weights of the parts that passed, 0 to 100. The test write weighs most, and a
 /// part that was not checked, or is unknown, counts as failed. A failed route or Redis leaves
 /// applications without writes, and halves the sum.
-pub fn confidence(parts: &[Part]) -> u64 {
+pub(crate) fn confidence(parts: &[Part]) -> u64 {
     let weight = |name: &PartName| match name {
         PartName::Write => 30,
         PartName::Consistency | PartName::Quorum => 20,

@@ -8,7 +8,7 @@ use crate::model::record::{Record, RecordKind, shape};
 
 /// One event of a back-test.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// The text of the audit record.
     pub text: String,
     /// The rule that produced the record.
@@ -21,7 +21,7 @@ pub struct Difference {
 
 /// Compares two replays event by event: verdicts, phases, plans, refusals and outcomes. Once a
 /// command differs, the recorded reports still respond to the original commands.
-pub fn compare(recorded: &Replayed, other: &Replayed) -> Vec<Difference> {
+pub(crate) fn compare(recorded: &Replayed, other: &Replayed) -> Vec<Difference> {
     let begin =
         recorded.records.iter().chain(&other.records).map(|r| r.at).min().unwrap_or_default();
     let is_event = |r: &&Record| r.kind() != RecordKind::Command && r.kind() != RecordKind::Step;

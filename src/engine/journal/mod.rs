@@ -19,8 +19,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub use backtest::compare;
-pub use replay::{Replayed, Views, calm_before, replay, views};
+pub(crate) use backtest::compare;
+pub(crate) use replay::{Replayed, calm_before, views};
+pub use replay::{Views, replay};
 use serde::{Deserialize, Serialize};
 
 use super::{Decision, Engine, Input};
@@ -29,7 +30,7 @@ use crate::model::record::Record;
 use crate::model::{Digest, Timestamp, WallTime};
 
 /// The format version that this release writes. Lines before any [`Entry::Format`] are version 1.
-pub const VERSION: u32 = 4;
+pub(crate) const VERSION: u32 = 4;
 
 /// One line of the journal.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -69,7 +70,7 @@ impl Entry {
     }
 
     /// Serialises the entry as one line of JSON.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         // Plain data: strings, numbers and lists serialise without failing.
         serde_json::to_string(self).unwrap_or_default()
     }
@@ -81,7 +82,7 @@ const CHECKPOINT_EVERY: u32 = 20_000;
 
 /// Feeds inputs to an engine and keeps the journal's lines. It begins with a checkpoint.
 #[derive(Clone, Debug)]
-pub struct Writer {
+pub(crate) struct Writer {
     build: String,
     lines: Vec<String>,
     /// Inputs until the next checkpoint.
@@ -90,12 +91,12 @@ pub struct Writer {
 
 impl Writer {
     /// `build` is this program's version and commit.
-    pub fn new(build: &str) -> Self {
+    pub(crate) fn new(build: &str) -> Self {
         Self { build: build.into(), lines: vec![], checkpoint_in: 0 }
     }
 
     /// Calls [`Engine::handle`] and records the input in the journal.
-    pub fn handle(
+    pub(crate) fn handle(
         &mut self,
         engine: &mut Engine,
         at: Timestamp,
@@ -134,12 +135,12 @@ impl Writer {
     }
 
     /// Makes the next input begin with a checkpoint.
-    pub fn checkpoint(&mut self) {
+    pub(crate) fn checkpoint(&mut self) {
         self.checkpoint_in = 0;
     }
 
     /// The lines since the last call.
-    pub fn take(&mut self) -> Vec<String> {
+    pub(crate) fn take(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines)
     }
 }

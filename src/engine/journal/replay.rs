@@ -18,7 +18,7 @@ const VIEWS_MAX: usize = 2_000;
 
 /// A record of the journal's history.
 #[derive(Clone, Debug, Serialize)]
-pub struct Event {
+pub(crate) struct Event {
     #[serde(flatten)]
     pub record: Record,
     /// Whether the replay made this record, and the journal does not confirm it.
@@ -31,15 +31,15 @@ pub struct Replayed {
     /// The number of inputs replayed.
     pub inputs: usize,
     /// The number of entries before the first checkpoint, which cannot be replayed.
-    pub skipped: usize,
+    pub(crate) skipped: usize,
     /// The audit records that the replay produced, in order.
-    pub records: Vec<Record>,
+    pub(crate) records: Vec<Record>,
     /// What was recorded. Where the journal has no records, the replay's stand in.
-    pub history: Vec<Event>,
+    pub(crate) history: Vec<Event>,
     /// The number of recorded decisions.
-    pub compared: usize,
+    pub(crate) compared: usize,
     /// How many of those another build made, with another digest.
-    pub reworded: usize,
+    pub(crate) reworded: usize,
     /// When the replay first differed from the recording; `None` if it never did, or if another
     /// policy was used.
     pub differs: Option<WallTime>,
@@ -201,12 +201,12 @@ pub struct Views {
     pub(crate) all: Vec<ClusterView>,
     /// How many of them precede the first decision that the journal does not confirm. The others may
     /// show what never happened.
-    pub confirmed: usize,
+    pub(crate) confirmed: usize,
 }
 
 /// The view at each of these `moments`, which are in order. Moments that the journal does not cover
 /// have none.
-pub fn views(entries: &[Entry], build: &str, moments: &[WallTime]) -> Views {
+pub(crate) fn views(entries: &[Entry], build: &str, moments: &[WallTime]) -> Views {
     let mut player = Player::new(build, None);
     let mut views = Views::default();
     let mut moments = moments.iter().peekable();
@@ -233,7 +233,7 @@ pub fn views(entries: &[Entry], build: &str, moments: &[WallTime]) -> Views {
 
 /// The engine at the last steady moment before `until`, with a primary and no suspect or failed
 /// node.
-pub fn calm_before(entries: &[Entry], build: &str, until: Timestamp) -> Option<Engine> {
+pub(crate) fn calm_before(entries: &[Entry], build: &str, until: Timestamp) -> Option<Engine> {
     let steady = |engine: &Engine| {
         let view = engine.view();
         view.phase.phase == Phase::Steady

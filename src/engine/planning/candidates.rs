@@ -39,7 +39,7 @@ pub(crate) fn is_empty(state: &ResourceState) -> bool {
 const NEAR: u64 = 1 << 20;
 
 /// A report older than this is too stale to choose a node by.
-pub const FRESH: Span = crate::model::freshness::DECISION;
+pub(crate) const FRESH: Span = crate::model::freshness::DECISION;
 
 impl Engine {
     /// The host that the plane shares with a node, and whether it is the only plane.
@@ -48,7 +48,7 @@ impl Engine {
     }
 
     /// The candidates for a failover of the last primary; empty if there never was one.
-    pub fn failover_candidates(&self) -> Vec<Candidate> {
+    pub(crate) fn failover_candidates(&self) -> Vec<Candidate> {
         self.durable
             .holder
             .as_ref()

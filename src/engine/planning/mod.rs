@@ -9,7 +9,7 @@
 //! succeed.
 
 mod avoidable_loss;
-pub mod candidates;
+pub(crate) mod candidates;
 mod companion;
 pub(super) mod constraints;
 pub(crate) mod costs;
@@ -24,7 +24,7 @@ pub(super) mod loss;
 mod loss_tests;
 #[cfg(test)]
 mod pending_tests;
-pub mod plans;
+pub(crate) mod plans;
 pub(super) mod readiness;
 mod redis_primary;
 mod redis_versions;

@@ -185,7 +185,7 @@ pub(crate) fn choose(table: &[Candidate], to: Option<&NodeId>) -> Result<NodeId,
 }
 
 /// A plan in one line.
-pub fn summary(plan: &Plan) -> String {
+pub(crate) fn summary(plan: &Plan) -> String {
     procedure::of(plan, None).summary(plan)
 }
 

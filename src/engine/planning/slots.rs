@@ -16,7 +16,7 @@ use crate::model::words::{Part, PartName, joined};
 /// The logical slots of a plan's source, each with whether its consumer is sure to miss nothing. They are
 /// noted before the role change, because a slot that is created afterwards has a gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SlotsBefore(BTreeMap<String, bool>);
+pub(crate) struct SlotsBefore(BTreeMap<String, bool>);
 
 impl<'a> Ranking<'a> {
     /// Each replication slot of `from`, with the usable slot of the same name on `to`, if any.

@@ -15,12 +15,12 @@ const EVIDENCE_WITHIN: Span = Span::secs(30);
 
 impl Engine {
     /// How long the pending plan has until it expires.
-    pub fn plan_time_left(&self) -> Option<Span> {
+    pub(crate) fn plan_time_left(&self) -> Option<Span> {
         self.evidence().plan_time_left()
     }
 
     /// The kind of plan that a proposal would yield now; `None` if it would be refused.
-    pub fn would_plan(&self, who: &str, what: &Proposal) -> Option<PlanKind> {
+    pub(crate) fn would_plan(&self, who: &str, what: &Proposal) -> Option<PlanKind> {
         self.planner().draft(&PlanRequest::of(who, what.clone())).ok().map(|plan| plan.kind)
     }
 
@@ -28,7 +28,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check, with the windows.
-    pub fn check_window(&self) -> Result<(), NotDone> {
+    pub(crate) fn check_window(&self) -> Result<(), NotDone> {
         let check = self.limits().window_check();
         if check.passed || self.policy.constraints.windows.is_empty() {
             return Ok(());

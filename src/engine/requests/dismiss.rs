@@ -15,12 +15,12 @@ impl Engine {
     ///
     /// # Errors
     /// The reason why it cannot.
-    pub fn would_dismiss(&self, plan: &Digest) -> Result<(), NotDone> {
+    pub(crate) fn would_dismiss(&self, plan: &Digest) -> Result<(), NotDone> {
         self.admission().would_dismiss(plan)
     }
 
     /// The running plan, if it is automatic.
-    pub fn run_by_policy(&self) -> Option<&Digest> {
+    pub(crate) fn run_by_policy(&self) -> Option<&Digest> {
         self.admission().run_by_policy()
     }
 }

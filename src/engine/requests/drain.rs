@@ -19,7 +19,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
+    pub(crate) fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
         self.admission().would_drain(node, drain)
     }
 }

@@ -9,14 +9,14 @@ use crate::model::words::Refusal;
 use crate::model::{NotDone, Span, WallTime};
 
 /// The longest hold, so that a forgotten one cannot disable failover indefinitely.
-pub const HOLD_MAX: Span = Span::secs(7 * 24 * 3_600);
+pub(crate) const HOLD_MAX: Span = Span::secs(7 * 24 * 3_600);
 
 impl Engine {
     /// Checks that a hold of this duration can be set, or released if `lasts` is `None`.
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_hold(&self, lasts: Option<Span>) -> Result<(), NotDone> {
+    pub(crate) fn would_hold(&self, lasts: Option<Span>) -> Result<(), NotDone> {
         self.admission().would_hold(lasts)
     }
 }

@@ -16,7 +16,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check, and an eligible alternative target.
-    pub fn would_propose(&self, who: &str, what: &Proposal) -> Result<(), NotDone> {
+    pub(crate) fn would_propose(&self, who: &str, what: &Proposal) -> Result<(), NotDone> {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
@@ -38,7 +38,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_execute(&self, plan: &Digest, demoted: &str) -> Result<(), NotDone> {
+    pub(crate) fn would_execute(&self, plan: &Digest, demoted: &str) -> Result<(), NotDone> {
         self.admission().would_execute(plan, demoted)
     }
 
@@ -46,7 +46,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
         self.admission().would_change_voters(order)
     }
 
@@ -55,7 +55,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
         self.admission().would_take_history(order)
     }
 
@@ -64,7 +64,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn no_lease_runs(&self) -> Result<(), NotDone> {
+    pub(crate) fn no_lease_runs(&self) -> Result<(), NotDone> {
         self.admission().no_lease_runs()
     }
 
@@ -73,7 +73,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
         self.admission().would_override(order)
     }
 

@@ -14,18 +14,18 @@ const UNKNOWN_IDENTITY_INTERVAL_MS: i64 = 600_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedRequest {
     /// The name in the caller's certificate.
-    pub who: String,
+    pub(crate) who: String,
     /// Whether the name is an unknown identity, with no permissions here.
-    pub stranger: bool,
+    pub(crate) stranger: bool,
     /// What was requested, as a noun phrase.
-    pub asked: String,
+    pub(crate) asked: String,
     /// Which check refused it, and why.
-    pub why: String,
+    pub(crate) why: String,
 }
 
 /// Refused requests from unknown identities that are not in the audit log yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Strangers {
+pub(crate) struct Strangers {
     /// The number of requests.
     pub count: u64,
     /// The caller and subject of the latest request; empty if there is none.

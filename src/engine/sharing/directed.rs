@@ -18,7 +18,7 @@ use crate::model::{NodeId, NotDone, Timestamp, plan};
 
 /// What operators have asked of the traffic shares.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     /// The current or last rollout. Its shares replace those of `cluster.yaml`.
     pub(super) rollout: Option<Rollout>,
     /// The shares in `cluster.yaml` when it began. Once they are edited, they count again.

@@ -16,7 +16,7 @@ mod service;
 mod targets;
 mod verification;
 
-pub use directed::Traffic;
+pub(crate) use directed::Traffic;
 
 use crate::engine::Verdict;
 use crate::engine::evidence::detector::Silence;

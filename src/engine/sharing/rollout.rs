@@ -17,7 +17,7 @@ const COUNTED_MAX: Span = Span::secs(2);
 
 impl Engine {
     /// The current or last rollout.
-    pub fn rollout(&self) -> Option<&Rollout> {
+    pub(crate) fn rollout(&self) -> Option<&Rollout> {
         self.sharing().rollout()
     }
 
@@ -25,7 +25,7 @@ impl Engine {
     ///
     /// # Errors
     /// If none is running.
-    pub fn would_abort_rollout(&self) -> Result<(), NotDone> {
+    pub(crate) fn would_abort_rollout(&self) -> Result<(), NotDone> {
         match self.rollout().map(|rollout| rollout.state) {
             Some(RolloutState::Running) => Ok(()),
             Some(RolloutState::Promoted) => Err(NotDone::new(

@@ -10,7 +10,7 @@ use crate::model::view::{ClusterState, Explanation, Phase, StepState, Verdict};
 
 impl Engine {
     /// Explains the current state. The caller adds recent audit records from the store.
-    pub fn explain(&self) -> Explanation {
+    pub(crate) fn explain(&self) -> Explanation {
         let view = self.view();
         let holder = self.durable.holder.as_ref();
         let (constraints, candidates) =

@@ -33,7 +33,7 @@ impl Engine {
     ///
     /// # Errors
     /// Why it would be refused.
-    pub fn would_take(&self, option: &WayOut) -> Result<(), String> {
+    pub(crate) fn would_take(&self, option: &WayOut) -> Result<(), String> {
         let message = |r: Result<(), NotDone>| r.map_err(|refused| refused.to_string());
         match &option.act {
             Act::Propose(what) => {

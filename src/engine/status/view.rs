@@ -1,7 +1,7 @@
 //! Builds the `ClusterView` that users see from the engine's state.
 
 use crate::engine::handlers::{Evidence, Planner, Status};
-use crate::engine::{Engine, JUDGE_INTERVAL, sharing};
+use crate::engine::{Engine, sharing};
 use crate::model::database::Losses;
 use crate::model::observation::ResourceState;
 use crate::model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
@@ -90,22 +90,8 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
 
 impl Engine {
     /// What became of the previous pending plan, if it ended recently; otherwise empty.
-    pub fn plan_news(&self) -> String {
+    pub(crate) fn plan_news(&self) -> String {
         self.status().plan_news()
-    }
-
-    /// Whether the view changes quickly enough to be worth redrawing soon.
-    pub fn is_busy(&self) -> bool {
-        self.durable.run.is_some()
-            || !matches!(self.durable.phase, Phase::Steady)
-            || self.nodes.values().any(|m| {
-                m.verdict != Verdict::Healthy
-                    && !matches!(
-                        m.report.as_ref().map(|r| &r.resource.state),
-                        Some(ResourceState::None)
-                    )
-            })
-            || self.judge_at.since(self.now) > JUDGE_INTERVAL
     }
 }
 

@@ -15,7 +15,7 @@ use crate::model::{Epoch, NodeId, Span, WallTime};
 
 /// A report and how old it is.
 #[derive(Clone, Debug)]
-pub struct Heard {
+pub(crate) struct Heard {
     /// The node's state, as its agent reported it.
     pub report: NodeReport,
     /// The time since the report was received.
@@ -23,7 +23,7 @@ pub struct Heard {
 }
 
 /// Reports older than this do not describe the current state.
-pub const STALE: Span = crate::model::freshness::PEER;
+pub(crate) const STALE: Span = crate::model::freshness::PEER;
 
 /// Only a plane compares the routes with the primary.
 fn unknown_route(route: &Route) -> RouteStatus {
@@ -37,7 +37,7 @@ fn unknown_route(route: &Route) -> RouteStatus {
 }
 
 /// Builds the view of the agent on node `me`.
-pub fn from_agents(
+pub(crate) fn from_agents(
     cluster: &Cluster,
     policy: &Policy,
     me: &NodeId,
@@ -163,7 +163,7 @@ pub fn from_agents(
 }
 
 /// Adds why the planes that the agent reaches have no leader.
-pub fn explain(view: &mut ClusterView, why: String) {
+pub(crate) fn explain(view: &mut ClusterView, why: String) {
     let primary = view
         .primary
         .as_ref()
@@ -215,7 +215,7 @@ fn recovery_options(
 }
 
 /// The verdict and reason that follow from a node's own report.
-pub fn own_word(report: &NodeReport) -> (Verdict, NodeReason) {
+pub(crate) fn own_word(report: &NodeReport) -> (Verdict, NodeReason) {
     let resource = &report.resource;
     if !report.beside.is_empty() {
         return (Verdict::Degraded, NodeReason::NotOwned { role: report.beside.clone() });

@@ -17,7 +17,7 @@ impl Engine {
     ///
     /// # Errors
     /// That refusal.
-    pub fn needs_agents(&self, request: &str) -> Result<(), NotDone> {
+    pub(crate) fn needs_agents(&self, request: &str) -> Result<(), NotDone> {
         let refusal = |tool: Tool| {
             let why = match tool {
                 Tool::Postgres => "this cluster is only observed".into(),

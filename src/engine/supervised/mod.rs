@@ -38,7 +38,7 @@ impl Supervision {
 
 impl Engine {
     /// The tool that runs the cluster; `None` if quorate's agents do.
-    pub fn supervisor(&self) -> Option<Tool> {
+    pub(crate) fn supervisor(&self) -> Option<Tool> {
         self.evidence().supervisor()
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub(crate) use server::ServerChange;
-pub use server::ServerEvent;
+pub(crate) use server::ServerEvent;
 
 use super::backup::BackupTask;
 use super::loss::LossAccount;

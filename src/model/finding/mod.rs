@@ -311,7 +311,7 @@ pub struct Assessment {
 
 /// A policy's decision that a finding about one subject only shows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Silence {
+pub(crate) struct Silence {
     pub(crate) code: String,
     pub(crate) subject: String,
     pub(crate) reason: String,

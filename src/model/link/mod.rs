@@ -21,9 +21,9 @@ use super::plan::digest_of;
 use super::{ClusterId, Digest, Span};
 
 pub(crate) use diversion::PeerPooler;
-pub use diversion::{Diversion, Divert, Peers};
+pub(crate) use diversion::{Diversion, Divert, Peers};
 pub(crate) use status::{Incoming, LinkReport, LinkState, Outgoing};
-pub use status::{LinkStatus, PeerFacts};
+pub(crate) use status::{LinkStatus, PeerFacts};
 
 /// A link, as one of its clusters declares it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

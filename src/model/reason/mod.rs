@@ -403,9 +403,9 @@ pub enum StateReason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unaccounted {
     /// The primary that the warning is about.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// Why the commits may be missing, as text.
-    pub why: String,
+    pub(crate) why: String,
 }
 
 /// What is known about the lease of an unreachable primary.
@@ -497,14 +497,4 @@ pub enum Amiss {
         /// The epoch in which they were set.
         epoch: Epoch,
     },
-}
-
-impl StateReason {
-    /// Whether the reason consists only of unhealthy nodes.
-    pub fn is_of_nodes(&self) -> bool {
-        match self {
-            Self::Unwell { list } => list.iter().all(|a| matches!(a, Amiss::Node { .. })),
-            _ => false,
-        }
-    }
 }

@@ -137,16 +137,16 @@ fn grant(forecast: bool) -> &'static str {
 
 impl Basis {
     /// An assessment of zero data loss, based on the reports of the nodes in `by`.
-    pub fn proves(&self, by: Vec<NodeId>, excluded: &[Excluded]) -> LossAccount {
+    pub(crate) fn proves(&self, by: Vec<NodeId>, excluded: &[Excluded]) -> LossAccount {
         let excluded = excluded.iter().map(Excluded::words).collect();
         LossAccount::None { proof: self.words(), by, excluded }
     }
     /// An assessment that at most `bytes` of WAL are lost.
-    pub fn bounds(&self, bytes: u64) -> LossAccount {
+    pub(crate) fn bounds(&self, bytes: u64) -> LossAccount {
         LossAccount::AtMost { bytes, span: None, proof: self.words() }
     }
     /// An assessment that the data loss is unknown.
-    pub fn unknown(&self) -> LossAccount {
+    pub(crate) fn unknown(&self) -> LossAccount {
         LossAccount::unknown(self.words())
     }
 }

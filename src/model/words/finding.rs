@@ -61,7 +61,7 @@ names! {
 
 /// Free and required disk space in one directory, in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Space {
+pub(crate) struct Space {
     /// Free bytes; `None` if unknown.
     pub free: Option<u64>,
     /// Required free bytes.
@@ -72,7 +72,7 @@ pub struct Space {
 
 impl Space {
     /// The free space, as text.
-    pub fn found(&self) -> String {
+    pub(crate) fn found(&self) -> String {
         match (self.free.map(|free| free >> 20), &self.folder) {
             (None, _) => "unknown".into(),
             (Some(free), None) => format!("{free} MiB free"),
@@ -80,7 +80,7 @@ impl Space {
         }
     }
     /// The required space, as text.
-    pub fn wanted(&self) -> String {
+    pub(crate) fn wanted(&self) -> String {
         format!("{} MiB free", self.needed >> 20)
     }
 }
@@ -436,7 +436,7 @@ fn check_of(
 
 impl Finding {
     /// Converts this result to a `Check`.
-    pub fn check(self, passed: bool) -> Check {
+    pub(crate) fn check(self, passed: bool) -> Check {
         let check = self.words();
         if passed {
             Check { passed, would_change: Word::default(), ..check }
@@ -449,12 +449,12 @@ impl Finding {
 impl Check {
     /// Marks the check as taken from a node report of the given age.
     #[must_use]
-    pub fn reported(self, age: Option<Span>) -> Self {
+    pub(crate) fn reported(self, age: Option<Span>) -> Self {
         Self { source: "report".into(), age, ..self }
     }
 
     /// The requirement, unless it is empty or obvious (automation must be on).
-    pub fn telling_limit(&self) -> Option<&str> {
+    pub(crate) fn telling_limit(&self) -> Option<&str> {
         Some(&*self.limit).filter(|limit| !limit.is_empty() && self.name != N::Automation)
     }
 }

@@ -16,7 +16,7 @@ macro_rules! worded {
     }) => {
         $(#[$meta])*
         #[derive(Clone, Debug, PartialEq, Eq)]
-        #[expect(missing_docs, reason = "each variant is documented by its message")]
+        #[allow(missing_docs, reason = "each variant is documented by its message")]
         pub enum $name {
             $($variant $({ $($field: $kind),* })?,)*
         }
@@ -68,7 +68,7 @@ macro_rules! names {
 
         impl $name {
             /// The name as serialised.
-            pub fn word(&self) -> &str {
+            pub(crate) fn word(&self) -> &str {
                 match self {
                     $(Self::$variant => $word,)*
                     Self::Other(word) => word,
@@ -104,12 +104,14 @@ mod refusal;
 #[cfg(test)]
 pub(crate) mod sample;
 
-pub use basis::{Basis, Excluded};
-pub use finding::{CheckName, Finding, Space};
+pub(crate) use basis::{Basis, Excluded};
+pub(crate) use finding::{CheckName, Finding, Space};
 pub use progress::Progress;
-pub use proof::{Part, PartName, Proof};
+pub use proof::PartName;
+pub(crate) use proof::{Part, Proof};
 pub(crate) use proof::{is_proved, mark, slot_problem, troubled_slots};
-pub use refusal::{Begun, Moved, Refusal};
+pub(crate) use refusal::Begun;
+pub use refusal::{Moved, Refusal};
 
 /// Joins the items with the separator `between`.
 pub fn joined<T: ToString>(all: impl IntoIterator<Item = T>, between: &str) -> String {
@@ -117,7 +119,7 @@ pub fn joined<T: ToString>(all: impl IntoIterator<Item = T>, between: &str) -> S
 }
 
 /// Formats a score given in thousandths: 850 becomes `0.85`.
-pub fn score(milli: u64) -> String {
+pub(crate) fn score(milli: u64) -> String {
     format!("{}.{:02}", milli / 1_000, milli % 1_000 / 10)
 }
 

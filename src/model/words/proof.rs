@@ -144,7 +144,7 @@ fn constraints(failing: &[Check]) -> String {
 
 impl Proof {
     /// Converts this result to its recorded form; `held` is whether the part passed.
-    pub fn part(&self, held: bool) -> Part {
+    pub(crate) fn part(&self, held: bool) -> Part {
         let (name, found) = self.words();
         (name, held, found)
     }

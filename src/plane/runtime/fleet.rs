@@ -48,7 +48,7 @@ impl Plane {
         // Clusters in trouble decide one at a time, so that none exceeds the limit unseen.
         let mut shared = member.coordination.lock();
         let pause = shared.pause(id, true);
-        let mut decision = Decision::empty(now, "fleet");
+        let mut decision = Decision::empty(now);
         if member.told.replace(pause.clone()).as_ref() != Some(&pause) {
             decision.append(step(&mut self.controller, now, Some(Input::Fleet(pause))));
         }

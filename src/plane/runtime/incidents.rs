@@ -17,7 +17,7 @@ impl Plane {
         let records: Vec<_> =
             self.audit_log.recent().filter(|r| r.number > seen).cloned().collect();
         let now = self.now();
-        let decision = self.controller.observe_in(view, now, os::wall(), &records);
+        let decision = self.controller.observe(view, now, os::wall(), &records);
         if !decision.is_empty() {
             self.settle(decision);
         }

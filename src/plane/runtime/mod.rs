@@ -69,7 +69,7 @@ use crate::wire::tls::Credentials;
 
 /// Why the plane cannot start or has to exit.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub(crate) enum StartError {
     /// The store cannot be opened, read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -220,14 +220,6 @@ struct Plane {
     reads: reads::ReadRecords,
     logged: crate::notify::event::Context,
     watch: credentials::CredentialWatch,
-}
-
-/// Runs a control plane with one cluster until it receives SIGTERM.
-///
-/// # Errors
-/// [`StartError`] if it cannot start, or if the disk of its store fails later.
-pub async fn run(config: PlaneConfig) -> Result<(), StartError> {
-    super::supervisor::run(config.into()).await
 }
 
 /// What a cluster's main loop gets from the supervisor.

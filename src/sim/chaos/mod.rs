@@ -6,8 +6,8 @@
 //! `regions` covers synchronous fallback, `sharing` multi-writer clusters, and `unattended` covers manual policies.
 
 pub(crate) mod regions;
-pub mod sharing;
-pub mod unattended;
+pub(crate) mod sharing;
+pub(crate) mod unattended;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -28,9 +28,7 @@ pub(super) const RECOVERY_MAX: Span = Span::secs(90);
 
 /// The result of one random run.
 #[derive(Clone, Debug)]
-pub struct Day {
-    /// Seed of the run.
-    pub seed: u64,
+pub(crate) struct Day {
     /// The cluster's shape, in words.
     pub shape: String,
     /// The invariants that were violated; empty if all held.
@@ -41,8 +39,6 @@ pub struct Day {
     pub epochs: u64,
     /// Number of events simulated.
     pub events: u64,
-    /// From the last fault to the first acknowledged write.
-    pub recovery: Span,
     /// Counts of unhealthy states and of the recovery options tried in them.
     pub walked: super::Walked,
     /// The event log; empty unless it was requested.
@@ -289,7 +285,7 @@ fn sync_count_faults(seed: u64, cluster: &Cluster) -> Vec<(Span, Fault)> {
 }
 
 /// Runs the simulation for this seed.
-pub fn day(seed: u64, keep_facts: bool) -> Day {
+pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed);
     let shape = shape(&mut random);
     play((seed, random), keep_facts, shape, vec![])
@@ -376,7 +372,6 @@ fn play(
         world.readmit();
         writable = world.oracle.last_ack() > mended + Span::millis(50);
     }
-    let recovery = world.now.since(mended);
     // A reinstalled node has lost its vote and its data, so recovery may need an operator.
     let half_way = broken.is_some() && world.is_change_half_way();
     let owed = k > 0
@@ -425,20 +420,18 @@ fn play(
         let (name, db) = (world.name(primary), world.hosts[primary].db.clone());
         world.oracle.settle(world.now, name.as_str(), &db);
     }
-    Day::of(world, seed, words, recovery)
+    Day::of(world, words)
 }
 
 impl Day {
     /// Summarises a finished run.
-    pub(super) fn of(world: World, seed: u64, shape: String, recovery: Span) -> Self {
+    pub(super) fn of(world: World, shape: String) -> Self {
         Self {
-            seed,
             shape,
             acknowledged: world.oracle.acknowledged(),
             epochs: world.epoch().0,
             events: world.events,
             walked: world.walked,
-            recovery,
             violations: world.oracle.violations,
             facts: world.facts,
         }

@@ -65,7 +65,7 @@ fn shape(random: &mut Random) -> (Cluster, Policy, Conditions, String) {
 }
 
 /// Runs the simulation for this seed.
-pub fn day(seed: u64, keep_facts: bool) -> Day {
+pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed);
     let (cluster, policy, conditions, words) = shape(&mut random);
     let mut world = World::formed(&cluster, &policy, &conditions, seed);
@@ -106,13 +106,12 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
             Some(what) => (wrong, right_since) = (what, None),
         }
     }
-    let recovery = right_since.map_or(RECOVERY_MAX, |since| since.since(mended));
     if right_since.is_none() {
         let seen = format!("{wrong}: {}", world.state_words());
         world.oracle.stuck(world.now, seen);
     }
     world.check_last_drain();
-    Day::of(world, seed, words, recovery)
+    Day::of(world, words)
 }
 
 impl World {

@@ -12,7 +12,7 @@ use crate::sim::world::World;
 const PATIENCE: Span = Span::secs(8);
 
 /// Runs the simulation for this seed.
-pub fn day(seed: u64, keep_facts: bool) -> Day {
+pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed ^ 0x6e6f_626f_6479);
     let (cluster, mut policy, conditions, words) = shape(&mut random);
     policy.strategy = Strategy::Manual;
@@ -36,14 +36,13 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
     // The operator arrives after all nodes are reachable and the leases have expired.
     world.run_watched(mended + Span::secs(15) - PATIENCE);
     let writable = world.operator_recovers(RECOVERY_MAX + RECOVERY_MAX + RECOVERY_MAX);
-    let recovery = world.now.since(mended);
     // Recovery needs two operators if reinstalls destroyed the last copies or too few voters
     // remain. In every other state, one operator's recovery option must be enough.
     if !writable && world.has_a_majority() && world.hosts.iter().any(|h| h.db.has_data) {
         let seen = world.state_words();
         world.oracle.stuck(world.now, format!("no recovery option restored writes: {seen}"));
     }
-    Day::of(world, seed, format!("{words}, manual and unattended"), recovery)
+    Day::of(world, format!("{words}, manual and unattended"))
 }
 
 impl World {

@@ -53,7 +53,7 @@ pub(crate) struct Newest {
 
 /// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Violation {
+pub(crate) struct Violation {
     /// When, in simulated nanoseconds.
     pub at: Timestamp,
     /// Name of the invariant.

@@ -18,7 +18,7 @@ const PASSES: Span = Span::secs(60);
 
 /// Coverage counters of the recovery option check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Walked {
+pub(crate) struct Walked {
     /// States that were not healthy.
     pub states: u64,
     /// Recovery options that were tried in those states.

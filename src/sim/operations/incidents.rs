@@ -34,7 +34,9 @@ impl Site {
             let new = (1..).zip(&self.0.records).skip(usize::try_from(seen).unwrap());
             let new: Vec<_> =
                 new.map(|(n, (_, record))| seal(n, GENESIS, record.clone())).collect();
-            self.0.plane_step(0, |controller, now, wall| ((), controller.observe(now, wall, &new)));
+            self.0.plane_step(0, |controller, now, wall| {
+                ((), controller.assess_and_observe(now, wall, &new))
+            });
             self.pass(Span::millis(500));
         }
     }

@@ -100,7 +100,9 @@ fn a_full_disk_and_an_expiring_certificate_are_conditions_of_their_own_process()
     use crate::model::observation::Certificate;
     let mut site = Site::manual();
     let problems = |site: &mut Site| -> Vec<_> {
-        let all = site.controller().engine().conditions().into_iter();
+        let keys = [CertificateExpiry, LowDiskSpace].map(|kind| (kind, "plane".into()));
+        let all = crate::health::alerts::conditions(&site.controller().assess(), keys).into_iter();
+        let all = all.filter(|one| matches!(one.kind, CertificateExpiry | LowDiskSpace));
         all.filter(|condition| condition.problem.is_some()).map(|c| (c.kind, c.subject)).collect()
     };
     assert_eq!(problems(&mut site), []);

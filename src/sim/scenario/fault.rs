@@ -16,7 +16,7 @@ const UNSEEN_MAX: Span = Span::secs(1);
 
 /// Selects the targets of a fault. It is resolved when the fault is injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub(crate) enum Whom {
     /// The current primary.
     Primary,
     /// The node that was primary when the script started.
@@ -59,7 +59,7 @@ impl Whom {
     ///
     /// # Errors
     /// The words there are.
-    pub fn parse(text: &str, nodes: &[NodeId], regions: &[String]) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, nodes: &[NodeId], regions: &[String]) -> Result<Self, String> {
         let number = |word: &str| word.parse::<usize>().ok().filter(|n| *n > 0);
         let known = match text.split_once(' ') {
             Some(("secondary", n)) => number(n).map(Whom::Secondary),
@@ -100,7 +100,7 @@ impl Whom {
 
 /// A failure, a repair or an operator action.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// kill -9 of the database.
     KillDatabase(Vec<Whom>),
     /// The database runs but does not respond.
@@ -219,7 +219,7 @@ pub enum Fault {
 
 /// A change to the voter set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Membership {
+pub(crate) enum Membership {
     /// The node becomes a voter.
     Add,
     /// The node stops being a voter.

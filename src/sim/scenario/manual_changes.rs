@@ -12,7 +12,7 @@ use crate::sim::world::{Event, World};
 /// What a node's data is replaced with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Replacement {
+pub(crate) enum Replacement {
     /// A database of another cluster, at a higher LSN on the same timeline.
     OtherCluster,
     /// An older copy of the node's own data.
@@ -27,7 +27,7 @@ pub enum Replacement {
 /// A setting that an operator changes without the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Setting {
+pub(crate) enum Setting {
     /// `synchronous_commit = off`.
     SynchronousCommit,
     /// `synchronous_standby_names = ''`.
@@ -38,7 +38,7 @@ pub enum Setting {
 
 impl Setting {
     /// The PostgreSQL parameter name.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Setting::SynchronousCommit => "synchronous_commit",
             Setting::SynchronousStandbyNames => "synchronous_standby_names",

@@ -8,7 +8,7 @@ pub(super) mod adapter_bugs;
 pub(super) mod fault;
 pub(super) mod fault_syntax;
 pub(super) mod manual_changes;
-pub mod requirements;
+pub(crate) mod requirements;
 
 use std::path::Path;
 
@@ -53,7 +53,7 @@ struct Entry {
 
 /// What must be true at the end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Expectation {
+pub(crate) enum Expectation {
     /// Another node is primary.
     Moved,
     /// The same node is primary, in the same epoch.
@@ -85,28 +85,28 @@ pub enum Expectation {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
     /// Name of the scenario.
-    pub name: String,
+    pub(crate) name: String,
     /// Description of the incident.
-    pub story: String,
+    pub(crate) story: String,
     /// Duration of the run; `None` runs until the cluster is idle.
-    pub run_for: Option<Span>,
+    pub(crate) run_for: Option<Span>,
     /// Time that the operator takes to confirm a plan; `None` if no operator is present.
-    pub person_confirms_after: Option<Span>,
+    pub(crate) person_confirms_after: Option<Span>,
     /// Requirements on the cluster, as written and as parsed.
-    pub needs: Vec<(String, Need)>,
+    pub(crate) needs: Vec<(String, Need)>,
     /// What happens when, counted from the end of the warm-up.
-    pub events: Vec<(Span, Fault)>,
+    pub(crate) events: Vec<(Span, Fault)>,
     /// Expectations, as written and as parsed.
-    pub expect: Vec<(String, Expectation)>,
+    pub(crate) expect: Vec<(String, Expectation)>,
     /// Expectations that are skipped because the cluster is asynchronous: zero loss cannot be
     /// proved, so an operator must decide. The invariants are still checked.
-    pub waived: Vec<String>,
+    pub(crate) waived: Vec<String>,
 }
 
 macro_rules! named {
     ($($name:literal),* $(,)?) => {
         /// The named scenarios: name and file.
-        pub const NAMED: &[(&str, &str)] = &[$(($name, include_str!(concat!("../scenarios/", $name, ".yaml")))),*];
+        pub(crate) const NAMED: &[(&str, &str)] = &[$(($name, include_str!(concat!("../scenarios/", $name, ".yaml")))),*];
     };
 }
 named!(
@@ -140,7 +140,7 @@ pub const POLICY: &str = include_str!("../scenarios/policy.yaml");
 
 /// The cluster and policy embedded in a scenario file, as text; `None` if absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stage {
+pub(crate) struct Stage {
     /// The cluster definition, in the format of `cluster.yaml`.
     pub cluster: Option<String>,
     /// The failover policy, in the format of `policy.yaml`.
@@ -151,7 +151,7 @@ pub struct Stage {
 ///
 /// # Errors
 /// As [`parse`].
-pub fn stage(path: &Path, text: &str) -> Result<Stage, Problem> {
+pub(crate) fn stage(path: &Path, text: &str) -> Result<Stage, Problem> {
     let file: File = crate::config::parse(path, text)?;
     Ok(Stage { cluster: file.cluster, policy: file.policy })
 }

@@ -8,7 +8,7 @@ use crate::sim::world::World;
 
 /// One requirement of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Need {
+pub(crate) enum Need {
     /// Each selector matches at least one node.
     There(Vec<Whom>),
     /// A majority of the voters remains without these nodes.
@@ -30,7 +30,7 @@ impl Need {
     ///
     /// # Errors
     /// What was expected.
-    pub fn parse(text: &str, nodes: &[NodeId], regions: &[String]) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, nodes: &[NodeId], regions: &[String]) -> Result<Self, String> {
         let whom = |text: &str| -> Result<Vec<Whom>, String> {
             text.split(',').map(|word| Whom::parse(word.trim(), nodes, regions)).collect()
         };
@@ -51,7 +51,7 @@ impl Need {
 }
 
 /// Describes each requirement that the cluster does not meet; empty if the scenario can run.
-pub fn lacks(cluster: &Cluster, policy: &Policy, needs: &[(String, Need)]) -> Vec<String> {
+pub(crate) fn lacks(cluster: &Cluster, policy: &Policy, needs: &[(String, Need)]) -> Vec<String> {
     let world = World::formed(cluster, policy, &crate::sim::Conditions::default(), 1);
     needs.iter().filter_map(|(text, need)| world.lack(text, need)).collect()
 }

@@ -26,7 +26,7 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// A connection to an etcd cluster.
 #[derive(Clone)]
-pub struct Client {
+pub(crate) struct Client {
     shared: Arc<Shared>,
     runtime: Arc<Background>,
 }
@@ -250,7 +250,7 @@ impl Client {
     ///
     /// # Errors
     /// If its thread cannot be started.
-    pub fn new(config: EtcdConfig, password: Option<SecretString>) -> std::io::Result<Self> {
+    pub(crate) fn new(config: EtcdConfig, password: Option<SecretString>) -> std::io::Result<Self> {
         let runtime = crate::os::threads::pool("etcd", 1)?;
         let shared = Shared {
             config,
@@ -273,7 +273,7 @@ impl Client {
     }
 
     /// The configuration that it was made with.
-    pub fn config(&self) -> &EtcdConfig {
+    pub(crate) fn config(&self) -> &EtcdConfig {
         &self.shared.config
     }
 

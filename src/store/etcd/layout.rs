@@ -187,7 +187,7 @@ pub(super) fn decode(keys: &Keys, kind: &str, value: &[u8]) -> Result<String, St
 
 /// An installation at one revision, without its records and documents.
 #[derive(Debug)]
-pub struct Overview {
+pub(crate) struct Overview {
     pub(super) revision: i64,
     /// 0 if no plane has led yet.
     pub(super) generation: u64,
@@ -207,7 +207,7 @@ impl Overview {
     ///
     /// # Errors
     /// [`StoreError`] if etcd is unavailable, or its data cannot be parsed.
-    pub fn read(client: &Client) -> Result<Self, StoreError> {
+    pub(crate) fn read(client: &Client) -> Result<Self, StoreError> {
         let layout = Layout::of(client);
         let (revision, [generation, leader, retired, heads, planes, alive]) = client.read([
             client::get(layout.generation()),
@@ -236,7 +236,7 @@ impl Overview {
     }
 
     /// The leader's name and token.
-    pub fn leader(&self) -> Option<(&str, LeaderToken)> {
+    pub(crate) fn leader(&self) -> Option<(&str, LeaderToken)> {
         let (name, revision) = self.leader.as_ref()?;
         Some((name, LeaderToken { generation: self.generation, revision: revision.unsigned_abs() }))
     }
@@ -246,7 +246,7 @@ impl Overview {
     }
 
     /// Every plane that has ever run and was not forgotten.
-    pub fn planes(&self) -> Vec<PlaneStatus> {
+    pub(crate) fn planes(&self) -> Vec<PlaneStatus> {
         // After etcd was lost, a new leader has records that etcd does not know of yet.
         let leader = self.leader.as_ref().and_then(|(name, _)| self.planes.get(name));
         let mut newest = leader.map(|progress| progress.copied.clone()).unwrap_or_default();

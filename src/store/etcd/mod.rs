@@ -24,11 +24,12 @@ mod proto {
 #[cfg(test)]
 mod tests;
 
-pub use client::Client;
-pub use layout::Overview;
-pub use standby::{Standby, Step};
-pub use term::Term;
-pub use upkeep::{Upkeep, forget};
+pub(crate) use client::Client;
+pub(crate) use layout::Overview;
+pub use standby::Standby;
+pub(crate) use standby::Step;
+pub(crate) use term::Term;
+pub(crate) use upkeep::{Upkeep, forget};
 
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ use crate::model::ClusterId;
 use crate::model::record::ChainedRecord;
 
 /// One cluster's store on the leading plane.
-pub struct Etcd {
+pub(crate) struct Etcd {
     term: Arc<Term>,
     cluster: ClusterId,
     local: Sqlite,
@@ -53,7 +54,7 @@ impl Etcd {
     ///
     /// # Errors
     /// [`StoreError`], also if `local` is incomplete or has diverged.
-    pub fn open(
+    pub(crate) fn open(
         term: Arc<Term>,
         cluster: ClusterId,
         mut local: Sqlite,
@@ -75,7 +76,7 @@ impl Etcd {
     }
 
     /// The local copy, for reading.
-    pub fn local(&self) -> &Sqlite {
+    pub(crate) fn local(&self) -> &Sqlite {
         &self.local
     }
 

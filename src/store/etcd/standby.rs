@@ -18,7 +18,7 @@ use crate::store::{StateDir, StoreError};
 const COPY_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The result of [`Standby::step`].
-pub enum Step {
+pub(crate) enum Step {
     /// The plane with this name leads.
     Follows(String),
     /// No plane leads, and this one waits for one with a better copy, for this reason.
@@ -63,7 +63,7 @@ fn moved_to(plane: &str) -> StoreError {
 
 impl Standby {
     /// A standby that keeps its copies in `state`.
-    pub fn new(client: &Client, state: StateDir, configured: BTreeSet<ClusterId>) -> Self {
+    pub(crate) fn new(client: &Client, state: StateDir, configured: BTreeSet<ClusterId>) -> Self {
         Self {
             client: client.clone(),
             layout: Layout::of(client),
@@ -82,7 +82,7 @@ impl Standby {
     ///
     /// # Errors
     /// Why this plane can neither follow nor lead.
-    pub fn step(&mut self, now: WallTime) -> Result<Step, StoreError> {
+    pub(crate) fn step(&mut self, now: WallTime) -> Result<Step, StoreError> {
         let overview = Overview::read(&self.client).inspect_err(|_| self.vacant = None)?;
         if let Some(plane) = &overview.retired {
             return Err(moved_to(plane));
@@ -105,7 +105,7 @@ impl Standby {
     ///
     /// # Errors
     /// [`StoreError`], also if a plane leads.
-    pub fn take_over(&mut self, now: WallTime) -> Result<Arc<Term>, StoreError> {
+    pub(crate) fn take_over(&mut self, now: WallTime) -> Result<Arc<Term>, StoreError> {
         let overview = Overview::read(&self.client)?;
         let leads = |name: &str| {
             StoreError::Replica(format!("{name} is leading; stop all planes, and try again"))

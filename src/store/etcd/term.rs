@@ -12,7 +12,7 @@ use crate::store::StoreError;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The right to write, from an election until the lease expires or the leader steps down.
-pub struct Term {
+pub(crate) struct Term {
     pub(super) client: Client,
     pub(super) layout: Layout,
     pub(super) token: LeaderToken,
@@ -53,12 +53,12 @@ impl Term {
     }
 
     /// This plane's name.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.client.config().name
     }
 
     /// The token that agents check.
-    pub fn token(&self) -> LeaderToken {
+    pub(crate) fn token(&self) -> LeaderToken {
         self.token
     }
 
@@ -78,7 +78,7 @@ impl Term {
     ///
     /// # Errors
     /// [`StoreError::NotLeader`], from then on.
-    pub fn check(&self) -> Result<(), StoreError> {
+    pub(crate) fn check(&self) -> Result<(), StoreError> {
         let until = self.until().clone();
         match until {
             Ok(until) if Instant::now() < until => Ok(()),
@@ -99,7 +99,7 @@ impl Term {
     ///
     /// # Errors
     /// [`StoreError::NotLeader`] if the term has ended.
-    pub fn renew(&self) -> Result<(), StoreError> {
+    pub(crate) fn renew(&self) -> Result<(), StoreError> {
         self.check()?;
         let sent = Instant::now();
         match self.client.renew(self.lease) {
@@ -118,7 +118,7 @@ impl Term {
     }
 
     /// Ends the term, and lets another plane take over without waiting for the lease.
-    pub fn resign(&self) {
+    pub(crate) fn resign(&self) {
         self.end("it stepped down");
         // Otherwise the lease expires.
         let _ = self.client.revoke(self.lease);

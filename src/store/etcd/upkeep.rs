@@ -23,7 +23,7 @@ const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const COMPACT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The housekeeping of one term.
-pub struct Upkeep {
+pub(crate) struct Upkeep {
     term: Arc<Term>,
     state: StateDir,
     /// Up to which record each cluster's were removed from etcd.
@@ -40,7 +40,7 @@ pub struct Upkeep {
 
 impl Upkeep {
     /// Backfills are read from `state`.
-    pub fn new(term: Arc<Term>, state: StateDir) -> Self {
+    pub(crate) fn new(term: Arc<Term>, state: StateDir) -> Self {
         Self {
             term,
             state,
@@ -56,7 +56,7 @@ impl Upkeep {
     ///
     /// # Errors
     /// [`StoreError`]; the next round tries again.
-    pub fn step(&mut self) -> Result<Vec<PlaneStatus>, StoreError> {
+    pub(crate) fn step(&mut self) -> Result<Vec<PlaneStatus>, StoreError> {
         if self.written.is_none_or(|at| at.elapsed() >= WRITE_CHECK_INTERVAL) {
             let unwritable = self.term.client.refuses_writes()?;
             self.written = unwritable.is_none().then(Instant::now);
@@ -202,7 +202,7 @@ impl Term {
     ///
     /// # Errors
     /// [`StoreError`] if the write fails.
-    pub fn set_retired(&self, retired: bool) -> Result<(), StoreError> {
+    pub(crate) fn set_retired(&self, retired: bool) -> Result<(), StoreError> {
         let operation = match retired {
             true => client::put(self.layout.retired(), &*self.client.config().name),
             false => client::delete(self.layout.retired(), String::new()),
@@ -216,7 +216,7 @@ impl Term {
 ///
 /// # Errors
 /// [`StoreError`], also if the plane is running or unknown.
-pub fn forget(client: &Client, name: &str) -> Result<(), StoreError> {
+pub(crate) fn forget(client: &Client, name: &str) -> Result<(), StoreError> {
     let layout = Layout::of(client);
     let overview = Overview::read(client)?;
     let was_member = client.config().member.is_some()

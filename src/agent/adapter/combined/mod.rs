@@ -8,7 +8,7 @@
 pub(super) mod database;
 mod promotion;
 
-pub use promotion::Acceptance;
+pub(crate) use promotion::Acceptance;
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ struct Term {
 }
 
 /// Both adapters of a node.
-pub struct Combined {
+pub(crate) struct Combined {
     me: NodeId,
     peers: Vec<NodeId>,
     outer: Port,
@@ -91,14 +91,14 @@ pub struct Combined {
 
 impl Combined {
     /// Also returns the ports of the PostgreSQL and the Redis adapter.
-    pub fn new(me: NodeId, peers: Vec<NodeId>, outer: Port) -> (Self, Port, Port) {
+    pub(crate) fn new(me: NodeId, peers: Vec<NodeId>, outer: Port) -> (Self, Port, Port) {
         let ((postgres, postgres_port), (redis, redis_port)) =
             (Half::new(&outer), Half::new(&outer));
         (Self { me, peers, outer, postgres, redis, term: None }, postgres_port, redis_port)
     }
 
     /// Runs until the runtime or an adapter closes its channels.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut ask = tokio::time::interval(ASK_INTERVAL);
         ask.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

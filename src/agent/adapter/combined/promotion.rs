@@ -10,7 +10,7 @@ use crate::model::{NodeId, TimelineHistory};
 
 /// Who has accepted that Redis may lose writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Acceptance {
+pub(crate) struct Acceptance {
     /// This node's policy has `redis.accept_unknown_loss`.
     pub by_policy: bool,
     /// An operator signed the plan under which this node won its current epoch.

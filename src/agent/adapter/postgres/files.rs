@@ -11,7 +11,7 @@ use super::lifecycle::programs::{ProgramError, Programs};
 use super::settings::{self, Moving};
 
 /// A server that finds this in its data directory starts as a standby.
-pub const STANDBY_SIGNAL: &str = "standby.signal";
+pub(crate) const STANDBY_SIGNAL: &str = "standby.signal";
 
 /// The file that ALTER SYSTEM writes. It is read last, so it overrides every other file.
 pub(super) const AUTO: &str = "postgresql.auto.conf";
@@ -26,17 +26,17 @@ const INCLUDED_START: &str = "# written by quorate; changes are overwritten.";
 ///
 /// # Errors
 /// If the file cannot be read or written.
-pub fn write_moving(data_dir: &Path, moving: &Moving) -> std::io::Result<()> {
+pub(crate) fn write_moving(data_dir: &Path, moving: &Moving) -> std::io::Result<()> {
     rewrite_auto(data_dir, |text| moving.written_into(text))
 }
 
 /// Whether `postgresql.auto.conf` already contains exactly these role-dependent settings.
-pub fn has_moving(data_dir: &Path, moving: &Moving) -> bool {
+pub(crate) fn has_moving(data_dir: &Path, moving: &Moving) -> bool {
     read_or_empty(&data_dir.join(AUTO)).is_ok_and(|text| moving.written_into(&text) == text)
 }
 
 /// Whether `postgresql.auto.conf` has the line that turns off zero-filling of new WAL segments.
-pub fn is_unfilled(data_dir: &Path) -> bool {
+pub(crate) fn is_unfilled(data_dir: &Path) -> bool {
     read_or_empty(&data_dir.join(AUTO)).is_ok_and(|text| text.contains(settings::UNFILLED))
 }
 
@@ -45,7 +45,7 @@ pub fn is_unfilled(data_dir: &Path) -> bool {
 ///
 /// # Errors
 /// If the file cannot be read or written.
-pub fn write_own(data_dir: &Path, own: &[(&str, Option<&str>)]) -> std::io::Result<()> {
+pub(crate) fn write_own(data_dir: &Path, own: &[(&str, Option<&str>)]) -> std::io::Result<()> {
     rewrite_auto(data_dir, |text| settings::with(text, own))
 }
 
@@ -80,7 +80,7 @@ fn rewrite_auto(data_dir: &Path, change: impl Fn(&str) -> String) -> std::io::Re
 ///
 /// # Errors
 /// If a file cannot be read or written.
-pub fn uncover_user_values(data_dir: &Path) -> std::io::Result<()> {
+pub(crate) fn uncover_user_values(data_dir: &Path) -> std::io::Result<()> {
     let included = data_dir.join(INCLUDED);
     if read_or_empty(&included)?.starts_with(INCLUDED_START) {
         write(&included, "")?;
@@ -92,7 +92,7 @@ pub fn uncover_user_values(data_dir: &Path) -> std::io::Result<()> {
 ///
 /// # Errors
 /// If the file cannot be read or written.
-pub fn forget_options(data_dir: &Path) -> std::io::Result<()> {
+pub(crate) fn forget_options(data_dir: &Path) -> std::io::Result<()> {
     let path = data_dir.join("postmaster.opts");
     let text = read_or_empty(&path)?;
     match without_agent_options(&text) {
@@ -124,7 +124,7 @@ fn without_agent_options(line: &str) -> Option<String> {
 }
 
 /// The value of a setting in `postgresql.auto.conf`; `None` if it is not set there.
-pub fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
+pub(crate) fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
     let text = read_or_empty(&data_dir.join(AUTO)).ok()?;
     entries(&text).filter(|(found, _)| found.eq_ignore_ascii_case(name)).last().map(|(_, v)| v)
 }
@@ -173,7 +173,7 @@ pub(crate) fn is_on_at_start(postgres: &crate::config::agent::PostgresConfig, na
 }
 
 /// The lines of a configuration file: name and value, with or without `=` between them.
-pub fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
+pub(crate) fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
     let plain = |value: &str| match value.strip_prefix('\'') {
         Some(quoted) => unquote(quoted).0,
         None => value.split('#').next().unwrap_or_default().trim().to_owned(),
@@ -200,23 +200,23 @@ fn read_or_empty(path: &Path) -> std::io::Result<String> {
 ///
 /// # Errors
 /// If the file cannot be written.
-pub fn signal_standby(data_dir: &Path) -> std::io::Result<()> {
+pub(crate) fn signal_standby(data_dir: &Path) -> std::io::Result<()> {
     write(&data_dir.join(STANDBY_SIGNAL), "")
 }
 
 /// Whether the data directory has been initialized.
-pub fn has_data(data_dir: &Path) -> bool {
+pub(crate) fn has_data(data_dir: &Path) -> bool {
     data_dir.join("PG_VERSION").exists() && data_dir.join("global/pg_control").exists()
 }
 
 /// The data directory's major version.
-pub fn data_major(data_dir: &Path) -> Option<u32> {
+pub(crate) fn data_major(data_dir: &Path) -> Option<u32> {
     std::fs::read_to_string(data_dir.join("PG_VERSION")).ok()?.trim().parse().ok()
 }
 
 /// The fields of the control file that the agent uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Control {
+pub(crate) struct Control {
     /// `in production`, `shut down`, `shut down in recovery`, …
     pub state: String,
     /// Start of the latest checkpoint record, which is the last record after a clean shutdown.
@@ -239,14 +239,14 @@ pub struct Control {
 }
 
 /// Settings recorded in WAL that must be at least as high on a standby as on the primary.
-pub const DEMANDED: [&str; 5] = crate::model::maintenance::STANDBY_LIMITS;
+pub(crate) const DEMANDED: [&str; 5] = crate::model::maintenance::STANDBY_LIMITS;
 
 impl Control {
     /// Reads the control file with `pg_controldata`.
     ///
     /// # Errors
     /// [`ProgramError::Failed`].
-    pub async fn read(programs: &Programs, data_dir: &Path) -> Result<Self, ProgramError> {
+    pub(crate) async fn read(programs: &Programs, data_dir: &Path) -> Result<Self, ProgramError> {
         let text = programs.run("pg_controldata", |c| _ = c.arg("-D").arg(data_dir)).await?;
         let field = |name: &str| {
             text.lines()
@@ -280,27 +280,27 @@ impl Control {
         })
     }
     /// The minimum value that the WAL requires for a setting; `None` if there is no minimum.
-    pub fn demands(&self, name: &str) -> Option<u64> {
+    pub(crate) fn demands(&self, name: &str) -> Option<u64> {
         let at = DEMANDED.iter().position(|d| *d == name)?;
         Some(self.demands[at])
     }
     /// Whether the server was shut down cleanly, as primary or standby.
-    pub fn is_clean(&self) -> bool {
+    pub(crate) fn is_clean(&self) -> bool {
         self.state == "shut down" || self.state == "shut down in recovery"
     }
     /// Whether the server was shut down cleanly as primary, so that its WAL ends at the checkpoint.
-    pub fn is_clean_primary(&self) -> bool {
+    pub(crate) fn is_clean_primary(&self) -> bool {
         self.state == "shut down"
     }
     /// Whether the server last ran as a standby, and so wrote no WAL of its own.
-    pub fn was_standby(&self) -> bool {
+    pub(crate) fn was_standby(&self) -> bool {
         self.state == "shut down in recovery" || self.state == "in archive recovery"
     }
 }
 
 /// The newest timeline that has a WAL segment. A timeline that was never opened does not count: an
 /// interrupted promotion leaves the segment without a history file.
-pub fn newest_timeline(data_dir: &Path) -> Option<u32> {
+pub(crate) fn newest_timeline(data_dir: &Path) -> Option<u32> {
     let begun = last_checkpoint(data_dir).map_or(u32::MAX, |at| at.timeline);
     let opened =
         |timeline: &u32| *timeline <= begun.max(1) || !history(data_dir, *timeline).left.is_empty();
@@ -309,7 +309,7 @@ pub fn newest_timeline(data_dir: &Path) -> Option<u32> {
 
 /// The start of the latest checkpoint record. Its offset in the control file is the same in every
 /// version (`pg_control.h`: `checkPoint`, and `ThisTimeLineID` of its copy).
-pub fn last_checkpoint(data_dir: &Path) -> Option<Position> {
+pub(crate) fn last_checkpoint(data_dir: &Path) -> Option<Position> {
     use std::os::unix::fs::FileExt as _;
     const AT: u64 = 32;
     let mut bytes = [0; 20];
@@ -336,14 +336,14 @@ fn histories(data_dir: &Path) -> std::io::Result<Vec<(TimelineHistory, PathBuf)>
 }
 
 /// The newest timeline history in `pg_wal`, even if that timeline has no WAL here.
-pub fn newest_history(data_dir: &Path) -> Option<TimelineHistory> {
+pub(crate) fn newest_history(data_dir: &Path) -> Option<TimelineHistory> {
     let all = histories(data_dir).ok()?.into_iter().map(|(h, _)| h);
     all.max_by_key(|h| h.timeline)
 }
 
 /// Removes the history files of newer timelines that do not contain the local positions `here` and
 /// have no local WAL. Returns those timelines.
-pub fn drop_histories(data_dir: &Path, here: [Position; 2]) -> std::io::Result<Vec<u32>> {
+pub(crate) fn drop_histories(data_dir: &Path, here: [Position; 2]) -> std::io::Result<Vec<u32>> {
     let logs = timelines(data_dir);
     let own = here.map(|p| p.timeline).into_iter().max().unwrap_or(0);
     let left = |h: &TimelineHistory| here.iter().any(|p| p.timeline > 0 && !h.continues(*p));
@@ -358,14 +358,14 @@ pub fn drop_histories(data_dir: &Path, here: [Position; 2]) -> std::io::Result<V
 }
 
 /// The LSN at which the named WAL segment starts.
-pub fn begins(name: &str, segment_bytes: u64) -> Option<u64> {
+pub(crate) fn begins(name: &str, segment_bytes: u64) -> Option<u64> {
     let number = |range: std::ops::Range<usize>| u64::from_str_radix(name.get(range)?, 16).ok();
     let high = number(8..16)?.checked_mul(0x1_0000_0000_u64.checked_div(segment_bytes)?)?;
     high.checked_add(number(16..24)?)?.checked_mul(segment_bytes)
 }
 
 /// The WAL segments, as path and file name.
-pub fn segments(data_dir: &Path) -> Vec<(PathBuf, String)> {
+pub(crate) fn segments(data_dir: &Path) -> Vec<(PathBuf, String)> {
     let Ok(entries) = std::fs::read_dir(data_dir.join("pg_wal")) else { return vec![] };
     entries
         .flatten()
@@ -378,7 +378,7 @@ pub fn segments(data_dir: &Path) -> Vec<(PathBuf, String)> {
 }
 
 /// The history of a timeline from its file; the first timeline has none.
-pub fn history(data_dir: &Path, timeline: u32) -> TimelineHistory {
+pub(crate) fn history(data_dir: &Path, timeline: u32) -> TimelineHistory {
     let text = os::read_text(data_dir.join("pg_wal").join(format!("{timeline:08X}.history")))
         .unwrap_or_default();
     TimelineHistory::parse(timeline, &text)
@@ -393,7 +393,7 @@ const PLACEHOLDER: &str = "# quorate:";
 ///
 /// # Errors
 /// If a file cannot be written.
-pub fn place_timelines(data_dir: &Path, current: u32, epoch: u64) -> std::io::Result<()> {
+pub(crate) fn place_timelines(data_dir: &Path, current: u32, epoch: u64) -> std::io::Result<()> {
     let directory = data_dir.join("pg_wal");
     let mut placed = false;
     for timeline in u64::from(current) + 1..epoch {
@@ -416,7 +416,7 @@ pub fn place_timelines(data_dir: &Path, current: u32, epoch: u64) -> std::io::Re
 ///
 /// # Errors
 /// If `pg_wal` cannot be read or a file cannot be removed.
-pub fn remove_loose_placeholders(data_dir: &Path) -> std::io::Result<()> {
+pub(crate) fn remove_loose_placeholders(data_dir: &Path) -> std::io::Result<()> {
     let mut placeholders = vec![];
     let mut newest = newest_timeline(data_dir).unwrap_or(0);
     for (timeline, path) in history_files(data_dir)? {
@@ -433,7 +433,7 @@ pub fn remove_loose_placeholders(data_dir: &Path) -> std::io::Result<()> {
 }
 
 /// Every timeline that has a WAL segment.
-pub fn timelines(data_dir: &Path) -> std::collections::BTreeSet<u32> {
+pub(crate) fn timelines(data_dir: &Path) -> std::collections::BTreeSet<u32> {
     segments(data_dir)
         .into_iter()
         .filter_map(|(_, name)| u32::from_str_radix(name.get(..8)?, 16).ok())
@@ -451,7 +451,7 @@ fn catalog_version(data_dir: &Path) -> Option<u32> {
 
 /// Describes a tablespace whose volume is missing, if there is one. The server would start without
 /// it, and replay or recreate its files at the old location.
-pub fn missing_tablespace(data_dir: &Path, major: u32) -> Option<String> {
+pub(crate) fn missing_tablespace(data_dir: &Path, major: u32) -> Option<String> {
     let links = std::fs::read_dir(data_dir.join("pg_tblspc")).into_iter().flatten().flatten();
     let version = format!("PG_{major}_");
     for link in links.filter(|l| l.file_type().is_ok_and(|t| t.is_symlink())) {
@@ -472,7 +472,7 @@ pub fn missing_tablespace(data_dir: &Path, major: u32) -> Option<String> {
 }
 
 /// Whether PostgreSQL uses this name for an entry of `pg_wal` (`xlog_internal.h`).
-pub fn is_of_the_log(name: &str) -> bool {
+pub(crate) fn is_of_the_log(name: &str) -> bool {
     let (stem, end) = name.split_once('.').unwrap_or((name, ""));
     let is_number = stem.bytes().all(|b| b.is_ascii_hexdigit());
     is_number && (stem.len() == 24 || stem.len() == 8 && end == "history")
@@ -483,7 +483,7 @@ pub fn is_of_the_log(name: &str) -> bool {
 ///
 /// # Errors
 /// If `pg_wal` cannot be read.
-pub fn placeholders(data_dir: &Path) -> std::io::Result<Vec<u32>> {
+pub(crate) fn placeholders(data_dir: &Path) -> std::io::Result<Vec<u32>> {
     let newest = newest_timeline(data_dir).unwrap_or(0);
     let placed = |(timeline, path): &(u32, PathBuf)| *timeline < newest && is_placeholder(path);
     Ok(history_files(data_dir)?.into_iter().filter(placed).map(|(t, _)| t).collect())
@@ -493,7 +493,7 @@ pub fn placeholders(data_dir: &Path) -> std::io::Result<Vec<u32>> {
 ///
 /// # Errors
 /// If the status file cannot be written.
-pub fn offer_history(data_dir: &Path, timeline: u32) -> std::io::Result<()> {
+pub(crate) fn offer_history(data_dir: &Path, timeline: u32) -> std::io::Result<()> {
     let [ready, done] = ["ready", "done"].map(|end| status_of(data_dir, timeline, end));
     if done.exists() { std::fs::rename(done, ready) } else { std::fs::write(ready, "") }
 }
@@ -507,7 +507,7 @@ fn is_placeholder(path: &Path) -> bool {
 }
 
 /// The WAL files that are waiting to be archived, in order.
-pub fn unarchived(data_dir: &Path) -> Vec<String> {
+pub(crate) fn unarchived(data_dir: &Path) -> Vec<String> {
     let directory = data_dir.join("pg_wal/archive_status");
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let names = entries.map(|e| e.file_name().to_string_lossy().into_owned());

@@ -14,28 +14,28 @@
 
 pub(in crate::agent) mod activity;
 pub mod archive;
-pub mod backup;
+pub(crate) mod backup;
 pub(in crate::agent) mod client_errors;
 mod connection;
 pub(in crate::agent) mod corruption;
 pub(super) mod database;
 pub(crate) mod files;
 pub(in crate::agent) mod hot_ranges;
-pub mod lifecycle;
+pub(crate) mod lifecycle;
 pub(in crate::agent) mod logical;
 pub(crate) mod lookups;
 mod monitor;
 mod parts;
 pub(crate) mod passfile;
 pub(in crate::agent) mod prepared;
-pub mod rebuild;
+pub(crate) mod rebuild;
 pub(in crate::agent) mod remedies;
 pub(crate) mod remote;
-pub mod replication;
+pub(crate) mod replication;
 mod report;
 mod role_limits;
 mod secrets;
-pub mod session;
+pub(crate) mod session;
 pub mod settings;
 pub mod sql;
 mod transactions;
@@ -44,17 +44,19 @@ pub(crate) mod upgrade;
 pub(in crate::agent) mod vitals;
 pub(crate) mod workload;
 
-pub use files::{STANDBY_SIGNAL, begins, unarchived};
+pub(crate) use files::{STANDBY_SIGNAL, begins, unarchived};
 pub(in crate::agent) use lifecycle::data_identity::is_in_production;
-pub use lifecycle::data_identity::{is_shut_down, system_identifier};
-pub use lifecycle::environment::ServerEnvironment;
-pub use lifecycle::programs::{ProgramError, Programs};
-pub use lifecycle::start::users_value;
+pub use lifecycle::data_identity::is_shut_down;
+pub(crate) use lifecycle::data_identity::system_identifier;
+pub(crate) use lifecycle::environment::ServerEnvironment;
+pub(crate) use lifecycle::programs::ProgramError;
+pub use lifecycle::programs::Programs;
+pub(crate) use lifecycle::start::users_value;
 pub(in crate::agent) use lifecycle::stop::end_for_restart;
-pub use lifecycle::stop::{waits_for_its_archiver, waits_for_receivers};
-pub use monitor::liveness::WriteChecks;
-pub use replication::upstream::try_login;
-pub use secrets::without_secrets;
+pub(crate) use lifecycle::stop::{waits_for_its_archiver, waits_for_receivers};
+pub(crate) use monitor::liveness::WriteChecks;
+pub(crate) use replication::upstream::try_login;
+pub(crate) use secrets::without_secrets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -99,7 +101,7 @@ const PROMOTE_MAX: Span = Span::secs(30);
 
 /// The adapter's configuration.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub(crate) struct Setup {
     /// The id of the node that this agent runs on.
     pub me: NodeId,
     /// Its region.
@@ -163,11 +165,6 @@ struct Driver {
     archiving: Archiving,
     checks: HealthChecks,
     backup: tokio::sync::watch::Receiver<Option<crate::model::backup::BackupSettings>>,
-}
-
-/// Runs the adapter until the runtime shuts down. The server keeps running; only a goal stops it.
-pub async fn run(setup: Setup, port: Port) {
-    Box::pin(run_sharing(setup, port, Shared::default())).await;
 }
 
 /// What the adapter shares with the agent's main loop, which cannot wait for its reports.

@@ -6,7 +6,7 @@ const HIDDEN: &str = "***";
 
 /// The text without the values of `password=…`, `AWS_SECRET_ACCESS_KEY=…`, `--token …` and their
 /// like, and without the password of any URL.
-pub fn without_secrets(text: &str) -> String {
+pub(crate) fn without_secrets(text: &str) -> String {
     let of_name = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     let mut out = String::new();
     let mut rest = text;

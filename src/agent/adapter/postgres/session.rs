@@ -50,14 +50,14 @@ pub(super) fn newer_options(major: u32) -> &'static str {
 
 /// A result row. Text is decoded lossily, because role and database names are shared by all
 /// databases and are stored in the encoding of whoever created them.
-pub struct Row(tokio_postgres::Row);
+pub(crate) struct Row(tokio_postgres::Row);
 
 impl Row {
     /// Reads a column by index or name.
     ///
     /// # Errors
     /// If the column does not exist or has another type.
-    pub fn try_get<I: RowIndex + Display, T: Column>(&self, at: I) -> Result<T, Error> {
+    pub(crate) fn try_get<I: RowIndex + Display, T: Column>(&self, at: I) -> Result<T, Error> {
         T::of(&self.0, at)
     }
 
@@ -69,14 +69,14 @@ impl Row {
     }
 
     /// Like `try_get`, but panics on error. For columns that the statement is known to return.
-    pub fn get<I: RowIndex + Display, T: Column>(&self, at: I) -> T {
+    pub(crate) fn get<I: RowIndex + Display, T: Column>(&self, at: I) -> T {
         self.try_get(at)
             .unwrap_or_else(|e| unreachable!("column does not match the statement: {e}"))
     }
 }
 
 /// A type that a column can be read as.
-pub trait Column: Sized {
+pub(crate) trait Column: Sized {
     /// Reads the column `at`.
     fn of<I: RowIndex + Display>(row: &tokio_postgres::Row, at: I) -> Result<Self, Error>;
 }
@@ -165,7 +165,7 @@ async fn backend_pid(client: &Client) -> Option<u32> {
 }
 
 /// One connection, and the statements that were prepared on it.
-pub struct Session {
+pub(crate) struct Session {
     /// The version of the running server, without the distributor's suffix. The installed binaries
     /// may have been replaced since it started.
     pub version: String,
@@ -187,7 +187,7 @@ impl Session {
     ///
     /// # Errors
     /// [`LookError`].
-    pub async fn connect(config: &PostgresConfig) -> Result<Self, LookError> {
+    pub(crate) async fn connect(config: &PostgresConfig) -> Result<Self, LookError> {
         match Self::connect_to(config, &config.database).await {
             Err(LookError::Answered { code, .. })
                 if code == SqlState::UNDEFINED_DATABASE.code()
@@ -250,7 +250,7 @@ impl Session {
     ///
     /// # Errors
     /// [`LookError`].
-    pub async fn databases(&self) -> Result<Vec<String>, LookError> {
+    pub(crate) async fn databases(&self) -> Result<Vec<String>, LookError> {
         let asked = "SELECT datname::text FROM pg_database WHERE datallowconn AND NOT \
                      datistemplate ORDER BY 1";
         Ok(self.query(asked, &[]).await?.iter().map(|row| row.get(0)).collect())
@@ -260,7 +260,10 @@ impl Session {
     ///
     /// # Errors
     /// [`LookError`].
-    pub async fn connect_to(config: &PostgresConfig, database: &str) -> Result<Self, LookError> {
+    pub(crate) async fn connect_to(
+        config: &PostgresConfig,
+        database: &str,
+    ) -> Result<Self, LookError> {
         let major = files::data_major(&config.data_dir).unwrap_or_default();
         let idle = if major >= 14 { " -c idle_session_timeout=0" } else { "" };
         let mut settings = tokio_postgres::Config::new();
@@ -315,12 +318,12 @@ impl Session {
     }
 
     /// Takes the last warning from the server; empty if there was none since the last call.
-    pub async fn warning(&self) -> String {
+    pub(crate) async fn warning(&self) -> String {
         std::mem::take(&mut *self.warned.lock().await)
     }
 
     /// Whether the connection is closed.
-    pub fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.client.is_closed()
     }
 
@@ -346,7 +349,7 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error or does not answer in time.
-    pub async fn query(
+    pub(crate) async fn query(
         &self,
         sql: &'static str,
         parameters: &[&(dyn ToSql + Sync)],
@@ -364,7 +367,7 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error or does not answer in time.
-    pub async fn query_one(
+    pub(crate) async fn query_one(
         &self,
         sql: &'static str,
         parameters: &[&(dyn ToSql + Sync)],
@@ -382,7 +385,7 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error or does not answer in time.
-    pub async fn execute(&self, sql: &str) -> Result<(), LookError> {
+    pub(crate) async fn execute(&self, sql: &str) -> Result<(), LookError> {
         bounded(self.client.batch_execute(sql)).await
     }
 
@@ -401,7 +404,7 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error.
-    pub async fn execute_unbounded(&self, sql: &str) -> Result<(), LookError> {
+    pub(crate) async fn execute_unbounded(&self, sql: &str) -> Result<(), LookError> {
         Ok(self.client.batch_execute(sql).await?)
     }
 }

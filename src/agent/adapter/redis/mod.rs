@@ -25,7 +25,7 @@ pub(crate) mod unmanaged;
 mod users;
 pub(in crate::agent) mod vitals;
 
-pub use server::find_program;
+pub(crate) use server::find_program;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -75,7 +75,7 @@ struct Peer {
 
 /// What the adapter needs to run one server.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub(crate) struct Setup {
     config: RedisConfig,
     program: PathBuf,
     login: Login,
@@ -95,7 +95,7 @@ pub struct Setup {
 ///
 /// # Errors
 /// A message, if the password file cannot be used.
-pub fn login(config: &RedisConfig) -> Result<Login, String> {
+pub(crate) fn login(config: &RedisConfig) -> Result<Login, String> {
     let read = |file: &PathBuf| crate::os::secrets::read_local(&Secret::File(file.clone()));
     let tls = config.tls.clone();
     Ok(Login {
@@ -110,7 +110,7 @@ impl Setup {
     ///
     /// # Errors
     /// A message, if one of these fails.
-    pub fn new(
+    pub(crate) fn new(
         agent: &AgentConfig,
         config: &RedisConfig,
         server: ManagedServer,
@@ -159,13 +159,13 @@ fn lineage_file(config: &RedisConfig) -> PathBuf {
 }
 
 /// Whether an agent has managed the data in this server's directory.
-pub fn was_managed(config: &RedisConfig) -> bool {
+pub(crate) fn was_managed(config: &RedisConfig) -> bool {
     lineage_file(config).exists()
 }
 
 /// Makes this node's server read-only, after its agent and guard both died. It is killed only if it
 /// does not respond, because its data is in memory.
-pub async fn demote_unguarded(config: &RedisConfig, managed: &ManagedServer) {
+pub(crate) async fn demote_unguarded(config: &RedisConfig, managed: &ManagedServer) {
     demote_in(config, managed.folders(), managed.server().map(|server| server.process)).await;
 }
 
@@ -250,7 +250,7 @@ struct Driver {
 }
 
 /// Runs the adapter until the runtime closes its channels.
-pub async fn run(setup: Setup, mut port: Port) {
+pub(crate) async fn run(setup: Setup, mut port: Port) {
     // Without the file the data has no position, so it is saved and replaced, and never promoted.
     let saved = crate::config::read_state::<Lineage>(&lineage_file(&setup.config));
     let is_unknown = saved.as_ref().inspect_err(|problem| tracing::error!("{problem}")).is_err();

@@ -25,7 +25,7 @@ const STANDBY: &str = "standby.signal";
 /// A request to the server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Request {
+pub(crate) enum Request {
     /// Report the server's status.
     Status,
     /// Bootstrap a new cluster with this system identifier.
@@ -50,7 +50,7 @@ pub enum Request {
 /// A response from the server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub(crate) enum Answer {
     /// The server's status.
     Status(Status),
     /// The WAL that the standby lacks.
@@ -69,19 +69,19 @@ pub enum Answer {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Status {
     /// Whether the server is a primary.
-    pub primary: bool,
+    pub(crate) primary: bool,
     /// The system identifier and timeline history of its WAL.
-    pub origin: Origin,
+    pub(crate) origin: Origin,
     /// The end of its WAL.
-    pub position: Position,
+    pub(crate) position: Position,
     /// Age of the last message from the upstream, in ms; `None` if not streaming.
-    pub heard_ms: Option<u64>,
+    pub(crate) heard_ms: Option<u64>,
     /// The connected standbys and their LSNs.
-    pub standbys: BTreeMap<String, Lsn>,
+    pub(crate) standbys: BTreeMap<String, Lsn>,
     /// The number of writes discarded by rewinds since the server started.
-    pub discarded: usize,
+    pub(crate) discarded: usize,
     /// The number of connected clients that have sent a write.
-    pub sessions: u32,
+    pub(crate) sessions: u32,
 }
 
 struct State {
@@ -107,7 +107,7 @@ struct Server {
 ///
 /// # Errors
 /// If the port cannot be bound or the directory cannot be written.
-pub fn run(port: u16) -> std::io::Result<()> {
+pub(crate) fn run(port: u16) -> std::io::Result<()> {
     let log = Log::open(Path::new("."))?;
     std::fs::write(STANDBY, "")?;
     let listener = TcpListener::bind(("127.0.0.1", port))?;

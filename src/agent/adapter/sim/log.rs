@@ -20,7 +20,7 @@ const STEP: u64 = 96;
 /// A WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Write {
+pub(crate) enum Write {
     /// Inserts a row with this number.
     Row(i64),
     /// All rows are removed.
@@ -29,7 +29,7 @@ pub enum Write {
 
 /// The identity of a WAL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub(crate) struct Origin {
     /// The system identifier; `None` until the database is bootstrapped or cloned.
     pub system: Option<u64>,
     /// The current timeline and its ancestors.
@@ -38,7 +38,7 @@ pub struct Origin {
 
 /// A batch of WAL sent to a standby.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Piece {
+pub(crate) struct Piece {
     /// The identity of the sender's WAL.
     pub origin: Origin,
     /// The end of the sender's WAL.
@@ -57,12 +57,12 @@ pub struct Log {
 }
 
 /// Whether `directory` contains a simulated database.
-pub fn has_data(directory: &Path) -> bool {
+pub(crate) fn has_data(directory: &Path) -> bool {
     directory.join(STATE).exists()
 }
 
 /// Reads the identity and end position of a stopped database; `None` if there is no readable one.
-pub fn at_rest(directory: &Path) -> Option<(Origin, Position)> {
+pub(crate) fn at_rest(directory: &Path) -> Option<(Origin, Position)> {
     let (origin, writes) = read(directory)?;
     let position = Position { timeline: origin.history.timeline, lsn: end(&writes) };
     Some((origin, position))
@@ -85,7 +85,7 @@ impl Log {
     ///
     /// # Errors
     /// If the files cannot be written.
-    pub fn open(directory: &Path) -> std::io::Result<Self> {
+    pub(crate) fn open(directory: &Path) -> std::io::Result<Self> {
         let new = || {
             let history = TimelineHistory { timeline: 1, left: vec![] };
             (Origin { system: None, history }, vec![])
@@ -99,11 +99,11 @@ impl Log {
     }
 
     /// The system identifier and timeline history.
-    pub fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &Origin {
         &self.origin
     }
     /// The end of the WAL.
-    pub fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         Position { timeline: self.origin.history.timeline, lsn: end(&self.writes) }
     }
 
@@ -121,7 +121,7 @@ impl Log {
     ///
     /// # Errors
     /// If the state file cannot be written.
-    pub fn found(&mut self, system: u64) -> std::io::Result<()> {
+    pub(crate) fn found(&mut self, system: u64) -> std::io::Result<()> {
         self.origin.system = Some(system);
         self.save_origin()
     }
@@ -130,7 +130,7 @@ impl Log {
     ///
     /// # Errors
     /// If the WAL file cannot be written.
-    pub fn append(&mut self, write: Write) -> std::io::Result<Lsn> {
+    pub(crate) fn append(&mut self, write: Write) -> std::io::Result<Lsn> {
         let entry = (Lsn(self.position().lsn.0 + STEP), write);
         self.file.write_all(line(&entry).as_bytes())?;
         self.writes.push(entry);
@@ -141,7 +141,7 @@ impl Log {
     ///
     /// # Errors
     /// If the state file cannot be written.
-    pub fn branch(&mut self, timeline: u32) -> std::io::Result<()> {
+    pub(crate) fn branch(&mut self, timeline: u32) -> std::io::Result<()> {
         let at = self.position();
         self.origin.history.left.push((at.timeline, at.lsn));
         self.origin.history.timeline = timeline;
@@ -152,7 +152,7 @@ impl Log {
     ///
     /// # Errors
     /// If the files cannot be written.
-    pub fn rewind(&mut self, history: &TimelineHistory) -> std::io::Result<usize> {
+    pub(crate) fn rewind(&mut self, history: &TimelineHistory) -> std::io::Result<usize> {
         if history.continues(self.position()) {
             return Ok(0);
         }
@@ -179,7 +179,7 @@ impl Log {
     }
 
     /// The records after `from`.
-    pub fn piece(&self, from: Lsn) -> Piece {
+    pub(crate) fn piece(&self, from: Lsn) -> Piece {
         let begin = self.writes.partition_point(|(at, _)| *at <= from);
         Piece {
             origin: self.origin.clone(),
@@ -193,7 +193,7 @@ impl Log {
     ///
     /// # Errors
     /// If the files cannot be written.
-    pub fn take(&mut self, piece: &Piece) -> std::io::Result<bool> {
+    pub(crate) fn take(&mut self, piece: &Piece) -> std::io::Result<bool> {
         let mine = self.position();
         let same = self.origin.system.is_none() || self.origin.system == piece.origin.system;
         if !same || piece.end < mine.lsn || !piece.origin.history.continues(mine) {
@@ -213,7 +213,7 @@ impl Log {
     }
 
     /// The current rows.
-    pub fn rows(&self) -> Vec<i64> {
+    pub(crate) fn rows(&self) -> Vec<i64> {
         let cleared = self.writes.iter().rposition(|(_, w)| *w == Write::Clear);
         let rows = self.writes[cleared.unwrap_or(0)..].iter().filter_map(|(_, w)| match w {
             Write::Row(row) => Some(*row),

@@ -6,8 +6,8 @@
 //!
 //! Results with this adapter prove nothing about PostgreSQL.
 
-pub mod database;
-pub mod log;
+pub(crate) mod database;
+pub(crate) mod log;
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -57,7 +57,7 @@ struct Driver {
 }
 
 /// Runs the adapter until the runtime closes its channels.
-pub async fn run(
+pub(crate) async fn run(
     me: NodeId,
     config: PostgresConfig,
     routes: BTreeMap<NodeId, Route>,

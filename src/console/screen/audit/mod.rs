@@ -218,7 +218,7 @@ impl Component for AuditScreen {
 /// `since:2026-03-12T03` or `until:2026-03-12`. `user:` is `by:` with a whole name.
 /// Any other word matches the rule, the record number,
 /// a prefix of the time of day (UTC), or a substring of the text or actor.
-pub fn record_passes(record: &ChainedRecord, word: &str) -> bool {
+pub(crate) fn record_passes(record: &ChainedRecord, word: &str) -> bool {
     let r = &record.record;
     match word.split_once(':') {
         Some(("rule", value)) => r.rule.to_string() == value,
@@ -347,7 +347,7 @@ fn step(model: &mut Model, by: isize) {
 
 impl Model {
     /// Records that pass the filter, newest first.
-    pub fn records(&self) -> Vec<&ChainedRecord> {
+    pub(crate) fn records(&self) -> Vec<&ChainedRecord> {
         let filter = self.filters.get(&Screen::Audit).map_or("", String::as_str);
         let words: Vec<String> =
             filter.split_whitespace().map(|word| self.dated(word).to_lowercase()).collect();

@@ -17,7 +17,7 @@ const KEPT_MAX: usize = 50_000;
 
 /// The older records fetched so far.
 #[derive(Clone, Debug, Default)]
-pub struct Past {
+pub(crate) struct Past {
     cluster: Option<ClusterId>,
     records: Vec<ChainedRecord>,
     /// The first break in their hash chain, checked as they arrive.
@@ -63,7 +63,7 @@ impl Model {
     }
 
     /// All loaded records, oldest first.
-    pub fn records_here<'a>(&'a self, view: &'a ClusterView) -> Vec<&'a ChainedRecord> {
+    pub(crate) fn records_here<'a>(&'a self, view: &'a ClusterView) -> Vec<&'a ChainedRecord> {
         self.screens.audit.of(&view.cluster).iter().chain(&view.records).collect()
     }
 
@@ -134,7 +134,7 @@ impl Model {
     }
 
     /// The number of records not loaded, and so not searched, and whether a request is in progress.
-    pub fn not_here(&self, view: &ClusterView) -> (u64, bool) {
+    pub(crate) fn not_here(&self, view: &ClusterView) -> (u64, bool) {
         let oldest = self.records_here(view).first().map_or(1, |r| r.number);
         (oldest.saturating_sub(1), self.screens.audit.asked)
     }

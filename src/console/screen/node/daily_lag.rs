@@ -10,7 +10,7 @@ const AGAIN: Span = Span::secs(60);
 
 /// The daily lag of one node.
 #[derive(Clone, Debug, Default)]
-pub struct Day {
+pub(crate) struct Day {
     /// The node and time of the last request.
     asked: Option<((ClusterId, NodeId), Timestamp)>,
     of: Option<(ClusterId, NodeId)>,

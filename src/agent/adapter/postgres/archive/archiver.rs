@@ -22,7 +22,7 @@ const ENDS_MIN: Span = Span::secs(15);
 
 impl Archiver {
     /// The archiving failure, if any, based on the statistics or on the WAL waiting in `data_dir`.
-    pub fn trouble(self, data_dir: &Path) -> Option<ArchiveFails> {
+    pub(crate) fn trouble(self, data_dir: &Path) -> Option<ArchiveFails> {
         if self.fails.is_some() {
             return self.fails;
         }

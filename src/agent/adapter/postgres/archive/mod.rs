@@ -31,7 +31,7 @@ const FILE: &str = "restore.json";
 /// The subcommand that the server calls.
 const SUBCOMMAND: &str = "wal-fetch";
 /// Timeout for the user's command to fetch one file. The server then tries streaming.
-pub const FETCH_MAX: Duration = Duration::from_secs(60);
+pub(crate) const FETCH_MAX: Duration = Duration::from_secs(60);
 /// Locked while the user's command runs. Contains the name of the last segment fetched.
 const FETCHING: &str = "restore.fetching";
 /// How often the wrapper checks whether the node was detached while the command runs.
@@ -43,20 +43,20 @@ pub struct Archive {
     /// The user's command from `ALTER SYSTEM`, which the agent's line replaced; `None` if there is
     /// none.
     #[serde(default)]
-    pub system: Option<String>,
+    pub(crate) system: Option<String>,
     /// The user's command from the other configuration files; empty if there is none.
     #[serde(default)]
-    pub file: String,
+    pub(crate) file: String,
     /// The timelines whose WAL may be fetched; `None` if nothing may be, as on a detached node.
     #[serde(default)]
-    pub accepts: Option<TimelineHistory>,
+    pub(crate) accepts: Option<TimelineHistory>,
     /// WAL fetched from the archive might not be replayed yet. Assumed true if saved by an older
     /// agent.
     #[serde(default = "perhaps")]
-    pub tail: bool,
+    pub(crate) tail: bool,
     /// The WAL segment size, in bytes.
     #[serde(default)]
-    pub segment_bytes: u64,
+    pub(crate) segment_bytes: u64,
 }
 
 fn perhaps() -> bool {
@@ -65,7 +65,7 @@ fn perhaps() -> bool {
 
 impl Archive {
     /// Loads the saved state. If the file is missing or unreadable, the result allows no fetch.
-    pub fn load(state_dir: &Path) -> Self {
+    pub(crate) fn load(state_dir: &Path) -> Self {
         Self::read(state_dir).ok().flatten().unwrap_or_default()
     }
 
@@ -78,7 +78,7 @@ impl Archive {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn save(&self, state_dir: &Path) -> std::io::Result<()> {
+    pub(crate) fn save(&self, state_dir: &Path) -> std::io::Result<()> {
         let is_saved = |saved: Option<Self>| {
             (saved.is_some() || !self.exists()) && saved.unwrap_or_default() == *self
         };
@@ -91,13 +91,13 @@ impl Archive {
     }
 
     /// The user's command; empty if there is no archive.
-    pub fn command(&self) -> &str {
+    pub(crate) fn command(&self) -> &str {
         self.system.as_deref().unwrap_or(&self.file)
     }
 
     /// Whether an archive is configured. `false` as the command means none: that is how a user
     /// removes a command set with `ALTER SYSTEM`, since an empty value there is the agent's own.
-    pub fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         !["", "false", "/bin/false", "/usr/bin/false"].contains(&self.command().trim())
     }
 }
@@ -108,7 +108,7 @@ pub struct Fetching {
     /// Whether the user's command is running.
     pub running: bool,
     /// The name of the last segment fetched; empty if none.
-    pub last: String,
+    pub(crate) last: String,
 }
 
 impl Fetching {
@@ -137,7 +137,7 @@ impl Fetching {
 }
 
 /// The `restore_command` that calls the wrapper.
-pub fn wrapper(state_dir: &Path) -> String {
+pub(crate) fn wrapper(state_dir: &Path) -> String {
     let quoted = |path: &Path| {
         let text = path.display().to_string().replace('\'', "'\\''").replace('%', "%%");
         format!("'{text}'")
@@ -151,7 +151,7 @@ pub fn wrapper(state_dir: &Path) -> String {
 }
 
 /// Whether `value` calls the wrapper of this or any other agent. A clone inherits its source's.
-pub fn is_wrapper(value: &str) -> bool {
+pub(crate) fn is_wrapper(value: &str) -> bool {
     value.contains(&format!("' {SUBCOMMAND} --state-dir '"))
 }
 
@@ -186,7 +186,7 @@ fn is_same_history(accepted: &TimelineHistory, timeline: u32, text: &str) -> boo
 
 /// Runs the user's command to restore `name` to `path`, with `restart` as `%r`. Returns true on
 /// success.
-pub fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
+pub(crate) fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
     let archive = Archive::load(state_dir);
     let Some(history) = archive.accepts.clone().filter(|_| archive.exists()) else { return false };
     if !is_accepted(&history, archive.segment_bytes, name) {
@@ -213,7 +213,7 @@ pub fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
 
 /// Whether the archive returns the file `name`, regardless of the accepted timelines. The fetched
 /// copy is discarded.
-pub fn has(state_dir: &Path, server: &ServerEnvironment, name: &str) -> bool {
+pub(crate) fn has(state_dir: &Path, server: &ServerEnvironment, name: &str) -> bool {
     // With this as `%r`, a command that cleans up older WAL removes nothing.
     const OLDEST: &str = "000000000000000000000000";
     let archive = Archive::load(state_dir);

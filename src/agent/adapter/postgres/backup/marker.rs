@@ -15,7 +15,7 @@ pub(super) const FILE: &str = "pitr.json";
 
 /// The contents of `pitr.json` in the state directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Marker {
+pub(crate) struct Marker {
     /// The plan's digest.
     pub plan: Digest,
     /// What was signed.
@@ -35,7 +35,7 @@ impl Marker {
     ///
     /// # Errors
     /// If it exists and cannot be read.
-    pub fn load(state_dir: &Path) -> Result<Option<Self>, String> {
+    pub(crate) fn load(state_dir: &Path) -> Result<Option<Self>, String> {
         let path = state_dir.join(FILE);
         let marker: Result<Self, String> = match std::fs::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -60,7 +60,7 @@ impl Marker {
 
     /// The same restore at another stage.
     #[must_use]
-    pub fn at(&self, stage: RestoreStage, details: &str) -> Self {
+    pub(crate) fn at(&self, stage: RestoreStage, details: &str) -> Self {
         Self { stage, details: details.to_owned(), ..self.clone() }
     }
 

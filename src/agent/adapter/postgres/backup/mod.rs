@@ -11,11 +11,11 @@
 mod catalog;
 mod copy;
 mod delta;
-pub mod marker;
-pub mod pgbackrest;
+pub(crate) mod marker;
+pub(crate) mod pgbackrest;
 mod recovery;
 mod server;
-pub mod switch;
+pub(crate) mod switch;
 
 use std::time::{Duration, Instant};
 

@@ -57,7 +57,7 @@ pub(super) enum Purpose {
 
 /// pgBackRest with this node's settings.
 #[derive(Clone, Debug)]
-pub struct PgBackRest<'a> {
+pub(crate) struct PgBackRest<'a> {
     pub(super) settings: &'a BackupSettings,
     pub(super) postgres: &'a PostgresConfig,
     pub(super) state_dir: &'a Path,
@@ -70,7 +70,7 @@ pub struct PgBackRest<'a> {
 impl<'a> PgBackRest<'a> {
     /// # Errors
     /// If the node has no PostgreSQL, or no `backup` section.
-    pub fn of(config: &'a AgentConfig) -> Result<Self, String> {
+    pub(crate) fn of(config: &'a AgentConfig) -> Result<Self, String> {
         let both = config.cluster.backup.as_ref().zip(config.postgres.as_ref());
         let (settings, postgres) =
             both.ok_or("this node has no backup section, or no PostgreSQL")?;
@@ -322,7 +322,7 @@ impl<'a> PgBackRest<'a> {
     ///
     /// # Errors
     /// If the repository cannot be read.
-    pub async fn list(&self) -> Result<Vec<Backup>, String> {
+    pub(crate) async fn list(&self) -> Result<Vec<Backup>, String> {
         Ok(self.info_within(LIST_MAX).await?.backups())
     }
 

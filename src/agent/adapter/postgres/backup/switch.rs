@@ -70,7 +70,7 @@ pub(super) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), S
 }
 
 /// Whether the target still has what it recovered.
-pub fn has_recovered_data(config: &AgentConfig) -> bool {
+pub(crate) fn has_recovered_data(config: &AgentConfig) -> bool {
     config
         .postgres
         .as_ref()
@@ -172,7 +172,7 @@ fn replace_state(state_dir: &Path, marker: &Marker) -> io::Result<()> {
 ///
 /// # Errors
 /// If that fails. The agent must not start then.
-pub fn finish(config: &AgentConfig) -> Result<Option<Marker>, String> {
+pub(crate) fn finish(config: &AgentConfig) -> Result<Option<Marker>, String> {
     let marker = Marker::load(&config.state_dir)?;
     let Some(marker) = marker.as_ref().filter(|marker| marker.stage == RestoreStage::Stopping)
     else {

@@ -28,7 +28,7 @@ fn rogue_marker_path(data_dir: &Path) -> PathBuf {
 
 /// The first eight bytes of the control file are the system identifier, in every version
 /// (`pg_control.h`, in the machine's byte order).
-pub fn system_identifier(data_dir: &Path) -> Option<u64> {
+pub(crate) fn system_identifier(data_dir: &Path) -> Option<u64> {
     use std::io::Read as _;
     let mut bytes = [0; 8];
     let mut file = std::fs::File::open(data_dir.join("global/pg_control")).ok()?;

@@ -19,7 +19,7 @@ const DEPTH_MAX: u8 = 10;
 
 /// The process environment of one server.
 #[derive(Clone, Debug)]
-pub struct ServerEnvironment {
+pub(crate) struct ServerEnvironment {
     pub(crate) data_dir: PathBuf,
     config_file: Option<PathBuf>,
     /// The agent logs in with a password file.
@@ -30,7 +30,7 @@ pub struct ServerEnvironment {
 
 impl ServerEnvironment {
     /// The environment of this node's server.
-    pub fn of(config: &PostgresConfig) -> Self {
+    pub(crate) fn of(config: &PostgresConfig) -> Self {
         Self {
             data_dir: config.data_dir.clone(),
             config_file: config.current_config_file(),
@@ -42,7 +42,7 @@ impl ServerEnvironment {
     /// `PGDATA`, as `pg_ctl` sets it, and the variables that Debian's `pg_ctlcluster` reads from
     /// the `environment` file next to the configuration, such as archive credentials or a
     /// replication key. That file has the syntax of `postgresql.conf`.
-    pub fn variables(&self) -> Vec<(String, OsString)> {
+    pub(crate) fn variables(&self) -> Vec<(String, OsString)> {
         let mut given = vec![];
         if let Some(main) = &self.config_file {
             self.read(&main.with_file_name("environment"), DEPTH_MAX, &mut given);

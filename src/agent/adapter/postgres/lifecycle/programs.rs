@@ -31,7 +31,7 @@ pub struct Programs {
     /// The installation's major version, such as 17.
     pub major: u32,
     /// Full version, as printed by `postgres --version`.
-    pub version: String,
+    pub(crate) version: String,
 }
 
 /// PostgreSQL could not be found or used.
@@ -112,7 +112,7 @@ impl Programs {
     ///
     /// # Errors
     /// As [`Programs::find`].
-    pub fn of(config: &PostgresConfig) -> Result<Self, ProgramError> {
+    pub(crate) fn of(config: &PostgresConfig) -> Result<Self, ProgramError> {
         // A directory that is missing is a mistake, unless it is that of a version which was removed.
         let is_plausible = |own: &PathBuf| own.exists() || own.parent().and_then(stem).is_some();
         let major =
@@ -141,7 +141,7 @@ impl Programs {
     }
 
     /// Why these programs cannot run the data directory; `None` if they can, or if it has no data.
-    pub fn misfit(&self, data_dir: &Path) -> Option<String> {
+    pub(crate) fn misfit(&self, data_dir: &Path) -> Option<String> {
         let major = files::data_major(data_dir).filter(|major| *major != self.major)?;
         Some(format!(
             "{} was created by PostgreSQL {major}, but the binaries are version {}: set \
@@ -182,7 +182,7 @@ impl Programs {
     }
 
     /// The version installed now; `None` if it cannot be determined, as during an upgrade.
-    pub async fn installed(&self) -> Option<String> {
+    pub(crate) async fn installed(&self) -> Option<String> {
         // Not marked: it writes nothing, so a concurrent start need not kill it.
         let asked = self.command("postgres").env_remove(MARK).arg("--version").output();
         let output = tokio::time::timeout(VERSION_TIMEOUT, asked).await.ok()?.ok()?;
@@ -197,13 +197,13 @@ impl Programs {
 
     /// Tags started programs with the agent's state directory, so they can be found even after the
     /// agent was killed.
-    pub fn of_agent(mut self, state_dir: &Path) -> Self {
+    pub(crate) fn of_agent(mut self, state_dir: &Path) -> Self {
         self.mark = Some(state_dir.to_owned());
         self
     }
 
     /// Builds a command that runs in the C locale and is killed when its future is dropped.
-    pub fn command(&self, program: &str) -> Command {
+    pub(crate) fn command(&self, program: &str) -> Command {
         let mut command = Command::from(os::child::without_secrets(self.path(program)));
         command
             .kill_on_drop(true)
@@ -231,7 +231,7 @@ impl Programs {
     ///
     /// # Errors
     /// [`ProgramError::Failed`] with the last lines of its error output.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
         program: &str,
         configure: impl FnOnce(&mut Command),
@@ -243,7 +243,7 @@ impl Programs {
     ///
     /// # Errors
     /// [`ProgramError::Failed`] with the last lines of its error output.
-    pub async fn run_telling(
+    pub(crate) async fn run_telling(
         &self,
         program: &str,
         configure: impl FnOnce(&mut Command),
@@ -307,7 +307,7 @@ impl Programs {
     }
 
     /// The PIDs of running programs that this agent started, such as those of a rebuild.
-    pub fn running(&self) -> Vec<u32> {
+    pub(crate) fn running(&self) -> Vec<u32> {
         self.mark.as_ref().map_or(vec![], |mark| {
             os::processes::with_environment(&format!("{MARK}={}", mark.display()))
         })
@@ -319,7 +319,7 @@ impl Programs {
     ///
     /// # Errors
     /// If a process survives.
-    pub async fn end_leftovers(&self) -> Result<(), String> {
+    pub(crate) async fn end_leftovers(&self) -> Result<(), String> {
         let until = os::now() + crate::model::Span::secs(5);
         loop {
             let left = self.running();

@@ -28,14 +28,14 @@ const NEEDED: &[&str] = &[
 ];
 
 /// The marker file in the state directory of a released node. No agent starts while it exists.
-pub const RELEASED: &str = "released";
+pub(crate) const RELEASED: &str = "released";
 
 /// Restores the configuration of a running server whose agent has stopped. A standby keeps
 /// streaming from `upstream`. Returns messages that describe what was done.
 ///
 /// # Errors
 /// A message that includes what is left to do manually.
-pub async fn give_back(
+pub(crate) async fn give_back(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     upstream: Option<&NodeId>,

@@ -346,7 +346,7 @@ fn fixed_arguments(
 ///
 /// # Errors
 /// If `postgres` rejects the configuration.
-pub async fn users_value(
+pub(crate) async fn users_value(
     programs: &Programs,
     config: &PostgresConfig,
     name: &str,

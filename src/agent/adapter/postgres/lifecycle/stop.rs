@@ -443,7 +443,7 @@ fn clean_end(data_dir: &Path) -> Option<Position> {
 /// Returns the process title of a WAL sender that still blocks the shutdown after `most`, because
 /// its receiver does not take the remaining WAL. By then either all WAL is on disk, or that
 /// receiver keeps the shutdown checkpoint from starting.
-pub async fn waits_for_receivers(
+pub(crate) async fn waits_for_receivers(
     programs: &Programs,
     data_dir: &Path,
     pid: u32,
@@ -489,7 +489,12 @@ fn end_unfinished_logins<'a>(data_dir: &Path, pid: u32, children: impl Iterator<
 /// All WAL is then on disk and on the standbys. A command that is making progress gets `most`,
 /// because a partial copy may make the archive reject the complete file. Meanwhile it ends the logins
 /// that delay the shutdown.
-pub async fn waits_for_its_archiver(programs: &Programs, data_dir: &Path, pid: u32, most: Span) {
+pub(crate) async fn waits_for_its_archiver(
+    programs: &Programs,
+    data_dir: &Path,
+    pid: u32,
+    most: Span,
+) {
     let mut since = None;
     let mut before = vec![];
     let mut still = Stillness::default();

@@ -58,7 +58,7 @@ impl Unconfirmed {
 
 /// The state that releases a wait: the synchronous set and how far it has acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Confirmed {
+pub(crate) struct Confirmed {
     /// The setting in force.
     pub setting: String,
     /// The k-th furthest flushed and replayed position of the set.
@@ -79,7 +79,7 @@ pub(crate) struct WaitSample {
 /// standby released it if, at the next poll, the positions are still the same, or are short of the WAL that
 /// preceded the wait.
 #[derive(Debug, Default)]
-pub struct Sampled {
+pub(crate) struct Sampled {
     /// Each sample, and for each of its waiters a position that precedes its commit.
     samples: VecDeque<(WaitSample, Vec<Lsn>)>,
 }
@@ -123,7 +123,7 @@ const LOOK_BACK: u64 = 4 << 20;
 
 /// The server log being scanned, and the offset reached.
 #[derive(Debug, Default)]
-pub struct ServerLog {
+pub(crate) struct ServerLog {
     file: Option<PathBuf>,
     /// The server has been monitored since its promotion, so what the log already has is irrelevant.
     is_from_promotion: bool,
@@ -158,7 +158,7 @@ impl ServerLog {
     }
 
     /// Whether the log is readable, and has been read completely since the promotion.
-    pub fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         let opens = |path: &PathBuf| std::fs::File::open(path).is_ok();
         self.is_from_promotion && !self.behind && !self.gap && self.file.as_ref().is_some_and(opens)
     }
@@ -203,7 +203,7 @@ fn size(path: &Path) -> u64 {
 
 /// The settings that determine where the server logs.
 #[derive(Clone, Debug, Default)]
-pub struct Logging {
+pub(crate) struct Logging {
     /// `log_destination`: a comma-separated list, such as `stderr,csvlog`.
     pub destination: String,
     /// Whether `logging_collector` is on.
@@ -216,7 +216,7 @@ pub struct Logging {
 
 impl Logging {
     /// The file to read; `None` if the server logs to none.
-    pub fn readable(&self, data_dir: &Path, stderr: PathBuf) -> Option<PathBuf> {
+    pub(crate) fn readable(&self, data_dir: &Path, stderr: PathBuf) -> Option<PathBuf> {
         if self.collector {
             return self.files.iter().rev().flatten().next().map(|name| data_dir.join(name));
         }

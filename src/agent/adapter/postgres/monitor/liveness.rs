@@ -51,7 +51,7 @@ const NO_SUCH_ROLE: &str = "quorate health check";
 
 /// Time between two write checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WriteChecks {
+pub(crate) struct WriteChecks {
     /// The interval while clients are writing.
     pub usual: Span,
     /// The interval while idle, when the checks are the only load on every node's server and agent.
@@ -61,7 +61,7 @@ pub struct WriteChecks {
 impl WriteChecks {
     /// The intervals for a lease duration. The lease expires if no check completes within that
     /// duration, so more than half of it is left for a slow check.
-    pub fn for_lease(lease: Span) -> Self {
+    pub(crate) fn for_lease(lease: Span) -> Self {
         let usual = Span(lease.0 / 4).min(Span::secs(1));
         Self { usual, at_rest: if lease >= Span::secs(5) { Span::secs(2) } else { usual } }
     }

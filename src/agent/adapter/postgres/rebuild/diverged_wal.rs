@@ -22,7 +22,7 @@ const KEPT_MIN: Span = Span::secs(7 * 86_400);
 
 /// A saved copy of one timeline's WAL that is not part of the cluster's history.
 #[derive(Clone, Debug, Serialize)]
-pub struct Fork {
+pub(crate) struct Fork {
     /// The name of the directory.
     pub name: String,
     /// The directory that contains the segments.
@@ -43,7 +43,7 @@ pub struct Fork {
 ///
 /// # Errors
 /// If a directory exists but cannot be read.
-pub fn all(state_dir: &Path, data_dir: &Path) -> std::io::Result<Vec<Fork>> {
+pub(crate) fn all(state_dir: &Path, data_dir: &Path) -> std::io::Result<Vec<Fork>> {
     let mut saved = vec![];
     for place in directories(state_dir, data_dir).into_iter().chain(older(data_dir)) {
         match std::fs::read_dir(&place) {

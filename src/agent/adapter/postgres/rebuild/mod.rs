@@ -11,13 +11,13 @@
 pub(super) mod clone;
 pub(super) mod configuration;
 pub(super) mod destinations;
-pub mod diverged_wal;
+pub(crate) mod diverged_wal;
 pub(super) mod owners_files;
 pub(in crate::agent) mod request;
 pub(super) mod rewind;
 pub(super) mod state;
 pub(super) mod unfinished;
-pub mod unreadable_files;
+pub(crate) mod unreadable_files;
 pub(super) mod volumes;
 
 use super::files::{self, Control};

@@ -35,7 +35,7 @@ fn entries(data_dir: &Path) -> Vec<PathBuf> {
 
 /// The entries of `data_dir` that this user cannot read. Any of them prevents cloning or rewinding
 /// from this node.
-pub fn unreadable(data_dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn unreadable(data_dir: &Path) -> Vec<PathBuf> {
     let refused = |path: &PathBuf| access(path, Access::READ_OK) == Err(rustix::io::Errno::ACCESS);
     entries(data_dir).into_iter().filter(refused).collect()
 }

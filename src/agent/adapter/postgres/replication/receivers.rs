@@ -23,7 +23,7 @@ const ASK_INTERVAL: Span = Span::millis(250);
 
 /// A replication connection, from `pg_stat_replication`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// The WAL sender's PID and start time. The time is needed because PIDs are reused.
     pub id: (i32, i64),
     /// The connection's `application_name`.

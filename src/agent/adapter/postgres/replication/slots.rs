@@ -31,7 +31,7 @@ const PREFIX: &str = "quorate_";
 /// The longest slot name that PostgreSQL accepts (`NAMEDATALEN` - 1).
 const NAME_MAX: usize = 63;
 /// The bytes of WAL that every node retains regardless of slots (`wal_keep_size`).
-pub const KEPT_ANYWAY: u64 = 1 << 30;
+pub(crate) const KEPT_ANYWAY: u64 = 1 << 30;
 /// WAL is not retained for offline peers while less than 1/`LOW_DISK_DIVISOR` of the disk, and less than
 /// `LOW_DISK_MAX_BYTES` bytes, is free.
 const LOW_DISK_DIVISOR: u64 = 5;
@@ -298,12 +298,12 @@ fn names<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> BTreeMap<&'a NodeId, St
 }
 
 /// The slots that quorate can need at once: one for each peer, and one for each peer's clone.
-pub fn needed(peers: usize) -> usize {
+pub(crate) fn needed(peers: usize) -> usize {
     2 * peers
 }
 
 /// Whether the comma-separated list `names` is non-empty and contains only the agent's slots.
-pub fn are_ours(names: &str) -> bool {
+pub(crate) fn are_ours(names: &str) -> bool {
     !names.is_empty() && names.split(',').all(|name| name.trim().starts_with(PREFIX))
 }
 

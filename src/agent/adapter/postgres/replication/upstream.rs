@@ -97,7 +97,7 @@ impl StreamingStall {
 
 /// The result of querying an upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// The upstream's system identifier.
     pub system: String,
     /// The upstream's current timeline.
@@ -148,7 +148,7 @@ pub(super) fn segment_query(
 ///
 /// # Errors
 /// The message from the server or from `psql`, or a missing route or a timeout.
-pub async fn try_login(
+pub(crate) async fn try_login(
     programs: &Programs,
     config: &PostgresConfig,
     routes: &BTreeMap<NodeId, Route>,

@@ -12,7 +12,7 @@ use crate::model::{Epoch, Lsn, Span};
 
 /// What can keep using an unsafe value after it is corrected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Scope {
+pub(crate) enum Scope {
     #[default]
     /// Transactions that started earlier: sessions process a reload between transactions.
     Transactions,
@@ -22,11 +22,11 @@ pub enum Scope {
 
 /// The sessions that an override applies to: the OIDs of a role and a database, which survive a
 /// rename. 0 means any.
-pub type RoleAndDatabase = (u32, u32);
+pub(crate) type RoleAndDatabase = (u32, u32);
 
 /// A problem that makes acknowledged commits less durable than the data-loss assessment assumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wrong {
+pub(crate) struct Wrong {
     /// The message: setting, value, source and hint.
     pub what: String,
     /// What keeps using the value after it is corrected.
@@ -39,7 +39,7 @@ pub struct Wrong {
 
 /// The part of a poll that the durability warning depends on.
 #[derive(Clone, Debug, Default)]
-pub struct Sample {
+pub(crate) struct Sample {
     /// The server's clock, in microseconds.
     pub now: i64,
     /// The problems found in this poll.
@@ -78,7 +78,7 @@ enum State {
 
 /// The durability warning of one primary in one epoch. The default is no warning.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Doubt {
+pub(crate) struct Doubt {
     /// The epoch that the warning applies to.
     pub epoch: Epoch,
     state: State,
@@ -99,12 +99,12 @@ pub struct Doubt {
 
 impl Doubt {
     /// No warning, in `epoch`.
-    pub fn none(epoch: Epoch) -> Self {
+    pub(crate) fn none(epoch: Epoch) -> Self {
         Self { epoch, ..Self::default() }
     }
 
     /// The text of the warning; `None` if there is no warning.
-    pub fn why(&self) -> Option<String> {
+    pub(crate) fn why(&self) -> Option<String> {
         let what = self.what.join("; ");
         Some(match self.state {
             State::None => return None,
@@ -130,13 +130,13 @@ impl Doubt {
     }
 
     /// The text of the warning, and whether the local WAL is affected too.
-    pub fn suspicion(&self) -> Option<Suspicion> {
+    pub(crate) fn suspicion(&self) -> Option<Suspicion> {
         self.why().map(|why| Suspicion { why, own_log: self.own_log })
     }
 
     /// Carries the warning into a later epoch on the same node, because commits acknowledged
     /// earlier may still exist only here.
-    pub fn go_on(&mut self, epoch: Epoch) {
+    pub(crate) fn go_on(&mut self, epoch: Epoch) {
         self.epoch = epoch;
         if self.state == State::None {
             *self = Self::none(epoch);
@@ -145,7 +145,7 @@ impl Doubt {
 
     /// Merges in the warning about a promoted standby's sessions, which keep the values they
     /// started with.
-    pub fn inherit(&mut self, standing: &Doubt) {
+    pub(crate) fn inherit(&mut self, standing: &Doubt) {
         if standing.state == State::None {
             return;
         }
@@ -169,7 +169,7 @@ impl Doubt {
 
     /// The roles and databases whose older sessions must end; `None` if the warning is not waiting
     /// for sessions.
-    pub fn waits_for(&self) -> Option<Vec<RoleAndDatabase>> {
+    pub(crate) fn waits_for(&self) -> Option<Vec<RoleAndDatabase>> {
         let waits = matches!(self.state, State::Leaving { .. });
         (waits && self.scope == Some(Scope::Sessions)).then(|| match self.whose.is_empty() {
             true => vec![(0, 0)],
@@ -178,7 +178,7 @@ impl Doubt {
     }
 
     /// Processes one poll. Returns true if the reported warning changed.
-    pub fn see(&mut self, sight: &Sample) -> bool {
+    pub(crate) fn see(&mut self, sight: &Sample) -> bool {
         let before = (self.suspicion(), self.is_late_poll);
         self.step(sight);
         (self.suspicion(), self.is_late_poll) != before

@@ -19,7 +19,7 @@ pub(super) mod exempt;
 pub(super) mod managed;
 pub(super) mod monitored;
 pub(in crate::agent) mod needed;
-pub mod overrides;
+pub(crate) mod overrides;
 pub(super) mod pending;
 pub(super) mod reconcile;
 pub(super) mod running;
@@ -46,7 +46,7 @@ pub enum Kind {
 
 impl Kind {
     /// The kind's name in JSON output.
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Kind::Fixed => "fixed",
             Kind::Moving => "moving",
@@ -105,9 +105,9 @@ pub struct Setting {
     /// The required value.
     pub want: Want,
     /// The major versions that have this setting.
-    pub majors: RangeInclusive<u32>,
+    pub(crate) majors: RangeInclusive<u32>,
     /// The reason for the requirement, shown to the user.
-    pub why: &'static str,
+    pub(crate) why: &'static str,
 }
 
 const ALL: RangeInclusive<u32> = 13..=18;
@@ -128,13 +128,13 @@ const TARGET: &str = "ending recovery early would discard acknowledged writes";
 /// recorded in the WAL.
 const DEMANDED: &str = "a standby stops replaying if its value is below the primary's";
 /// The values of `synchronous_commit` with which a commit waits for the standbys to flush it.
-pub const WAITING: &[&str] = &["on", "remote_apply"];
+pub(crate) const WAITING: &[&str] = &["on", "remote_apply"];
 
 /// The values of `synchronous_commit` with which a commit waits for the local flush.
-pub const FLUSHING: &[&str] = &["on", "remote_apply", "remote_write", "local"];
+pub(crate) const FLUSHING: &[&str] = &["on", "remote_apply", "remote_write", "local"];
 
 /// All enforced, managed and monitored settings.
-pub const TABLE: &[Setting] = &[
+pub(crate) const TABLE: &[Setting] = &[
     fixed("fsync", Want::Is("on"), "without fsync, flushed WAL is not durable"),
     fixed("full_page_writes", Want::Is("on"), "a power loss could leave torn pages"),
     fixed("data_sync_retry", Want::Is("off"), "data cannot be trusted after a failed fsync"),
@@ -221,7 +221,7 @@ pub const TABLE: &[Setting] = &[
 impl Setting {
     /// The value to pass to the server, given the user's value. Numbers are in the setting's base
     /// unit. `None` for a managed setting.
-    pub fn value(&self, config: &PostgresConfig, user: &str) -> Option<String> {
+    pub(crate) fn value(&self, config: &PostgresConfig, user: &str) -> Option<String> {
         Some(match self.want {
             Want::Is(value) => value.to_owned(),
             Want::OneOf(allowed) => {
@@ -263,13 +263,13 @@ impl Setting {
     }
 
     /// Whether two spellings of a numeric value are equal, such as `1GB` and `1024`.
-    pub fn is_same(&self, one: &str, other: &str) -> bool {
+    pub(crate) fn is_same(&self, one: &str, other: &str) -> bool {
         matches!(self.want, Want::AtLeast(_)) && amount(one) == amount(other)
     }
 
     /// Explains why the running value `found` exceeds the configured value `change`. `None` if it
     /// does not, or if quorate's own minimum is the cause.
-    pub fn cannot_be_lower(&self, change: &str, found: &str) -> Option<&'static str> {
+    pub(crate) fn cannot_be_lower(&self, change: &str, found: &str) -> Option<&'static str> {
         let Want::AtLeast(floor) = self.want else { return None };
         let change =
             amount(change).filter(|change| *change >= floor && self.must_match_primary())?;
@@ -301,12 +301,12 @@ impl Setting {
     }
 
     /// Whether the setting is a boolean or an enum, as opposed to a number with a unit.
-    pub fn is_of_words(&self) -> bool {
+    pub(crate) fn is_of_words(&self) -> bool {
         matches!(self.want, Want::Is("on" | "off") | Want::OneOf(_))
     }
 
     /// Whether the enforced value depends on the user's value.
-    pub fn asks_user(&self) -> bool {
+    pub(crate) fn asks_user(&self) -> bool {
         let asked = matches!(self.want, Want::OneOf(_) | Want::AtLeast(_) | Want::SocketDir);
         self.kind == Kind::Fixed && asked
     }
@@ -360,7 +360,7 @@ pub fn known(major: u32) -> impl Iterator<Item = &'static Setting> {
 
 /// Builds `-c name=value` for every enforced setting. `user` returns the user's value, or `None`
 /// while that value is being queried; a setting that depends on it is then omitted.
-pub fn arguments(
+pub(crate) fn arguments(
     major: u32,
     config: &PostgresConfig,
     user: impl Fn(&str) -> Option<String>,
@@ -380,29 +380,29 @@ pub fn arguments(
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moving {
     /// `primary_conninfo`; empty if detached from the upstream.
-    pub conninfo: String,
+    pub(crate) conninfo: String,
     /// `primary_slot_name`; empty to stream without a slot.
-    pub slot: String,
+    pub(crate) slot: String,
     /// `synchronous_standby_names`. It is also written on a standby: the first commit after
     /// promotion is sure to wait only if the server was started with a synchronous set.
-    pub sync: String,
+    pub(crate) sync: String,
     /// `restore_command`, which fetches archived WAL; empty for none.
-    pub restore: String,
+    pub(crate) restore: String,
     /// `synchronized_standby_slots`; `None` if the agent does not manage it or this version lacks
     /// it.
-    pub waited_for: Option<String>,
+    pub(crate) waited_for: Option<String>,
     /// `wal_retrieve_retry_interval`; `None` if unknown.
-    pub retry: Option<String>,
+    pub(crate) retry: Option<String>,
     /// `wal_receiver_timeout`; `None` if unknown.
-    pub receiver_timeout: Option<String>,
+    pub(crate) receiver_timeout: Option<String>,
     /// Whether to skip zero-filling new WAL segments. The first commit after a role change waits
     /// for a new segment.
-    pub unfilled: bool,
+    pub(crate) unfilled: bool,
 }
 
 impl Moving {
     /// The name and value of each setting.
-    pub fn pairs(&self) -> Vec<(&'static str, &str)> {
+    pub(crate) fn pairs(&self) -> Vec<(&'static str, &str)> {
         let mut pairs = vec![
             ("primary_conninfo", self.conninfo.as_str()),
             ("primary_slot_name", &self.slot),
@@ -416,7 +416,7 @@ impl Moving {
     }
 
     /// The settings in which `found` differs from `self`, as (name, desired, found).
-    pub fn differs(&self, found: &Moving) -> Vec<(&'static str, String, String)> {
+    pub(crate) fn differs(&self, found: &Moving) -> Vec<(&'static str, String, String)> {
         let found = found.pairs();
         let found = |name: &str| found.iter().find(|(n, _)| *n == name).map(|(_, value)| *value);
         self.pairs()
@@ -433,7 +433,7 @@ impl Moving {
     }
 
     /// Returns `text`, the contents of `postgresql.auto.conf`, with these settings replaced.
-    pub fn written_into(&self, text: &str) -> String {
+    pub(crate) fn written_into(&self, text: &str) -> String {
         let pairs: Vec<_> = self.pairs().into_iter().map(|(name, v)| (name, Some(v))).collect();
         let text = with(text, &pairs);
         let owners = without(&text, |name| name == "wal_init_zero") != text;
@@ -443,7 +443,7 @@ impl Moving {
 
 /// Returns a configuration file's `text` with `settings` moved to the end and set to the given
 /// values. A value of `None` removes the setting. Other lines are kept.
-pub fn with(text: &str, settings: &[(&str, Option<&str>)]) -> String {
+pub(crate) fn with(text: &str, settings: &[(&str, Option<&str>)]) -> String {
     let text = text.replace(UNFILLED, "");
     let mut out = without(&text, |name| settings.iter().any(|(server, _)| *server == name));
     for (name, value) in settings {
@@ -455,7 +455,7 @@ pub fn with(text: &str, settings: &[(&str, Option<&str>)]) -> String {
 }
 
 /// Returns a configuration file's `text` without the settings whose names match `drop`.
-pub fn without(text: &str, drop: impl Fn(&str) -> bool) -> String {
+pub(crate) fn without(text: &str, drop: impl Fn(&str) -> bool) -> String {
     let mut out = String::new();
     for line in text.lines() {
         let name: String = line
@@ -479,7 +479,7 @@ pub(crate) fn quoted(value: &str) -> String {
 
 /// Formats `synchronous_standby_names`, such as `ANY 1 ("node-2","node-3")`. Empty if commits wait
 /// for no standby.
-pub fn sync_setting(sync: &SyncSet) -> String {
+pub(crate) fn sync_setting(sync: &SyncSet) -> String {
     if sync.k == 0 || sync.members.is_empty() {
         return String::new();
     }

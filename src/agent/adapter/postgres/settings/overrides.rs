@@ -20,7 +20,7 @@ const OWN: &str = "\
 
 /// A `synchronous_commit` value set by `ALTER ROLE`, `ALTER DATABASE` or a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OwnSetting {
+pub(crate) struct OwnSetting {
     /// The database that it applies to; `None` for all.
     pub database: Option<String>,
     /// The role that it applies to; `None` for all roles, or for a subscription.
@@ -35,7 +35,7 @@ pub struct OwnSetting {
 
 impl OwnSetting {
     /// Describes what the override applies to, such as `role etl in database app`.
-    pub fn whose(&self) -> String {
+    pub(crate) fn whose(&self) -> String {
         if let (Some(name), Some(database)) = (&self.subscription, &self.database) {
             return format!("subscription {name} in database {database}");
         }
@@ -47,14 +47,14 @@ impl OwnSetting {
         }
     }
     /// The start of the SQL statement that set the override.
-    pub fn source(&self) -> String {
+    pub(crate) fn source(&self) -> String {
         match self.subscription {
             Some(_) => self.statement(),
             None => format!("{} SET", self.statement()),
         }
     }
     /// The hint for the operator: the SQL that fixes the override, or what to list in the policy.
-    pub fn mend(&self) -> String {
+    pub(crate) fn mend(&self) -> String {
         let (command, listed) = match self.subscription {
             Some(_) => ("SET (synchronous_commit = on)", "its database"),
             None => ("RESET synchronous_commit", "it"),
@@ -80,7 +80,7 @@ impl OwnSetting {
     }
     /// Whether the policy lists the role or database, which excludes its commits from the data-loss
     /// assessment.
-    pub fn is_listed(&self, listed: &Unsynchronised) -> bool {
+    pub(crate) fn is_listed(&self, listed: &Unsynchronised) -> bool {
         self.role.as_ref().is_some_and(|r| listed.roles.contains(r))
             || self.database.as_ref().is_some_and(|d| listed.databases.contains(d))
     }
@@ -90,7 +90,7 @@ impl OwnSetting {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn own_settings(client: &Session) -> Result<Vec<OwnSetting>, LookError> {
+pub(crate) async fn own_settings(client: &Session) -> Result<Vec<OwnSetting>, LookError> {
     let rows = client.query(OWN, &[]).await?;
     Ok(rows
         .iter()
@@ -113,7 +113,7 @@ fn oid(row: &Row, column: &str) -> u32 {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn oldest_of(
+pub(crate) async fn oldest_of(
     client: &Session,
     whose: &[RoleAndDatabase],
 ) -> Result<Option<(i64, String)>, LookError> {

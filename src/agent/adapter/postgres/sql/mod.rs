@@ -11,10 +11,10 @@ mod replay;
 mod settings;
 mod slots;
 
-pub use poll::*;
-pub use replay::*;
-pub use settings::*;
-pub use slots::*;
+pub(crate) use poll::*;
+pub(crate) use replay::*;
+pub(crate) use settings::*;
+pub(crate) use slots::*;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,15 +24,15 @@ use crate::model::Span;
 use crate::model::readiness::ArchiveFails;
 
 /// The time limit of a query. A health check may take longer while the server makes progress.
-pub const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The SQLSTATE of a server that is starting, recovering or shutting down, or has `hot_standby`
 /// off.
-pub const CANNOT_CONNECT_NOW: &str = "57P03";
+pub(crate) const CANNOT_CONNECT_NOW: &str = "57P03";
 
 /// The failure of a query.
 #[derive(Debug, thiserror::Error)]
-pub enum LookError {
+pub(crate) enum LookError {
     /// The server returned an error.
     #[error("{message} ({code}){}", remedy(code, message))]
     Answered {
@@ -96,7 +96,7 @@ pub(super) async fn unbounded<T>(queries: impl Future<Output = T>) -> T {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn bounded<T>(
+pub(crate) async fn bounded<T>(
     query: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<T, LookError> {
     OWN_TRANSACTIONS.fetch_add(1, Ordering::Relaxed);
@@ -114,7 +114,7 @@ pub async fn bounded<T>(
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn archiver(client: &Session) -> Result<Option<Archiver>, LookError> {
+pub(crate) async fn archiver(client: &Session) -> Result<Option<Archiver>, LookError> {
     let sql = "SELECT current_setting('archive_mode') = 'always' OR \
                current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery() AS archives, \
                last_failed_time > coalesce(last_archived_time, '-infinity') AS fails, \
@@ -143,7 +143,7 @@ pub async fn archiver(client: &Session) -> Result<Option<Archiver>, LookError> {
 
 /// The status of the WAL archiver.
 #[derive(Clone, Debug)]
-pub struct Archiver {
+pub(crate) struct Archiver {
     /// The failure, if the last attempt failed.
     pub fails: Option<ArchiveFails>,
     /// The time since a file was last archived or the server started, whichever is later.
@@ -157,7 +157,7 @@ pub struct Archiver {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn write_path(client: &Session) -> Result<(), LookError> {
+pub(crate) async fn write_path(client: &Session) -> Result<(), LookError> {
     // A single statement, so that a failure cannot leave a transaction open.
     let sql = "SELECT set_config('synchronous_commit', 'local', true), \
         pg_logical_emit_message(true, 'quorate', '')::text";

@@ -11,7 +11,7 @@ use crate::os;
 
 /// The result of polling a standby.
 #[derive(Clone, Debug, Default)]
-pub struct StandbyLook {
+pub(crate) struct StandbyLook {
     /// Whether the server is in recovery; false if it has been promoted.
     pub recovery: bool,
     /// The LSN received and flushed; `None` if nothing was received since the server started.
@@ -55,7 +55,7 @@ pub struct StandbyLook {
 
 /// The result of polling a primary.
 #[derive(Clone, Debug, Default)]
-pub struct PrimaryLook {
+pub(crate) struct PrimaryLook {
     /// The WAL write position.
     pub written: Lsn,
     /// The WAL flush position.
@@ -96,20 +96,20 @@ pub struct PrimaryLook {
 #[derive(Clone, Debug, Default)]
 pub struct Guarded {
     /// `fsync`, `full_page_writes`, `synchronous_commit` of the agent's own session.
-    pub server: [String; 3],
+    pub(crate) server: [String; 3],
     /// `synchronous_commit` set for a database, a role, or both.
-    pub own: Vec<OwnSetting>,
+    pub(crate) own: Vec<OwnSetting>,
     /// The source of `default_transaction_read_only = on`; `None` if it is not on for the server.
-    pub read_only: Option<String>,
+    pub(crate) read_only: Option<String>,
     /// The replication connections.
-    pub receivers: Vec<Connection>,
+    pub(crate) receivers: Vec<Connection>,
     /// The application names, in lower case, that several live connections use at once.
-    pub twice: Vec<String>,
+    pub(crate) twice: Vec<String>,
 }
 
 /// The result of polling a server in either role.
 #[derive(Clone, Debug)]
-pub enum Look {
+pub(crate) enum Look {
     /// The server is in recovery.
     Standby(StandbyLook),
     /// Not in recovery.
@@ -220,7 +220,7 @@ fn sessions(row: &Row) -> u32 {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn look(client: &Session) -> Result<Look, LookError> {
+pub(crate) async fn look(client: &Session) -> Result<Look, LookError> {
     let recovery: bool = client.query_one("SELECT pg_is_in_recovery()", &[]).await?.get(0);
     if recovery {
         return Ok(Look::Standby(look_standby(client).await?));
@@ -379,7 +379,7 @@ fn twice(rows: &[Row]) -> Vec<String> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn timeline(client: &Session) -> Result<u32, LookError> {
+pub(crate) async fn timeline(client: &Session) -> Result<u32, LookError> {
     let sql = "SELECT pg_walfile_name(pg_current_wal_lsn())";
     Ok(timeline_of(&client.query_one(sql, &[]).await?.get::<_, String>(0)))
 }
@@ -392,7 +392,7 @@ fn timeline_of(segment: &str) -> u32 {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn look_standby(client: &Session) -> Result<StandbyLook, LookError> {
+pub(crate) async fn look_standby(client: &Session) -> Result<StandbyLook, LookError> {
     let asked = os::now();
     let row = client.query_one(STANDBY, &[]).await?;
     let waits: String = row.get("waits");

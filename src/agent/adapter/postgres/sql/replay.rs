@@ -23,7 +23,7 @@ const HOLDERS: &str = "\
 
 /// A session that blocks replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub(crate) struct Holder {
     /// The backend's PID.
     pub pid: i32,
     /// The user, application, client address and age, for display.
@@ -34,7 +34,7 @@ pub struct Holder {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn holders(client: &Session) -> Result<Vec<Holder>, LookError> {
+pub(crate) async fn holders(client: &Session) -> Result<Vec<Holder>, LookError> {
     let rows = client.query(HOLDERS, &[]).await?;
     let holder = |r: &Row| {
         let who = format!(
@@ -53,7 +53,7 @@ pub async fn holders(client: &Session) -> Result<Vec<Holder>, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn end_sessions(client: &Session, pids: &[i32]) -> Result<(), LookError> {
+pub(crate) async fn end_sessions(client: &Session, pids: &[i32]) -> Result<(), LookError> {
     let sql = "SELECT pg_terminate_backend(pid) FROM unnest($1::int[]) pid";
     client.query(sql, &[&pids]).await.map(|_| ())
 }
@@ -62,6 +62,6 @@ pub async fn end_sessions(client: &Session, pids: &[i32]) -> Result<(), LookErro
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn resume_replay(client: &Session) -> Result<(), LookError> {
+pub(crate) async fn resume_replay(client: &Session) -> Result<(), LookError> {
     client.execute("SELECT pg_wal_replay_resume()").await
 }

@@ -9,7 +9,7 @@ use crate::agent::adapter::postgres::monitor::cancelled_waits::Logging;
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn read_only_databases(client: &Session) -> Result<Vec<String>, LookError> {
+pub(crate) async fn read_only_databases(client: &Session) -> Result<Vec<String>, LookError> {
     // The value is stored as typed. The server accepts any prefix of a boolean, and so does the
     // cast.
     let sql = "SELECT coalesce(d.datname::text, '') AS name FROM pg_db_role_setting s \
@@ -22,7 +22,7 @@ pub async fn read_only_databases(client: &Session) -> Result<Vec<String>, LookEr
 
 /// Normalises a setting's value. The catalog stores it as typed, in any case and with any spelling
 /// of a boolean (PostgreSQL, `synchronous_commit_options` in `guc_tables.c`).
-pub fn canonical(typed: &str) -> String {
+pub(crate) fn canonical(typed: &str) -> String {
     match typed.to_ascii_lowercase().as_str() {
         "true" | "yes" | "1" => "on".into(),
         "false" | "no" | "0" => "off".into(),
@@ -34,7 +34,7 @@ pub fn canonical(typed: &str) -> String {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn source_of(client: &Session, name: &str) -> Result<String, LookError> {
+pub(crate) async fn source_of(client: &Session, name: &str) -> Result<String, LookError> {
     let sql = "SELECT coalesce(sourcefile, '') FROM pg_settings WHERE name = $1";
     Ok(client.query_one(sql, &[&name]).await?.get(0))
 }
@@ -44,7 +44,7 @@ pub async fn source_of(client: &Session, name: &str) -> Result<String, LookError
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn restore_command_of_files(client: &Session) -> Result<String, LookError> {
+pub(crate) async fn restore_command_of_files(client: &Session) -> Result<String, LookError> {
     let sql = "SELECT setting FROM pg_file_settings WHERE lower(name) = 'restore_command' \
         AND sourcefile NOT LIKE '%postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1";
     let rows = client.query(sql, &[]).await?;
@@ -57,7 +57,7 @@ pub async fn restore_command_of_files(client: &Session) -> Result<String, LookEr
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn unreadable(client: &Session) -> Result<Option<String>, LookError> {
+pub(crate) async fn unreadable(client: &Session) -> Result<Option<String>, LookError> {
     let sql = "SELECT coalesce(sourcefile, '?') || ':' || coalesce(sourceline, 0) || \
         coalesce(': ' || name, '') || ': ' || error AS what FROM pg_file_settings \
         WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_file_settings WHERE applied) \
@@ -70,7 +70,7 @@ pub async fn unreadable(client: &Session) -> Result<Option<String>, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn unreadable_rule(client: &Session) -> Result<Option<String>, LookError> {
+pub(crate) async fn unreadable_rule(client: &Session) -> Result<Option<String>, LookError> {
     // Since version 16 the line may be in an included file. A rule with a type was parsed and
     // merely never matches (`hostssl` without `ssl`).
     let sql = "SELECT coalesce(to_jsonb(r) ->> 'file_name', current_setting('hba_file')) || ':' || \
@@ -83,7 +83,7 @@ pub async fn unreadable_rule(client: &Session) -> Result<Option<String>, LookErr
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn certificate(client: &Session) -> Result<String, LookError> {
+pub(crate) async fn certificate(client: &Session) -> Result<String, LookError> {
     let sql = "SELECT CASE WHEN current_setting('ssl') = 'on' THEN \
         current_setting('ssl_cert_file') ELSE '' END";
     Ok(client.query_one(sql, &[]).await?.get(0))
@@ -94,7 +94,7 @@ pub async fn certificate(client: &Session) -> Result<String, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn offers(client: &Session) -> Result<Vec<String>, LookError> {
+pub(crate) async fn offers(client: &Session) -> Result<Vec<String>, LookError> {
     let sql = "SELECT line FROM (VALUES \
         ('archive_mode = on, with a command', current_setting('archive_mode') <> 'off' AND \
             concat(current_setting('archive_command'), current_setting('archive_library', true)) <> ''), \
@@ -112,7 +112,7 @@ pub async fn offers(client: &Session) -> Result<Vec<String>, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn collations(client: &Session) -> Result<String, LookError> {
+pub(crate) async fn collations(client: &Session) -> Result<String, LookError> {
     let sql = "SELECT coalesce(string_agg(format('%s (made with %s, here %s)', name, made, here), \
         ', '), '') FROM (SELECT datname::text AS name, datcollversion AS made, \
         pg_database_collation_actual_version(oid) AS here FROM pg_database \
@@ -125,7 +125,7 @@ pub async fn collations(client: &Session) -> Result<String, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn of_files(
+pub(crate) async fn of_files(
     client: &Session,
     names: &[&str],
 ) -> Result<Vec<(String, String, String)>, LookError> {
@@ -141,7 +141,7 @@ pub async fn of_files(
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn logging(client: &Session) -> Result<Logging, LookError> {
+pub(crate) async fn logging(client: &Session) -> Result<Logging, LookError> {
     let row = client
         .query_one(
             "SELECT current_setting('log_destination') AS destination, \
@@ -167,7 +167,7 @@ pub async fn logging(client: &Session) -> Result<Logging, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn languages(client: &Session) -> Result<(String, Vec<String>), LookError> {
+pub(crate) async fn languages(client: &Session) -> Result<(String, Vec<String>), LookError> {
     let sql = "SELECT setting, ARRAY(SELECT DISTINCT pg_encoding_to_char(encoding)::text FROM pg_database \
         ORDER BY 1) FROM pg_config WHERE name = 'LOCALEDIR'";
     let row = client.query_one(sql, &[]).await?;
@@ -179,7 +179,7 @@ pub async fn languages(client: &Session) -> Result<(String, Vec<String>), LookEr
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn command_line_only(
+pub(crate) async fn command_line_only(
     client: &Session,
     names: &[&str],
 ) -> Result<Vec<(String, String, String)>, LookError> {
@@ -194,7 +194,7 @@ pub async fn command_line_only(
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn numbers(client: &Session, names: &[&str]) -> Result<Vec<u64>, LookError> {
+pub(crate) async fn numbers(client: &Session, names: &[&str]) -> Result<Vec<u64>, LookError> {
     let sql = "SELECT current_setting(name)::bigint FROM unnest($1::text[]) name";
     let rows = client.query(sql, &[&names]).await?;
     Ok(rows.iter().map(|r| u64::try_from(r.get::<_, i64>(0)).unwrap_or(0)).collect())

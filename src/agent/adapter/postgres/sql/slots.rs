@@ -8,7 +8,7 @@ use crate::model::readiness::Slot;
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn logical_senders(client: &Session) -> Result<Vec<u32>, LookError> {
+pub(crate) async fn logical_senders(client: &Session) -> Result<Vec<u32>, LookError> {
     let sql = "SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active";
     pids(client, sql).await
 }
@@ -23,7 +23,7 @@ async fn pids(client: &Session, sql: &'static str) -> Result<Vec<u32>, LookError
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn senders(client: &Session) -> Result<Vec<u32>, LookError> {
+pub(crate) async fn senders(client: &Session) -> Result<Vec<u32>, LookError> {
     pids(client, "SELECT pid FROM pg_stat_replication").await
 }
 
@@ -54,7 +54,7 @@ const SLOTS_CARRIED: &str = slots!("synced", "failover");
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn slots(client: &Session, major: u32) -> Result<Vec<Slot>, LookError> {
+pub(crate) async fn slots(client: &Session, major: u32) -> Result<Vec<Slot>, LookError> {
     let sql = if major >= 17 { SLOTS_CARRIED } else { SLOTS };
     let rows = client.query(sql, &[]).await?;
     let slot = |r: &Row| Slot {
@@ -72,7 +72,7 @@ pub async fn slots(client: &Session, major: u32) -> Result<Vec<Slot>, LookError>
 
 /// One of the agent's slots, which retains WAL for a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub(crate) struct Kept {
     /// The slot name.
     pub name: String,
     /// Whether the peer is streaming through the slot.
@@ -90,7 +90,7 @@ pub struct Kept {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn idle_slots(client: &Session) -> Result<Vec<String>, LookError> {
+pub(crate) async fn idle_slots(client: &Session) -> Result<Vec<String>, LookError> {
     let sql = "SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'physical' \
         AND NOT active AND NOT starts_with(slot_name::text, 'quorate_') ORDER BY 1";
     Ok(client.query(sql, &[]).await?.iter().map(|r| r.get(0)).collect())
@@ -100,7 +100,7 @@ pub async fn idle_slots(client: &Session) -> Result<Vec<String>, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError> {
+pub(crate) async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError> {
     // A primary that synchronizes slots waits for the peer until rows are old enough to be frozen.
     // Before 17, a peer streams through its slot only for that purpose.
     let sql = "SELECT slot_name::text AS name, active, coalesce(wal_status, '') = 'lost' AS lost, \
@@ -125,7 +125,7 @@ pub async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn make_slot(client: &Session, name: &str) -> Result<(), LookError> {
+pub(crate) async fn make_slot(client: &Session, name: &str) -> Result<(), LookError> {
     let sql = "SELECT pg_create_physical_replication_slot($1::text::name, true)::text";
     client.query(sql, &[&name]).await.map(|_| ())
 }
@@ -134,7 +134,7 @@ pub async fn make_slot(client: &Session, name: &str) -> Result<(), LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn drop_slot(client: &Session, name: &str) -> Result<(), LookError> {
+pub(crate) async fn drop_slot(client: &Session, name: &str) -> Result<(), LookError> {
     let sql = "SELECT pg_drop_replication_slot(slot_name)::text FROM pg_replication_slots \
         WHERE slot_name = $1::text AND NOT active";
     client.query(sql, &[&name]).await.map(|_| ())
@@ -145,7 +145,7 @@ pub async fn drop_slot(client: &Session, name: &str) -> Result<(), LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn move_slot(client: &Session, name: &str, to: Lsn) -> Result<(), LookError> {
+pub(crate) async fn move_slot(client: &Session, name: &str, to: Lsn) -> Result<(), LookError> {
     let sql = "SELECT pg_replication_slot_advance(s.slot_name, c.upto)::text \
         FROM (SELECT least($2::text::pg_lsn, redo_lsn) AS upto FROM pg_control_checkpoint()) c \
         JOIN pg_replication_slots s ON s.slot_name = $1::text AND NOT s.active \
@@ -157,7 +157,7 @@ pub async fn move_slot(client: &Session, name: &str, to: Lsn) -> Result<(), Look
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn carries_slots(client: &Session) -> Result<bool, LookError> {
+pub(crate) async fn carries_slots(client: &Session) -> Result<bool, LookError> {
     let sql = "SELECT coalesce(current_setting('sync_replication_slots', true), 'off') = 'on'";
     Ok(client.query_one(sql, &[]).await?.get(0))
 }
@@ -166,7 +166,7 @@ pub async fn carries_slots(client: &Session) -> Result<bool, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn waited_for(client: &Session) -> Result<String, LookError> {
+pub(crate) async fn waited_for(client: &Session) -> Result<String, LookError> {
     let sql = "SELECT coalesce(current_setting('synchronized_standby_slots', true), '')";
     Ok(client.query_one(sql, &[]).await?.get(0))
 }
@@ -175,7 +175,7 @@ pub async fn waited_for(client: &Session) -> Result<String, LookError> {
 ///
 /// # Errors
 /// [`LookError`].
-pub async fn slots_of_before(client: &Session) -> Result<Vec<String>, LookError> {
+pub(crate) async fn slots_of_before(client: &Session) -> Result<Vec<String>, LookError> {
     let sql = "SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'logical' \
         AND failover AND NOT synced AND NOT active AND NOT temporary";
     Ok(client.query(sql, &[]).await?.iter().map(|r| r.get(0)).collect())

@@ -145,20 +145,24 @@ fn certificate(config: &AgentConfig, pooler: &Pooler) -> Option<Vec<u8>> {
     let of_node =
         || std::fs::read(encryption::directory(&config.state_dir).join(encryption::PAIR)).ok();
     let Some(postgres) = &config.postgres else { return of_node() };
-    // A clone may be replacing the server's files.
-    if os::postmaster(&postgres.data_dir).is_none() {
-        return current().or_else(of_node);
-    } else if !is_on_at_start(postgres, "ssl") {
-        return of_node();
-    }
-    let [cert, key] =
-        [("ssl_cert_file", "server.crt"), ("ssl_key_file", "server.key")].map(|(name, usual)| {
+    let has_own = is_on_at_start(postgres, "ssl");
+    let of_owner = || {
+        let files = [("ssl_cert_file", "server.crt"), ("ssl_key_file", "server.key")];
+        let [cert, key] = files.map(|(name, usual)| {
             postgres.data_dir.join(value_at_start(postgres, name).unwrap_or(usual.into()))
         });
-    // PgBouncer does not start with an encrypted key, or with half of a renewal.
-    let pair = outbound::tls_as(Some((&cert, &key)), None, false)
-        .and_then(|_| encryption::pair(&cert, &key));
-    pair.ok().or_else(current).or_else(of_node)
+        // PgBouncer does not start with an encrypted key, or with half of a renewal.
+        outbound::tls_as(Some((&cert, &key)), None, false).ok()?;
+        encryption::pair(&cert, &key).ok()
+    };
+    match (os::postmaster(&postgres.data_dir), has_own) {
+        // A clone may be replacing the server's files.
+        (None, true) => current().or_else(of_owner),
+        (None, false) => current(),
+        (Some(_), true) => of_owner().or_else(current),
+        (Some(_), false) => None,
+    }
+    .or_else(of_node)
 }
 
 /// A client in a line of PgBouncer's log, which also has those that have left.

@@ -131,7 +131,7 @@ pub(crate) fn disk(path: &Path) -> (u64, u64) {
 /// # Errors
 /// If the file cannot be read.
 pub(crate) fn read_text(path: impl AsRef<Path>) -> std::io::Result<String> {
-    Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
+    Ok(crate::model::text::decoded(&std::fs::read(path)?).into_owned())
 }
 
 /// The first file of this name in a directory of `PATH`.
@@ -145,15 +145,27 @@ pub(crate) fn on_path(name: &str) -> Option<std::path::PathBuf> {
 /// # Errors
 /// If a write, the rename or an fsync fails.
 pub(crate) fn write_durably(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result<()> {
+    write_prepared(path, contents.as_ref(), 0o666, |_| Ok(()))
+}
+
+/// The same for a file that is created with `mode`, less the umask. `prepare` may change or refuse the new file
+/// before it takes the old one's place.
+pub(crate) fn write_prepared(
+    path: &Path,
+    contents: &[u8],
+    mode: u32,
+    prepare: impl FnOnce(&tempfile::NamedTempFile) -> std::io::Result<()>,
+) -> std::io::Result<()> {
     use std::io::Write as _;
-    let next = path.with_extension("next");
-    let mut file = std::fs::File::create(&next)?;
-    file.write_all(contents.as_ref())?;
-    file.sync_all()?;
-    std::fs::rename(&next, path)?;
+    use std::os::unix::fs::PermissionsExt as _;
     let directory = path.parent().filter(|f| !f.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(directory)?.sync_all()?;
-    Ok(())
+    let permissions = std::fs::Permissions::from_mode(mode);
+    let mut next = tempfile::Builder::new().permissions(permissions).tempfile_in(directory)?;
+    next.write_all(contents)?;
+    prepare(&next)?;
+    next.as_file().sync_all()?;
+    next.persist(path)?;
+    std::fs::File::open(directory)?.sync_all()
 }
 
 /// How many bytes at the end of a log file are read.

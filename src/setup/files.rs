@@ -112,14 +112,10 @@ fn write_with(
     mode: u32,
 ) -> io::Result<()> {
     let (uid, gid) = owner.unzip();
-    let directory = path.parent().unwrap_or(path);
-    let mut new = tempfile::NamedTempFile::new_in(directory)?;
-    std::os::unix::fs::fchown(&new, uid, gid)?;
-    new.as_file().set_permissions(Permissions::from_mode(mode))?;
-    new.write_all(contents)?;
-    new.as_file().sync_all()?;
-    new.persist(path)?;
-    File::open(directory)?.sync_all()
+    crate::os::write_prepared(path, contents, SECRET, |new| {
+        std::os::unix::fs::fchown(new, uid, gid)?;
+        new.as_file().set_permissions(Permissions::from_mode(mode))
+    })
 }
 
 /// Creates or replaces a file of this user atomically, unless it has these contents. Returns whether it has changed.

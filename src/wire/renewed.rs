@@ -4,7 +4,7 @@
 //! certificate that it stands in for, so it no longer applies once an operator replaces that.
 
 use std::collections::BTreeSet;
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -70,12 +70,14 @@ impl Renewed {
     ) -> Result<(), String> {
         let failed = |error| format!("cannot write to {}: {error}", self.0.display());
         std::fs::create_dir_all(&self.0).map_err(failed)?;
-        let mut new = tempfile::NamedTempFile::new_in(&self.0).map_err(failed)?;
-        new.write_all(text.as_bytes()).and_then(|()| new.as_file().sync_all()).map_err(failed)?;
-        check(new.path())?;
-        new.persist(file).map_err(|error| failed(error.error))?;
-        let sync = |directory: PathBuf| std::fs::File::open(directory)?.sync_all();
-        [self.0.clone(), self.0.join("..")].into_iter().try_for_each(sync).map_err(failed)
+        let mut checked = Ok(());
+        let written = crate::os::write_prepared(file, text.as_bytes(), 0o600, |new| {
+            checked = check(new.path());
+            checked.clone().map_err(std::io::Error::other)
+        });
+        checked?;
+        // The directory may be new.
+        written.and_then(|()| std::fs::File::open(self.0.join(".."))?.sync_all()).map_err(failed)
     }
 }
 

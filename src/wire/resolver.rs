@@ -192,17 +192,11 @@ impl Resolver {
         // Connections do not wait for the disk.
         drop((state, done));
         if let Some(file) = file
-            && let Err(error) = replace(&file, &json)
+            && let Err(error) = crate::os::write_durably(&file, &json)
         {
             tracing::warn!("cannot save addresses in {}: {error}", file.display());
         }
     }
-}
-
-fn replace(file: &std::path::Path, contents: &[u8]) -> io::Result<()> {
-    let next = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(file))?;
-    std::fs::write(&next, contents)?;
-    next.persist(file).map(drop).map_err(|failure| failure.error)
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Keeps the copies of the passwords that come from a variable or a command up to date.
 
-use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::time::Duration;
@@ -19,11 +18,7 @@ use crate::wire::redis::{Connection, Login};
 fn save(copy: &Path, value: &str) -> std::io::Result<()> {
     let directory = copy.parent().unwrap_or(copy);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    let mut next = tempfile::NamedTempFile::new_in(directory)?;
-    next.write_all(value.as_bytes())?;
-    next.as_file().sync_all()?;
-    next.persist(copy)?;
-    std::fs::File::open(directory)?.sync_all()
+    crate::os::write_prepared(copy, value.as_bytes(), 0o600, |_| Ok(()))
 }
 
 fn saved(password: &Password) -> Option<String> {

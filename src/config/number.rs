@@ -3,7 +3,7 @@
 
 use serde::de::{self, Deserialize, Deserializer, Visitor};
 
-use crate::model::{Span, size};
+use crate::model::{Span, size::Size};
 
 /// The unit of a number that is written without one.
 const COUNT: u8 = 0;
@@ -86,8 +86,8 @@ impl<const MAX: u64, const UNIT: u8> Limited<MAX, UNIT> {
                 (FACILITIES.split(' ').position(|name| name.eq_ignore_ascii_case(text))? as u128, 1)
             }
             COUNT if MAX == 100 => (text.strip_suffix('%')?.trim().parse().ok()?, 1),
-            BYTES => (size::bytes(text)?.into(), 1),
-            MEBIBYTES => (size::bytes(text)?.into(), 1 << 20),
+            BYTES => (Size::parse(text)?.0.into(), 1),
+            MEBIBYTES => (Size::parse(text)?.0.into(), 1 << 20),
             _ => return None,
         };
         u64::try_from(amount / unit).ok().filter(|_| amount % unit == 0)
@@ -133,7 +133,7 @@ impl<'de> Deserialize<'de> for Decimal {
             .parse()
             .ok()
             .filter(|number: &f64| number.is_finite())
-            .or_else(|| Some(size::bytes(&plain)? as f64));
+            .or_else(|| Some(Size::parse(&plain)?.0 as f64));
         let expected = &"a number, such as 0.5, 99.9% or 16MB";
         number
             .map(Self)

@@ -4,6 +4,7 @@
 use super::text::{Ink, Said};
 use super::votes::votes;
 use super::{number, phases, recovery_options};
+use crate::model::size::Size;
 use crate::model::view::{ClusterState, ClusterView, Owner, Phase};
 use crate::model::{ClusterId, NodeId, Span};
 
@@ -158,7 +159,7 @@ impl Summary {
         match (word.split_once(':'), word.split_once('>'), word.split_once('<')) {
             (Some((name, _)), ..) => matches!(name, "state" | "region" | "primary" | "phase"),
             (_, Some((name, value)), _) => {
-                name == "lag" && (size(value).is_some() || time_of(value).is_some())
+                name == "lag" && (Size::parse(value).is_some() || time_of(value).is_some())
             }
             (.., Some((name, value))) => name == "spare" && value.parse::<usize>().is_ok(),
             _ => true,
@@ -183,7 +184,8 @@ impl Summary {
             };
         }
         if let Some((name, value)) = word.split_once('>') {
-            let bytes = || size(value).is_some_and(|most| self.lag.is_none_or(|l| l > most));
+            let bytes =
+                || Size::parse(value).is_some_and(|Size(most)| self.lag.is_none_or(|l| l > most));
             let time = |most: Span| self.lag_time.is_none_or(|l| l > most);
             return name == "lag" && time_of(value).map_or_else(bytes, time);
         }
@@ -204,19 +206,6 @@ fn time_of(text: &str) -> Option<Span> {
         "min" => Some(Span::secs(number.checked_mul(60)?)),
         _ => None,
     }
-}
-
-/// Parses a lowercase size such as `16mib`, `4k` or `128`.
-fn size(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let factor = match text[digits.len()..].chars().next() {
-        None | Some('b') => 1,
-        Some('k') => 1 << 10,
-        Some('m') => 1 << 20,
-        Some('g') => 1 << 30,
-        Some(_) => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(factor)
 }
 
 /// The sort key: by attention, then worst state first, then by name.

@@ -133,8 +133,10 @@ impl Import {
         }));
         let bytes =
             number(&config["maximum_lag_on_failover"]).and_then(|bytes| bytes.try_into().ok());
-        let bytes =
-            bytes.or_else(|| crate::model::size::bytes(text(&config["maximum_lag_on_failover"])));
+        let bytes = bytes.or_else(|| {
+            crate::model::size::Size::parse(text(&config["maximum_lag_on_failover"]))
+                .map(|size| size.0)
+        });
         let max_lag_bytes = bytes.unwrap_or(PATRONI_LAG_MAX);
         layout.lag_limits =
             (count == 0).then_some(LagLimits { max_lag_bytes, ..LagLimits::DEFAULT });

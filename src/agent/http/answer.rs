@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use serde::Serialize;
 
 use super::RouterFacts;
-use crate::model::{Epoch, Position, Span, Timestamp, size};
+use crate::model::{Epoch, Position, Span, Timestamp, size::Size};
 
 /// The database's state is unknown if its last health check is older than this.
 const HEALTH_CHECK_AGE_MAX: Span = Span::secs(5);
@@ -121,7 +121,7 @@ impl Asked {
             match part.split_once('=').unwrap_or((part, "")) {
                 ("lag", value) => {
                     let wrong = || format!("lag={value}: expected bytes, or 10kB, 16MB, 1GB");
-                    asked.lag = Some(size::bytes(&value.replace("%20", " ")).ok_or_else(wrong)?);
+                    asked.lag = Some(Size::parse(&value.replace("%20", " ")).ok_or_else(wrong)?.0);
                 }
                 ("mode", mode) => asked.received = mode.eq_ignore_ascii_case("write"),
                 ("replication_state", "streaming") => asked.streaming = true,

@@ -1,10 +1,10 @@
 //! What the vitals show of a server's readers, consumers, subscriptions and settings.
 
 use super::Case;
-use super::resources::size;
 use crate::health::trends::Trend;
 use crate::model::finding::{Code, Finding};
 use crate::model::observation::{ResourceFacts, ResourceState};
+use crate::model::size::Size;
 use crate::model::text::counted;
 use crate::model::vitals::{INTERVAL, Vital};
 use crate::model::{NodeId, Span};
@@ -65,7 +65,7 @@ fn slot(node: &NodeId, server: &ResourceFacts, trend: &Trend) -> Option<Finding>
     let slot =
         slots.filter(|slot| slot.active && slot.holds > limit).max_by_key(|slot| slot.holds)?;
     let summary =
-        format!("active slot {} retains {} of WAL on {node}", slot.name, size(slot.holds));
+        format!("active slot {} retains {} of WAL on {node}", slot.name, Size(slot.holds));
     let remedy = format!("let the consumer of {} confirm what it has read", slot.name);
     Some(Code::SlotLagging.about(node).saying(summary).remedied(remedy))
 }

@@ -1,6 +1,5 @@
 //! Whether the standbys keep up, whether commits have their protection, and whether a successor could serve.
 
-use super::resources::size;
 use super::{Case, own_reason, upstream};
 use crate::health::answers::{Answers, Fresh, Missing};
 use crate::model::error::ErrorKind;
@@ -9,6 +8,7 @@ use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
 use crate::model::protection::Domain;
 use crate::model::reason::{Chore, NodeReason, Unaccounted};
 use crate::model::resilience::Hint;
+use crate::model::size::Size;
 use crate::model::topology::Role;
 use crate::model::view::{NodeView, Verdict};
 use crate::model::{DatabaseKind, Span, freshness};
@@ -188,7 +188,7 @@ fn lagging(case: &Case<'_>, node: &NodeView, lag: u64) -> Option<Finding> {
         );
         let found = match case.view.is_attached() {
             // There is no policy.
-            true => Code::StandbyLagging.about(id).saying(format!("{id} is {} behind", size(lag))),
+            true => Code::StandbyLagging.about(id).saying(format!("{id} is {} behind", Size(lag))),
             false => Code::StandbyLagging.about(id).detailed(detail),
         };
         found.of_several("{} lag too far behind")

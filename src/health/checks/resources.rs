@@ -9,6 +9,7 @@ use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
 use crate::model::readiness::Slot;
+use crate::model::size::Size;
 use crate::model::text::counted;
 use crate::model::view::{NodeView, Verdict};
 use crate::model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, Vitals, can_evict, percent};
@@ -57,13 +58,6 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
     }
 }
 
-pub(super) fn size(bytes: u64) -> String {
-    match bytes >> 30 {
-        ..10 => format!("{} MiB", bytes >> 20),
-        gibibytes => format!("{gibibytes} GiB"),
-    }
-}
-
 fn in_about(time: Span) -> String {
     match time.as_millis().div_ceil(60_000) as usize {
         minutes @ ..120 => counted(minutes, "minute"),
@@ -106,7 +100,7 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
         return Some(found.remedied(format!("delete files on that volume of {node}")));
     };
     let summary = format!("the disk of {node} is {how}");
-    let free = size(trend.now.of(Vital::FreeBytes, path)?);
+    let free = Size(trend.now.of(Vital::FreeBytes, path)?);
     let found = found.saying(&summary).detailed(format!("{summary}: {free} free in {path}"));
     let wal = report.rooms.iter().rfind(|room| ["data", "wal"].contains(&&*room.what));
     let is_large = |bytes: &u64| {
@@ -125,14 +119,14 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
         .max_by_key(|(name, bytes)| (*bytes, droppable(name).is_some()));
     Some(match (slot, archive) {
         (Some((name, bytes)), _) if Some(bytes) >= archive => {
-            let found = found.saying(format!("{summary}: slot {name} retains {}", size(bytes)));
+            let found = found.saying(format!("{summary}: slot {name} retains {}", Size(bytes)));
             match droppable(name) {
                 Some(slot) => dropping(found, node, slot),
                 None => found.remedied(format!("let the consumer of {name} catch up")),
             }
         }
         (_, Some(bytes)) => found
-            .saying(format!("{summary}: {} of WAL is not archived", size(bytes)))
+            .saying(format!("{summary}: {} of WAL is not archived", Size(bytes)))
             .remedied(format!("repair the archive or archive_command on {node}"))
             .self_explained(false),
         _ => found,
@@ -220,7 +214,7 @@ fn memory(node: &NodeId, server: &ResourceFacts, trend: &Trend) -> Option<Findin
     let policy = trend.now.subject(Vital::RedisMemoryLimit);
     let policy = policy.filter(|policy| !can_evict(policy, keys, expiring))?;
     let how = fullness(trend, Vital::RedisMemory, "", limit)?;
-    let summary = format!("Redis on {node} is {how}: maxmemory is {}", size(limit));
+    let summary = format!("Redis on {node} is {how}: maxmemory is {}", Size(limit));
     let record = server.redis().and_then(|redis| redis.writes.as_ref());
     let refusal =
         record.and_then(|own| own.refused.as_ref().or(own.clients.as_ref().map(|one| &one.error)));
@@ -248,8 +242,8 @@ fn with_buffers(node: &NodeId, now: &Vitals, found: Finding) -> Finding {
     };
     let summary = format!(
         "clients' buffers take {} of the maxmemory of {} on {node}",
-        size(buffers),
-        size(limit)
+        Size(buffers),
+        Size(limit)
     );
     found
         .saying(summary)
@@ -283,7 +277,7 @@ pub(super) fn with_redis_cause(
         return found;
     }
     let limit = case.vitals(node).and_then(|trend| trend.now.get(Vital::RedisMemoryLimit));
-    let limit = limit.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
+    let limit = limit.map(|limit| format!(" of {}", Size(limit))).unwrap_or_default();
     let summary =
         format!("Redis on {node} has reached its maxmemory{limit}, and refuses writes (OOM)");
     let found = found.saying(summary).remedied(Code::MemoryFilling.about(node).remedy);

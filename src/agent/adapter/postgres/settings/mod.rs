@@ -32,6 +32,7 @@ use std::ops::RangeInclusive;
 
 use crate::config::agent::PostgresConfig;
 use crate::model::SyncSet;
+use crate::model::size::Size;
 
 /// How the agent controls a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -327,17 +328,9 @@ fn directories(list: &str) -> impl Iterator<Item = &str> {
 
 /// Parses a plain number, or a size, which is converted to megabytes.
 fn amount(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let number: f64 = text[..text.len() - unit.len()].parse().ok()?;
-    let power = match unit.trim() {
-        "" | "MB" => 0,
-        "kB" => -1,
-        "GB" => 1,
-        "TB" => 2,
-        _ => return None,
-    };
-    Some((number * 1024_f64.powi(power)).round() as u64)
+    let Size(number) = Size::parse(text)?;
+    let has_unit = text.trim_end().ends_with(char::is_alphabetic);
+    Some(if has_unit { number.saturating_add(1 << 19) >> 20 } else { number })
 }
 
 /// Converts a time in seconds to the unit that `pg_settings` shows: seconds for `1s`, otherwise

@@ -46,9 +46,6 @@ impl<R: BufRead> Lines<R> {
 
     /// The next line and its number; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<(u64, &str)>, ExportError> {
-        fn trimmed(text: &str) -> &str {
-            text.trim_start_matches('\u{feff}').trim()
-        }
         loop {
             self.line += 1;
             self.text.clear();
@@ -58,8 +55,16 @@ impl<R: BufRead> Lines<R> {
                 Ok(length) if length as u64 > LINE_BYTES_MAX => {
                     format!("longer than {} MiB", LINE_BYTES_MAX >> 20)
                 }
-                Ok(_) if trimmed(&self.text).is_empty() => continue,
-                Ok(_) => return Ok(Some((self.line, trimmed(&self.text)))),
+                Ok(_) => {
+                    // Only the first line can have a byte order mark, and an export may be large.
+                    if self.line == 1 {
+                        self.text = crate::model::text::decoded(self.text.as_bytes()).into_owned();
+                    }
+                    if self.text.trim().is_empty() {
+                        continue;
+                    }
+                    return Ok(Some((self.line, self.text.trim())));
+                }
                 Err(error) => error.to_string(),
             };
             return Err(ExportError::Unreadable { line: self.line, why });

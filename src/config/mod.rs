@@ -107,7 +107,7 @@ pub(crate) fn read_limited(path: &Path, limit: u64) -> Result<String, Problem> {
         ));
     }
     match std::str::from_utf8(&bytes) {
-        Ok(text) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+        Ok(_) => Ok(crate::model::text::decoded(&bytes).into_owned()),
         Err(error) => {
             let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
             let column = valid.rsplit('\n').next().unwrap_or_default().chars().count();

@@ -121,9 +121,8 @@ impl Samples {
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let lines = (1..)
-            .zip(text.trim_start_matches('\u{feff}').lines())
-            .filter(|(_, line)| !line.trim().is_empty());
+        let text = super::text::decoded(text.as_bytes());
+        let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
         let read = |(number, line)| {
             serde_json::from_str(line).map_err(|why| format!("line {number}: {why}"))
         };

@@ -29,7 +29,7 @@ pub(crate) fn note_refused_login() {
 }
 
 fn checked(source: &str, text: &str) -> Result<SecretString, String> {
-    match text.trim_start_matches('\u{feff}').trim() {
+    match crate::model::text::decoded(text.as_bytes()).trim() {
         "" => Err(format!("{source} is empty")),
         text if text.contains(char::is_control) => Err(format!("{source} has more than one line")),
         text => Ok(text.into()),

@@ -326,9 +326,9 @@ fn stamps(files: &TlsFiles, renewed: Option<&Renewed>) -> [Stamp; 5] {
 
 /// The bytes of a PEM file, without a byte order mark.
 fn pem(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let bytes =
-        std::fs::read(path).map_err(|e| TlsError::new(path, format!("cannot be read: {e}")))?;
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+    crate::os::read_text(path)
+        .map(String::into_bytes)
+        .map_err(|e| TlsError::new(path, format!("cannot be read: {e}")))
 }
 
 /// Reads the certificates in a PEM file; it is an error if there are none.

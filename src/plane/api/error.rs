@@ -80,8 +80,10 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let bytes = Bytes::from_request(request, state).await.map_err(ApiError::invalid)?;
-        let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).trim_ascii_end();
-        let parsed = crate::wire::from_json(if text.is_empty() { b"{}" } else { text });
+        str::from_utf8(&bytes)
+            .map_err(|error| ApiError::invalid(format!("invalid body: {error}")))?;
+        let text = crate::model::text::decoded(&bytes);
+        let parsed = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
         parsed.map(Self).map_err(|error| ApiError::invalid(format!("invalid body: {error}")))
     }
 }

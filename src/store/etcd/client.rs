@@ -158,9 +158,9 @@ impl Shared {
     /// Connects and logs in. The TLS files are read each time, so that renewed ones are used.
     async fn connect(&self, url: &str) -> Result<Session, Status> {
         let failed = |error: tonic::transport::Error| Status::unavailable(innermost(&error));
-        let read = |path: &PathBuf| match std::fs::read(path) {
-            Ok(pem) => Ok(pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem).to_vec()),
-            Err(error) => Err(Status::unavailable(format!("{}: {error}", path.display()))),
+        let read = |path: &PathBuf| {
+            crate::os::read_text(path)
+                .map_err(|error| Status::unavailable(format!("{}: {error}", path.display())))
         };
         let mut endpoint = Endpoint::from_shared(url.to_owned()).map_err(failed)?;
         if let Some(ca) = self.config.ca.as_ref().filter(|_| url.starts_with("https:")) {

@@ -28,7 +28,7 @@ pub(crate) fn look_up(
     // libpq ignores a file that group or others can access.
     std::fs::metadata(file).ok().filter(|found| found.mode() & 0o077 == 0)?;
     let text = os::read_text(file).ok()?;
-    find(text.trim_start_matches('\u{feff}'), host, port, database, user)
+    find(&text, host, port, database, user)
 }
 
 /// The one password that a file's `text` gives for every connection to a server of the cluster.

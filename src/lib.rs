@@ -4,6 +4,21 @@
 //! act on it. The modules are layered: each may import only from lower layers. `tests/offline/tidy.rs`
 //! lists the order and enforces it.
 
+#![cfg_attr(not(test), warn(clippy::print_stderr))]
+
+/// Like `eprint!`, but does not panic if standard error is a closed pipe or a full disk.
+macro_rules! err {
+    ($($arg:tt)*) => {
+        drop(std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($arg)*)))
+    };
+}
+
+/// The same for `eprintln!`.
+macro_rules! errln {
+    () => { err!("\n") };
+    ($($arg:tt)*) => { err!("{}\n", format_args!($($arg)*)) };
+}
+
 /// Signs and verifies approvals.
 pub mod access;
 /// The daemon on each node: votes, probes its peers and manages the local database.

@@ -229,7 +229,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         _ => None,
     };
     if let Some(ignored) = logins.as_ref().map(Logins::ignored).filter(|all| !all.is_empty()) {
-        eprintln!("quorate: these options of the URL are ignored: {}", joined(ignored, ", "));
+        errln!("quorate: these options of the URL are ignored: {}", joined(ignored, ", "));
     }
     let supervisor =
         crate::config::supervisor::check(Path::new(""), supervisor).map_err(|why| eyre!(why))?;
@@ -243,7 +243,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         Err(why) if common.check => {
             let line = format!("UNKNOWN: {}", output::text(&why));
             match common.output {
-                Some(Format::Json) => eprintln!("{line}"),
+                Some(Format::Json) => errln!("{line}"),
                 _ => say!("{line}"),
             }
             return Ok(Outcome::Critical);

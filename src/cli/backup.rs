@@ -169,7 +169,7 @@ async fn follow(
         Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
         Err(outcome) => return Ok(outcome),
     };
-    eprintln!("{node} has started {words}; it continues if you interrupt this command");
+    errln!("{node} has started {words}; it continues if you interrupt this command");
     let mut seen = Instant::now();
     while seen.elapsed() < SILENCE_MAX {
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -195,7 +195,7 @@ async fn follow(
         }
         return Ok(if result.is_ok() { Outcome::Done } else { Outcome::NotDone });
     }
-    eprintln!("quorate: unknown: {node} no longer reports the task. Check `quorate backup list`");
+    errln!("quorate: unknown: {node} no longer reports the task. Check `quorate backup list`");
     Ok(Outcome::Unknown)
 }
 

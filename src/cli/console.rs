@@ -194,7 +194,7 @@ pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
     }
     left?;
     if arguments.keep {
-        eprintln!("lab directory: {}", directory.display());
+        errln!("lab directory: {}", directory.display());
     }
     Ok(Outcome::Done)
 }

@@ -206,7 +206,7 @@ fn show(diverged: &Fork, place: &Where) -> Result<Outcome> {
     let held =
         read(&String::from_utf8_lossy(&message.stdout), &String::from_utf8_lossy(&message.stderr));
     if held.records == 0 && held.end.contains("could not find a valid record") {
-        eprintln!(
+        errln!(
             "quorate: unknown: no WAL record on timeline {} is readable after {}: none was \
              written, the WAL is damaged, or its version does not match {} ({})",
             diverged.timeline,
@@ -217,10 +217,7 @@ fn show(diverged: &Fork, place: &Where) -> Result<Outcome> {
         return Ok(Outcome::Unknown);
     }
     if held.records == 0 {
-        eprintln!(
-            "quorate: unknown: cannot read any WAL record in {}: {}",
-            diverged.name, held.end
-        );
+        errln!("quorate: unknown: cannot read any WAL record in {}: {}", diverged.name, held.end);
         return Ok(Outcome::Unknown);
     }
     match Format::or_default(place.output) {

@@ -279,9 +279,9 @@ fn play(
     }
     closed?;
     if *keep && dir.join("lab.json").exists() {
-        eprintln!("\nThe lab is still running:");
-        elsewhere.iter().for_each(|(purpose, command)| eprintln!("  {purpose:<10} {command}"));
-        eprintln!("  {:<10} quorate drill end --dir {}", "remove it", dir.display());
+        errln!("\nThe lab is still running:");
+        elsewhere.iter().for_each(|(purpose, command)| errln!("  {purpose:<10} {command}"));
+        errln!("  {:<10} quorate drill end --dir {}", "remove it", dir.display());
     }
     Ok(if report.passed { Outcome::Done } else { Outcome::NotDone })
 }

@@ -145,12 +145,12 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
     if outcome == Outcome::Done && !delivery.dry_run {
         newcomer.record(&after)?;
         if before.plane_addresses() != after.plane_addresses() {
-            eprintln!(
+            errln!(
                 "\nA plane has a new address. Pass on the identity.yaml files in {}.",
                 dir.join("users").display()
             );
         }
-        eprint!(
+        err!(
             "\nNext, as root:\n{}",
             next_steps::install_commands(&address.host, &[newcomer.directory()])
         );

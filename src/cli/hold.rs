@@ -72,7 +72,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Ok(Outcome::Done)
         }
         CallReply::Refused(refused) => {
-            eprintln!("quorate: {}", super::output::text(&refused.to_string()));
+            errln!("quorate: {}", super::output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         other => Err(eyre!("unexpected answer: {other:?}")),

@@ -160,7 +160,7 @@ impl IdentityArguments {
             Ok(CallReply::Refused(refusal)) => Ok(Err(refused(&refusal))),
             Ok(reply) => Ok(Ok(reply)),
             Err(lost) if lost.outcome_unknown => {
-                eprintln!(
+                errln!(
                     "quorate: unknown: {lost}; the change may have been applied. Check before you \
                      retry"
                 );
@@ -173,7 +173,7 @@ impl IdentityArguments {
 
 /// Reports a refusal.
 pub(super) fn refused(refusal: &NotDone) -> Outcome {
-    eprintln!("quorate: {}", super::output::text(&refusal.to_string()));
+    errln!("quorate: {}", super::output::text(&refusal.to_string()));
     Outcome::Refused
 }
 

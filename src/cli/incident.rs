@@ -134,7 +134,7 @@ async fn list(client: &Client, period: Period, format: Format) -> Result<Outcome
     let incidents = client.history(period.from, period.to).await?.incidents;
     if incidents.count > incidents.items.len() {
         let (shown, count) = (incidents.items.len(), incidents.count);
-        eprintln!("quorate: showing the newest {shown} of {count}; use --to for older ones");
+        errln!("quorate: showing the newest {shown} of {count}; use --to for older ones");
     }
     let row = |incident: &Incident| {
         let drill = if incident.drill.is_some() { "(drill) " } else { "" };
@@ -212,7 +212,7 @@ async fn write_files(client: &Client, incident: &Incident, dir: &Path) -> Result
             write("journal.jsonl", journal)?;
             files += ", journal.jsonl";
         }
-        Err(why) => eprintln!("quorate: {}", output::text(&why.to_string())),
+        Err(why) => errln!("quorate: {}", output::text(&why.to_string())),
     }
     say!("wrote {} to {}: {files}", incident.id, dir.display());
     say!("verify it with: quorate audit verify --file {} --ca ca.pem", sealed.display());

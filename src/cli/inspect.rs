@@ -161,7 +161,7 @@ fn continues(new: &LogTail, old: &LogTail) -> bool {
 
 fn lines_from(tail: &LogTail, position: u64) -> Vec<(u64, String)> {
     if position < tail.searched.start {
-        eprintln!("quorate: the log grows too fast, and lines were skipped");
+        errln!("quorate: the log grows too fast, and lines were skipped");
     }
     tail.lines.iter().filter(|(at, _)| *at >= position).cloned().collect()
 }
@@ -185,7 +185,7 @@ pub(super) async fn log(
         let was_silent = std::mem::replace(&mut is_silent, answer.is_err());
         if let (Err(error), Some(_)) = (&answer, &printed) {
             if !was_silent {
-                eprintln!("quorate: {error}; trying again");
+                errln!("quorate: {error}; trying again");
             }
             tokio::time::sleep(INTERVAL).await;
             continue;
@@ -207,7 +207,7 @@ pub(super) async fn log(
                     _ => None,
                 };
                 if rest.as_ref().is_none_or(|rest| rest.precedes_gap) {
-                    eprintln!("quorate: the log has started anew, and lines may have been skipped");
+                    errln!("quorate: the log has started anew, and lines may have been skipped");
                 }
                 [
                     rest.map_or(vec![], |rest| lines_from(&rest, last.searched.end)),

@@ -259,10 +259,9 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 Some(_) => options.active_active(),
                 None => options,
             };
-            let lab = Lab::create(&dir, options, &std::env::current_exe()?, |step| {
-                eprintln!("  {step}")
-            })?;
-            eprintln!("  waiting until the lab accepts writes");
+            let lab =
+                Lab::create(&dir, options, &std::env::current_exe()?, |step| errln!("  {step}"))?;
+            errln!("  waiting until the lab accepts writes");
             let others = lab.others();
             for one in [&lab].into_iter().chain(&others) {
                 let ready =
@@ -270,14 +269,14 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 ready.map_err(color_eyre::eyre::Error::msg)?;
                 super::runtime()?.block_on(measure::await_protection(one))?;
                 if backups {
-                    eprintln!("  making the first backup");
+                    errln!("  making the first backup");
                     one.back_up()?;
                 }
             }
             if backups {
                 lab.start_schedules()?;
             }
-            active_active.iter().for_each(|_| eprintln!("  creating the table notes and its link"));
+            active_active.iter().for_each(|_| errln!("  creating the table notes and its link"));
             super::runtime()?.block_on(lab.create_link())?;
             say!("The lab in {} accepts writes.", lab.dir().display());
             for n in lab.status() {
@@ -357,9 +356,11 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Measure { event, runs, floor, workload, output } => {
             let mut lab = open()?;
             let message = |i: usize, r: &load::Report| {
-                eprintln!(
+                errln!(
                     "  run {i}: outage {:.1} ms, lost {}, overlaps {}",
-                    r.longest_outage_ms, r.lost, r.overlaps
+                    r.longest_outage_ms,
+                    r.lost,
+                    r.overlaps
                 )
             };
             let figures = super::runtime()?
@@ -438,7 +439,7 @@ pub(super) fn must_simulate() -> Result<bool> {
     match Programs::find(None) {
         Ok(_) => Ok(false),
         Err(error @ (ProgramError::Missing(_) | ProgramError::Unsupported { .. })) => {
-            eprintln!("quorate: {error}. The lab uses simulated databases instead");
+            errln!("quorate: {error}. The lab uses simulated databases instead");
             Ok(true)
         }
         Err(error) => Err(error.into()),

@@ -62,7 +62,7 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
             match member::promote(etcd, &state_dir, &flags) {
                 Ok(()) => break,
                 Err(why) if attempt == QUIET_ATTEMPTS => {
-                    eprintln!("quorate: this etcd member is not known to vote: {why}")
+                    errln!("quorate: this etcd member is not known to vote: {why}")
                 }
                 Err(_) => {}
             }
@@ -80,7 +80,7 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
         && let Err(why) = member::admit(etcd, &state_dir, &mut flags, version)
     {
         if std::mem::replace(&mut logged, why.to_string()) != logged {
-            eprintln!("quorate: waiting to join the other etcd members: {why}");
+            errln!("quorate: waiting to join the other etcd members: {why}");
         }
         std::thread::sleep(RETRY_AFTER);
         version = check_program().map_err(|why| eyre!(why))?;

@@ -394,7 +394,7 @@ pub fn main() -> ExitCode {
     if arguments.command.as_ref().is_some_and(Command::runs_on_server)
         && let Err(why) = crate::os::require_linux("this command")
     {
-        eprintln!("quorate: {why}; run it on the server");
+        errln!("quorate: {why}; run it on the server");
         return ExitCode::from(1);
     }
     let is_service =
@@ -498,11 +498,11 @@ pub fn main() -> ExitCode {
                 _ => error.downcast_ref::<crate::wire::channel::Refused>(),
             };
             if let Some(refused) = refused.filter(|r| r.not_allowed) {
-                eprintln!("quorate: refused (role): {refused}");
+                errln!("quorate: refused (role): {refused}");
                 return ExitCode::from(3);
             }
             let priority = if is_service && crate::os::logs_to_journal() { "<3>" } else { "" };
-            eprintln!("{priority}quorate: {}", output::lines(&format!("{error:#}")));
+            errln!("{priority}quorate: {}", output::lines(&format!("{error:#}")));
             ExitCode::from(1)
         }
     }
@@ -542,7 +542,7 @@ fn agent(config: &std::path::Path) -> color_eyre::Result<Outcome> {
     match runtime.block_on(run(config)) {
         // The systemd unit restarts the agent after any exit except this one.
         Err(StartError::Released(why)) => {
-            eprintln!("quorate: refused (released): {why}");
+            errln!("quorate: refused (released): {why}");
             Ok(Outcome::Refused)
         }
         Err(StartError::Restart) => {

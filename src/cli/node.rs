@@ -278,12 +278,12 @@ pub(super) fn print_change(ended: Changed) -> Result<Outcome> {
             Outcome::Done
         }
         Changed::Refused(refused) => {
-            eprintln!("quorate: {}", super::output::text(&refused.to_string()));
+            errln!("quorate: {}", super::output::text(&refused.to_string()));
             Outcome::Refused
         }
         Changed::NotAsked(why) => return Err(eyre!(why)),
         Changed::Unknown(what) => {
-            eprintln!("quorate: unknown: {what}. Check `quorate why`");
+            errln!("quorate: unknown: {what}. Check `quorate why`");
             Outcome::Unknown
         }
     })
@@ -432,7 +432,7 @@ fn send_signed_request(identity: &Identity, order: PersonOrder, words: &str) -> 
             Ok(Outcome::Done)
         }
         CallReply::Refused(refused) => {
-            eprintln!("quorate: {}", super::output::text(&refused.to_string()));
+            errln!("quorate: {}", super::output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         other => Err(eyre!("unexpected answer: {other:?}")),

@@ -62,7 +62,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Ok(Outcome::Done)
         }
         (Command::Test { channel }, CallReply::Refused(failure)) => {
-            eprintln!("quorate: channel {}: {}", output::text(channel), output::text(&failure.why));
+            errln!("quorate: channel {}: {}", output::text(channel), output::text(&failure.why));
             Ok(Outcome::NotDone)
         }
         (_, other) => Err(eyre!("unexpected answer: {other:?}")),

@@ -113,7 +113,7 @@ pub(super) fn line(text: &str) {
         Ok(()) => {}
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
         Err(error) => {
-            eprintln!("quorate: cannot write to standard output: {error}");
+            errln!("quorate: cannot write to standard output: {error}");
             std::process::exit(1);
         }
     }

@@ -187,7 +187,7 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
         let known = [view.plan.map(|plan| plan.digest()), runs].into_iter().flatten();
         let named = |plan: &Digest| plan.as_str().starts_with(&arguments.plan);
         let Some(plan) = known.into_iter().find(named) else {
-            eprintln!(
+            errln!(
                 "quorate: refused (plan): plan {} is neither pending nor running",
                 arguments.plan
             );
@@ -211,7 +211,7 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
                 Ok(Outcome::Done)
             }
             CallReply::Refused(refused) => {
-                eprintln!("quorate: {}", output::text(&refused.to_string()));
+                errln!("quorate: {}", output::text(&refused.to_string()));
                 Ok(Outcome::Refused)
             }
             other => Err(eyre!("unexpected answer: {other:?}")),
@@ -235,7 +235,7 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
                 Outcome::Done
             }
             Err(why) => {
-                eprintln!("quorate: refused (plan): {why}");
+                errln!("quorate: refused (plan): {why}");
                 Outcome::Refused
             }
         });
@@ -283,7 +283,7 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
         _ => None,
     };
     if let Some(why) = misused {
-        eprintln!("quorate: {why}");
+        errln!("quorate: {why}");
         return Ok(Outcome::Usage);
     }
     if let Some(file) = &arguments.file {
@@ -319,7 +319,7 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
         };
         let Some(plan) = view.plan.filter(|p| p.digest().as_str().starts_with(&arguments.plan))
         else {
-            eprintln!(
+            errln!(
                 "quorate: refused (plan): plan {} is not pending; create one with `quorate plan`",
                 arguments.plan
             );
@@ -340,14 +340,14 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
 /// Creates and runs the plan on an idle simulated cluster built from the files.
 fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Outcome> {
     if !arguments.dry_run {
-        eprintln!(
+        errln!(
             "quorate: a plan based on --cluster files cannot be executed; use --dry-run to run it \
              on a simulated cluster"
         );
         return Ok(Outcome::Usage);
     }
     if !arguments.plan.is_empty() {
-        eprintln!(
+        errln!(
             "quorate: a simulated cluster has no pending plan: omit {}, and describe the plan \
              with --to or --away",
             arguments.plan
@@ -360,7 +360,7 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
     let (plan, outcome) = match warm.carry_out(PersonOrder::Propose(drawn.wanted.clone())) {
         Ok(done) => done,
         Err(why) => {
-            eprintln!("quorate: the plan would be refused (plan): {why}");
+            errln!("quorate: the plan would be refused (plan): {why}");
             return Ok(Outcome::Refused);
         }
     };
@@ -409,7 +409,7 @@ fn dry_run(arguments: &ExecuteArguments) -> Result<Outcome> {
             Ok(Outcome::Done)
         }
         CallReply::Refused(refused) => {
-            eprintln!("quorate: the plan would be {refused}. Nothing was done");
+            errln!("quorate: the plan would be {refused}. Nothing was done");
             Ok(Outcome::Refused)
         }
         other => Err(eyre!("unexpected answer: {other:?}")),
@@ -419,7 +419,7 @@ fn dry_run(arguments: &ExecuteArguments) -> Result<Outcome> {
 pub(super) fn switchover(arguments: &SwitchoverArguments) -> Result<Outcome> {
     if arguments.confirm.is_none() && !std::io::stdin().is_terminal() {
         // Check before planning: a new plan would replace one that an operator may have reviewed.
-        eprintln!("quorate: pass the name of the node to be demoted with --confirm");
+        errln!("quorate: pass the name of the node to be demoted with --confirm");
         return Ok(Outcome::Usage);
     }
     let identity = arguments.person.identity()?;

@@ -32,7 +32,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     for listed in
         runtime.block_on(super::clusters::list(&identity))?.iter().filter(|one| one.phase.is_none())
     {
-        eprintln!("quorate: {} is not counted: {}", listed.cluster, output::text(&listed.why));
+        errln!("quorate: {} is not counted: {}", listed.cluster, output::text(&listed.why));
     }
     if Format::or_default(arguments.output) == Format::Json {
         output::json(&serde_json::json!({ "regions": regions }));

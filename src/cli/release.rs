@@ -81,21 +81,21 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     let Some(data_dir) = config.data_dir() else {
-        eprintln!(
+        errln!(
             "quorate: refused (resource): {} has no database to release; stop its agent last",
             config.node.node_id
         );
         return Ok(Outcome::Refused);
     };
     if let Some(typed) = arguments.begin.as_ref().filter(|n| *n != config.node.node_id.as_str()) {
-        eprintln!(
+        errln!(
             "quorate: {typed:?} is not the name of this node ({}); nothing was done",
             config.node.node_id
         );
         return Ok(Outcome::Usage);
     }
     if let Some(owner) = another_owner(data_dir) {
-        eprintln!(
+        errln!(
             "quorate: refused (user): run this command as the owner of the data directory (uid \
              {owner})"
         );
@@ -110,17 +110,17 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
                 if let Some(named) = &upstream
                     && let Some(why) = wrong_primary(&config, named, &[]).await
                 {
-                    eprintln!("quorate: refused (resource): {why}");
+                    errln!("quorate: refused (resource): {why}");
                     return Ok(Outcome::Refused);
                 }
                 if let Err(why) = end_processes(&config).await {
-                    eprintln!("quorate: {why}; nothing was released");
+                    errln!("quorate: {why}; nothing was released");
                     return Ok(Outcome::NotDone);
                 }
                 return restore_settings(&config, upstream.as_ref()).await;
             }
             Err(why) => {
-                eprintln!("quorate: refused (agent): this node's agent must be running: {why}");
+                errln!("quorate: refused (agent): this node's agent must be running: {why}");
                 return Ok(Outcome::Refused);
             }
         };
@@ -368,14 +368,14 @@ pub(super) async fn end_processes(config: &AgentConfig) -> Result<(), String> {
 
 async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Result<Outcome> {
     if let Err(why) = end_agent(config, own).await {
-        eprintln!("quorate: {why}; nothing was released");
+        errln!("quorate: {why}; nothing was released");
         return Ok(Outcome::NotDone);
     }
     let mark = config.state_dir.join(RELEASED);
     let word = word(&own.member);
     say!("the agent and its guard have stopped; the release token is saved in {}", mark.display());
     if !own.pids.postmaster.is_some_and(os::runs) {
-        eprintln!(
+        errln!(
             "quorate: the server is no longer running. {0} is released (--released {0}={word}); \
              start the server manually (on a PostgreSQL primary, remove standby.signal first)",
             look.node
@@ -420,7 +420,7 @@ async fn restore_settings(config: &AgentConfig, upstream: Option<&NodeId>) -> Re
             Outcome::Done
         }
         Err(why) => {
-            eprintln!(
+            errln!(
                 "quorate: {node} is released, but its settings were not restored: {why}; run the \
                  same command to retry (on a standby, add --primary)"
             );

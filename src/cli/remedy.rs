@@ -269,10 +269,7 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
         given => given.clone(),
     };
     if typed.as_ref() != Some(&change.node) {
-        eprintln!(
-            "quorate: nothing was done: confirm with --confirm {}",
-            output::text(&change.node)
-        );
+        errln!("quorate: nothing was done: confirm with --confirm {}", output::text(&change.node));
         return Ok(Outcome::Usage);
     }
     send(&change.person.identity()?, asked)
@@ -290,7 +287,7 @@ fn send(identity: &Identity, asked: Intervention) -> Result<Outcome> {
         }
         CallReply::Intervened(Intervened::Refused(why)) => refused(&NotDone::new("node", why)),
         CallReply::Intervened(Intervened::Unknown(why)) => {
-            eprintln!("quorate: unknown: {}", output::text(&why));
+            errln!("quorate: unknown: {}", output::text(&why));
             Outcome::Unknown
         }
         CallReply::Refused(why) => refused(&why),

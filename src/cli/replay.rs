@@ -120,19 +120,19 @@ pub(super) fn replay(arguments: &ReplayArguments) -> Result<Outcome> {
         }
     }
     if replayed.skipped > 0 {
-        eprintln!(
+        errln!(
             "quorate: {} entries before the first checkpoint could not be replayed",
             replayed.skipped
         );
     }
     let recomputed = replayed.history.iter().filter(|event| event.recomputed).count();
     if recomputed > 0 {
-        eprintln!(
+        errln!(
             "quorate: this journal has no records, so {recomputed} were recomputed. The audit log has what was recorded"
         );
     }
     if let Some(difference) = difference(&replayed) {
-        eprintln!("quorate: {difference}");
+        errln!("quorate: {difference}");
         return Ok(Outcome::NotDone);
     }
     let result = match replayed.reworded {
@@ -141,7 +141,7 @@ pub(super) fn replay(arguments: &ReplayArguments) -> Result<Outcome> {
             "made at the recorded times. Another build wrote {count} of them, whose wording was not compared"
         ),
     };
-    eprintln!("quorate: {} inputs, {} decisions: {result}", replayed.inputs, replayed.compared);
+    errln!("quorate: {} inputs, {} decisions: {result}", replayed.inputs, replayed.compared);
     Ok(Outcome::Done)
 }
 
@@ -161,7 +161,7 @@ pub(super) fn backtest(arguments: &BacktestArguments) -> Result<Outcome> {
     let [recorded, other] =
         [None, Some(&policy)].map(|policy| journal::replay(&entries, wire::program(), policy));
     if let Some(difference) = difference(&recorded) {
-        eprintln!("quorate: {difference}; the results of both policies are recomputed");
+        errln!("quorate: {difference}; the results of both policies are recomputed");
     }
     let differences = journal::compare(&recorded, &other);
     if Format::or_default(arguments.output) == Format::Json {

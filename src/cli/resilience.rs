@@ -93,7 +93,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         }
     };
     if losses.is_empty() {
-        eprintln!(
+        errln!(
             "quorate: not assessed: that needs a control plane of this release, agents, one primary and \
              no running plan. Check `quorate why`"
         );

@@ -340,7 +340,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         })?;
         // A service that is down fetches the revocation list when it returns.
         if ![Outcome::Done, Outcome::Degraded].contains(&outcome) {
-            eprintln!(
+            errln!(
                 "quorate: {} is not retired yet; run this command again. If that step needs a sign-off, \
                  --dry-run prints its digest",
                 retirement.node

@@ -238,7 +238,7 @@ pub(super) fn apply(directory: &Path, delivery: &Delivery) -> Result<Outcome> {
         .into_iter()
         .filter(|name| directory.join(name).exists())
     {
-        eprintln!("quorate: warning: {name} is not delivered; copy it to the planes, and reload");
+        errln!("quorate: warning: {name} is not delivered; copy it to the planes, and reload");
     }
     let identity = delivery.person.identity()?;
     let identity = identity.for_cluster(identity.cluster.clone().unwrap_or(cluster.cluster_id));
@@ -424,9 +424,9 @@ pub(super) async fn show_proposed(identity: &Identity, start: &str) -> Option<(D
         digest.as_str().starts_with(start) && new.parent == hosts.newest.digest()
     })?;
     let needed = ask(&plane, hosts.dry_run(new.clone()).await.ok()?).await.ok()?.sign_off?;
-    eprintln!("Revision {} of {}", new.number, output::text(new.cluster.as_str()));
+    errln!("Revision {} of {}", new.number, output::text(new.cluster.as_str()));
     for file in sources::diff(&hosts.newest.files, &new.files) {
-        eprintln!("{}\n{}", output::text(&file.file), output::lines(&file.diff));
+        errln!("{}\n{}", output::text(&file.file), output::lines(&file.diff));
     }
     Some((digest, os::wall() + needed.timeout))
 }

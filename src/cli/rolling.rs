@@ -145,7 +145,7 @@ async fn ask_installed(plane: &Client, identity: &Identity) -> Result<Vec<(Strin
     let ask = async |(node, agent): (String, Client)| match agent.installed_version().await {
         Ok(version) => Some((node, version?)),
         Err(error) => {
-            eprintln!(
+            errln!(
                 "quorate: warning: the installed version of {node} may be a minute old: {}",
                 super::output::text(&error.why)
             );
@@ -179,7 +179,7 @@ pub(super) async fn run(identity: &Identity, wanted: &Rolling<'_>) -> Result<Out
             None => break (view, steps),
             Some(("state", _)) if Instant::now() < end => tokio::time::sleep(POLL).await,
             Some((check, why)) => {
-                eprintln!("quorate: refused ({check}): {why}");
+                errln!("quorate: refused ({check}): {why}");
                 return Ok(Outcome::Refused);
             }
         }
@@ -195,14 +195,14 @@ pub(super) async fn run(identity: &Identity, wanted: &Rolling<'_>) -> Result<Out
         // The switchover must be signed, so check for the key before restarting anything.
         approval_key(identity)?;
         let Some(named) = wanted.confirm.clone().map_or_else(ask, |named| Ok(Some(named)))? else {
-            eprintln!(
+            errln!(
                 "quorate: nothing was done: pass the name of the primary ({}) with --confirm",
                 primary.node
             );
             return Ok(Outcome::Usage);
         };
         if named != primary.node.as_str() {
-            eprintln!("quorate: refused (confirm): the primary is {}, not {named}", primary.node);
+            errln!("quorate: refused (confirm): the primary is {}, not {named}", primary.node);
             return Ok(Outcome::Refused);
         }
         let restarts =
@@ -227,7 +227,7 @@ pub(super) async fn run(identity: &Identity, wanted: &Rolling<'_>) -> Result<Out
     let walk = Walk { client, reason: wanted.reason };
     let outcome = walk.carry_out(&steps).await;
     if !matches!(outcome, Ok(Outcome::Done)) {
-        eprintln!(
+        errln!(
             "quorate: the remaining servers were not restarted; completed steps are not undone. \
              Retrying with --all starts over, and --outdated restarts only servers still on the \
              old version"
@@ -337,7 +337,7 @@ impl Walk<'_> {
             }
             tokio::time::sleep(POLL).await;
         }
-        eprintln!(
+        errln!(
             "quorate: unknown: the cluster is not healthy {} s after the last step: {last}. Check \
              `quorate why`",
             HEALTHY_WITHIN.as_secs()

@@ -94,11 +94,11 @@ async fn run_job(client: &Client, job: String, format: Format) -> Result<Outcome
         Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
         Err(outcome) => return Ok(outcome),
     };
-    eprintln!("job {} has started; it continues without this command", run.job);
+    errln!("job {} has started; it continues without this command", run.job);
     let mut seen = Instant::now();
     while run.ended.is_none() && run.kind != "runbook" {
         if seen.elapsed() > SILENCE_MAX {
-            eprintln!(
+            errln!(
                 "quorate: unknown: the plane no longer shows this run. Check `quorate schedule list`"
             );
             return Ok(Outcome::Unknown);

@@ -73,7 +73,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     {
         Ok(changes) => changes,
         Err(why) => {
-            eprintln!("quorate: {}", output::text(&why));
+            errln!("quorate: {}", output::text(&why));
             return Ok(Outcome::Usage);
         }
     };

@@ -40,7 +40,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     };
     let signature = key.approve(digest, &identity.name, &arguments.reason, expires);
     output::json(&signature.map_err(|why| eyre!(why))?);
-    eprintln!("Signed by {}; valid until {}.", identity.name, expires.seconds());
+    errln!("Signed by {}; valid until {}.", identity.name, expires.seconds());
     Ok(Outcome::Done)
 }
 
@@ -52,10 +52,10 @@ async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Digest, WallT
         && plan.digest().as_str().starts_with(prefix)
     {
         for (label, text) in approval::card(request, plan, None, os::wall()) {
-            eprintln!("{label:<12}{}", output::text(&text.to_string()));
+            errln!("{label:<12}{}", output::text(&text.to_string()));
         }
         for warning in warnings {
-            eprintln!("{:<12}{}", "warning", output::text(&warning.text));
+            errln!("{:<12}{}", "warning", output::text(&warning.text));
         }
         return Ok(Some((plan.digest(), request.expires + PAST_DEADLINE)));
     }
@@ -73,7 +73,7 @@ async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Digest, WallT
             change.sign_off.clone().filter(|s| s.digest.as_str().starts_with(prefix))
         {
             for file in &change.files {
-                eprintln!("{}\n{}", file.file, output::lines(&file.diff));
+                errln!("{}\n{}", file.file, output::lines(&file.diff));
             }
             return Ok(Some((needed.digest, os::wall() + needed.timeout)));
         }

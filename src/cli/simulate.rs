@@ -94,15 +94,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let scenario = scenario::parse(&path, &text, &cluster)?;
     let lacks = requirements::lacks(&cluster, &policy, &scenario.needs);
     if !lacks.is_empty() {
-        eprintln!(
+        errln!(
             "quorate: {} cannot run on cluster {}; the scenario needs",
-            scenario.name, cluster.cluster_id
+            scenario.name,
+            cluster.cluster_id
         );
-        lacks.iter().for_each(|what| eprintln!("  {what}"));
+        lacks.iter().for_each(|what| errln!("  {what}"));
         return Ok(Outcome::Refused);
     }
     if !scenario.waived.is_empty() {
-        eprintln!(
+        errln!(
             "quorate: {}: cluster {} is asynchronous (synchronous_standbys: 0), so zero data loss \
              cannot be proved and an operator must decide. Waived expectations: {}",
             scenario.name,
@@ -120,10 +121,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             }
             let (broken, other) = (forecast.violations, forecast.unexpected);
             Ok(ended(arguments, broken == 0 && other == 0, || {
-                eprintln!(
+                errln!(
                     "quorate: {}: invariant violations: {broken}; expectations not met in {other} \
                      of {} runs",
-                    forecast.scenario, forecast.runs
+                    forecast.scenario,
+                    forecast.runs
                 );
             }))
         }
@@ -136,7 +138,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             let healthy = outcome.violations.is_empty() && outcome.unmet.is_empty();
             Ok(ended(arguments, healthy, || {
                 failure_lines(&outcome)
-                    .for_each(|line| eprintln!("quorate: {}: {line}", scenario.name));
+                    .for_each(|line| errln!("quorate: {}: {line}", scenario.name));
             }))
         }
     }
@@ -276,7 +278,7 @@ pub(super) fn dealt(
     let played = || {
         let n = done.fetch_add(1, Ordering::Relaxed) + 1;
         if shown && (n.is_multiple_of(50) || n == runs) {
-            eprint!("\r{n} of {runs} runs ");
+            err!("\r{n} of {runs} runs ");
             let _ = std::io::stderr().flush();
         }
     };
@@ -291,7 +293,7 @@ pub(super) fn dealt(
         handles.into_iter().flat_map(|h| h.join().unwrap_or_default()).collect()
     });
     if shown {
-        eprintln!();
+        errln!();
     }
     samples.sort_by_key(|s| s.seed);
     samples

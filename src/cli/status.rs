@@ -78,7 +78,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     };
     let view = view.assessed();
     if let Some(ending) = &own {
-        eprintln!("quorate: {ending}");
+        errln!("quorate: {ending}");
     }
     print(&view, arguments.output, arguments.check, warm.is_none());
     Ok(match Outcome::of_check(view.state) {
@@ -157,7 +157,7 @@ fn fetch_view(operator: &IdentityArguments) -> Result<ClusterView> {
                     let agent = Client::new(address, node.as_str(), &identity.tls)?
                         .about(identity.cluster.as_ref());
                     if let Ok(CallReply::View(view)) = agent.call(&CallRequest::View).await {
-                        eprintln!("quorate: {error}; showing an agent's view instead");
+                        errln!("quorate: {error}; showing an agent's view instead");
                         return Ok(*view);
                     }
                 }

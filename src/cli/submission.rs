@@ -201,7 +201,7 @@ fn announce(plan: &Plan, warnings: &[Warning], format: Option<Format>) {
 }
 
 pub(super) fn warn(warning: &Warning) {
-    eprintln!("quorate: warning: {}", output::text(&warning.text));
+    errln!("quorate: warning: {}", output::text(&warning.text));
 }
 
 /// Withdraws a plan that this command made, if it is still pending.
@@ -212,7 +212,7 @@ async fn withdraw(client: &Client, plan: Digest) {
     }
     let order = PersonOrder::Dismiss { plan, reason: "it was not executed".into() };
     if let Ok(CallReply::Accepted { plan }) = client.call(&CallRequest::Order(order)).await {
-        eprintln!("quorate: plan {} was withdrawn; nothing was changed", plan.short());
+        errln!("quorate: plan {} was withdrawn; nothing was changed", plan.short());
     }
 }
 
@@ -236,7 +236,7 @@ pub(super) async fn propose(
         }
         CallReply::Plan { plan, digest } => Ok(Ok((*plan, digest))),
         CallReply::Refused(refused) => {
-            eprintln!("quorate: {}", output::text(&refused.to_string()));
+            errln!("quorate: {}", output::text(&refused.to_string()));
             Ok(Err(Outcome::Refused))
         }
         other => Err(eyre!("unexpected answer: {other:?}")),
@@ -301,7 +301,7 @@ pub(super) async fn confirm_and_run(
             typed
         }
         None => {
-            eprintln!(
+            errln!(
                 "quorate: nothing was done: pass the name of {} ({}) with --confirm",
                 plan.confirmed_instead().unwrap_or("the node to be demoted"),
                 plan.at_risk().map_or("", |n| n.as_str())
@@ -322,12 +322,12 @@ pub(super) async fn confirm_and_run(
     match client.call(&request).await {
         Ok(CallReply::Accepted { .. }) => follow(client, &digest, format).await,
         Ok(CallReply::Refused(refused)) => {
-            eprintln!("quorate: {}", output::text(&refused.to_string()));
+            errln!("quorate: {}", output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         Ok(other) => Err(eyre!("unexpected answer: {other:?}")),
         Err(refused) if refused.outcome_unknown => {
-            eprintln!(
+            errln!(
                 "quorate: unknown: {refused}; the plan may be running. Check `quorate status` \
                  before you do anything else"
             );
@@ -338,7 +338,7 @@ pub(super) async fn confirm_and_run(
 }
 
 pub(super) fn prompt(question: &str) -> Result<String> {
-    eprint!("{question} (Enter alone cancels): ");
+    err!("{question} (Enter alone cancels): ");
     let mut line = String::new();
     std::io::stdin().lock().read_line(&mut line)?;
     match line.trim() {
@@ -394,14 +394,14 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
                 },
             )
         {
-            eprintln!(
+            errln!(
                 "quorate: {}. Another plan has followed; check `quorate status`",
                 output::text(&ended.text)
             );
             return Ok(exit_for(crate::audit::role_changes::outcome(ended.rule)));
         }
         if since.elapsed() > PATIENCE {
-            eprintln!(
+            errln!(
                 "quorate: unknown: no result after {} s. Check `quorate status`",
                 PATIENCE.as_secs()
             );

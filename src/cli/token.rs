@@ -17,7 +17,7 @@ pub(super) struct Arguments {
 pub(super) fn run(Arguments { name }: &Arguments) -> Result<Outcome> {
     let token = token::generate().map_err(|why| eyre!(why))?;
     say!("{token}");
-    eprintln!(
+    errln!(
         "The token is stored nowhere, so keep it now. Add this line to the identities in \
          allowlist.yaml, then run `quorate config apply`:\n  - {{name: {}, roles: [service], token_hash: \"{}\"}}",
         serde_json::json!(name),

@@ -237,7 +237,7 @@ pub(super) fn acknowledge(arguments: &AcknowledgeArguments) -> Result<Outcome> {
             Ok(Outcome::Done)
         }
         CallReply::Refused(refused) => {
-            eprintln!("quorate: {}", output::text(&refused.to_string()));
+            errln!("quorate: {}", output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         other => Err(eyre!("unexpected answer: {other:?}")),

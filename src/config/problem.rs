@@ -72,7 +72,7 @@ impl Problem {
             None if LOGGED.lock().is_ok_and(|mut logged| logged.insert(self.to_string())) => {
                 match tracing::dispatcher::has_been_set() {
                     true => tracing::warn!("{self}"),
-                    false => eprintln!(
+                    false => errln!(
                         "quorate: warning: {}",
                         crate::model::text::visible(&self.to_string())
                     ),

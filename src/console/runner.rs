@@ -699,7 +699,7 @@ impl Runner {
 
     fn suspend(&mut self) {
         terminal::restore();
-        eprintln!("quorate: console suspended; any run continues. Type `fg` to return.");
+        errln!("quorate: console suspended; any run continues. Type `fg` to return.");
         // As the terminal would: a wrapper script stops too, and without a shell the signal is discarded.
         let _ = rustix::process::kill_current_process_group(rustix::process::Signal::TSTP);
         // Resumed by SIGCONT.

@@ -87,6 +87,14 @@ fn output_that_cannot_be_written_is_an_error() {
 }
 
 #[test]
+fn a_full_standard_error_does_not_change_the_exit_code() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["status", "--identity", "/nonexistent"]);
+    let full = std::fs::File::create("/dev/full").unwrap();
+    assert_eq!(command.stderr(full).status().unwrap().code(), Some(1));
+}
+
+#[test]
 fn control_characters_in_a_name_are_shown_as_text() {
     let files = Files::new(&["healthy"; 3]);
     let table = String::from_utf8(files.run("status --output table").stdout).unwrap();

@@ -88,11 +88,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     if config.data_dir().is_none() {
-        eprintln!("quorate: refused (resource): {} has no database to adopt", config.node.node_id);
+        errln!("quorate: refused (resource): {} has no database to adopt", config.node.node_id);
         return Ok(Outcome::Refused);
     }
     if let Some(typed) = arguments.begin.as_ref().filter(|n| *n != config.node.node_id.as_str()) {
-        eprintln!(
+        errln!(
             "quorate: {typed:?} is not the name of this node ({}); nothing was done",
             config.node.node_id
         );
@@ -103,7 +103,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
             return slots::drop_leftovers(&config).await;
         }
         if arguments.begin.is_some() && is_under_way(&config).await {
-            eprintln!("the adoption has already begun; waiting for the primary");
+            errln!("the adoption has already begun; waiting for the primary");
             return Ok(wait_until_adopted(&config, None).await);
         }
         let mut look = inspect(&config, &arguments.losses.accept_loss).await;
@@ -290,7 +290,7 @@ pub(super) async fn begin(
     at_next_stop: bool,
 ) -> Result<Outcome> {
     if config.node.role != Role::Primary {
-        eprintln!("quorate: refused (role): start the adoption on the primary's host");
+        errln!("quorate: refused (role): start the adoption on the primary's host");
         return Ok(Outcome::Refused);
     }
     let redis = match PlainRedis::of(config) {
@@ -298,7 +298,7 @@ pub(super) async fn begin(
         _ => None,
     };
     if at_next_stop && redis.is_some() {
-        eprintln!(
+        errln!(
             "quorate: refused (server): Redis may not save its data when you stop it; omit --at-next-stop"
         );
         return Ok(Outcome::Refused);
@@ -310,7 +310,7 @@ pub(super) async fn begin(
         || os::write_durably(&marker, contents).map_err(|e| eyre!("{}: {e}", marker.display()));
     if at_next_stop {
         write()?;
-        eprintln!(
+        errln!(
             "{} keeps running unchanged. The agent takes over when the server next stops: stop it \
              with its own unit, and do not start it again",
             config.node.node_id
@@ -320,7 +320,7 @@ pub(super) async fn begin(
     let mut stop = None;
     if let Some(postgres) = &config.postgres {
         let Some(server) = os::postmaster(&postgres.data_dir) else {
-            eprintln!("quorate: refused (server): the server is no longer running");
+            errln!("quorate: refused (server): the server is no longer running");
             return Ok(Outcome::Refused);
         };
         // Checkpoint first, to shorten the time without writes.
@@ -333,7 +333,7 @@ pub(super) async fn begin(
         && let Err(why) = redis.stop().await
     {
         std::fs::remove_file(&marker)?;
-        eprintln!("quorate: {why}; nothing was adopted");
+        errln!("quorate: {why}; nothing was adopted");
         return Ok(Outcome::NotDone);
     }
     let stop = stop.map(tokio::spawn);
@@ -367,7 +367,7 @@ pub(super) async fn wait_until_adopted(
     let end = os::now() + BEGIN_MAX;
     while !is_adopted(config).await {
         if os::now() > end {
-            eprintln!(
+            errln!(
                 "quorate: the server does not accept writes {BEGIN_MAX} after it was told to stop; check \
                  `quorate status` and the agents' logs"
             );
@@ -376,15 +376,11 @@ pub(super) async fn wait_until_adopted(
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let took = stopped.map(|at| format!("; writes were unavailable for {}", os::now().since(at)));
-    eprintln!(
-        "{} is adopted and running as primary{}",
-        config.node.node_id,
-        took.unwrap_or_default()
-    );
+    errln!("{} is adopted and running as primary{}", config.node.node_id, took.unwrap_or_default());
     if let Some(postgres) = &config.postgres
         && let Some(slots) = postgres::inactive_slots(postgres).await
     {
-        eprintln!(
+        errln!(
             "inactive replication {slots}. The standbys no longer use their old slots: drop those \
              (pg_drop_replication_slot, or --drop-slots for Patroni's), or they retain WAL until \
              the disk is full. A backup tool will reconnect to its own slot"

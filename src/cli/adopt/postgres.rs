@@ -142,7 +142,7 @@ pub(super) async fn stop(programs: Programs, data_dir: PathBuf, server: u32) {
     let disconnect = async {
         loop {
             let whom = waits_for_receivers(&programs, &data_dir, server, RECEIVERS_MAX).await;
-            eprintln!("{whom} is not receiving the remaining WAL; disconnecting it");
+            errln!("{whom} is not receiving the remaining WAL; disconnecting it");
             let children = os::processes::children(server).into_iter();
             for sender in
                 children.filter(|pid| os::processes::command_of(*pid).contains("walsender"))
@@ -152,7 +152,7 @@ pub(super) async fn stop(programs: Programs, data_dir: PathBuf, server: u32) {
         }
     };
     tokio::select! {
-        () = waits_for_its_archiver(&programs, &data_dir, server, ARCHIVES_MAX) => eprintln!(
+        () = waits_for_its_archiver(&programs, &data_dir, server, ARCHIVES_MAX) => errln!(
             "archive_command has not returned; not waiting for it. WAL files left in \
              pg_wal until it does: {}",
             unarchived(&data_dir).len()

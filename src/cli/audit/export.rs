@@ -52,12 +52,12 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
     let what = if filter == Filter::default() { "export" } else { "extract" };
     let last = evidence::to_file(client, format, filter, file, Progress::Shown).await?;
     if last.count == 0 {
-        eprintln!(
+        errln!(
             "quorate: no record matches; check the period, and the spelling of --actor and --kind"
         );
     }
     if evidence::is_stream(file) {
-        eprintln!("wrote a sealed {what} of {} records", last.count);
+        errln!("wrote a sealed {what} of {} records", last.count);
         return Ok(outcome(&last));
     }
     say!("wrote {}: a sealed {what} of {} records", file.display(), last.count);
@@ -74,7 +74,7 @@ pub(in crate::cli) async fn whole(client: &Client, file: PathBuf) -> Result<Outc
 /// Reports an export of a log that the plane considers broken.
 pub(in crate::cli) fn outcome(last: &ExportPage) -> Outcome {
     let Some(why) = &last.broken else { return Outcome::Done };
-    eprintln!("quorate: the seal records that {}", crate::cli::output::text(why));
+    errln!("quorate: the seal records that {}", crate::cli::output::text(why));
     Outcome::NotDone
 }
 
@@ -100,7 +100,7 @@ pub(super) async fn pack(
     let (written, last) =
         evidence::pack::write(client, scope.checked()?, file.clone(), Progress::Shown).await?;
     if is_piped {
-        eprintln!("{written}")
+        errln!("{written}")
     } else {
         say!("{written}")
     }

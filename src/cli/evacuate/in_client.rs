@@ -28,11 +28,11 @@ pub(super) async fn carry_out(
         for m in run.due() {
             let Some(door) = doors.iter().find(|d| d.view.cluster == m.cluster) else { continue };
             run.began(&m.cluster);
-            eprintln!("quorate: {}: {}", m.cluster, m.summary);
+            errln!("quorate: {}: {}", m.cluster, m.summary);
             match begin(door, &m, identity, key, reason).await {
                 Ok(digest) => running.push((m.cluster.clone(), digest, Instant::now())),
                 Err(why) => {
-                    eprintln!(
+                    errln!(
                         "quorate: {}: {}",
                         m.cluster,
                         crate::cli::output::text(&why.to_string())

@@ -30,7 +30,7 @@ pub(super) fn failed(failure: Failure) -> Result<Outcome> {
             Ok(refused(&refusal))
         }
         Failure::Call(error) if error.outcome_unknown => {
-            eprintln!("quorate: unknown: {error}. Check with --status, and continue with --resume");
+            errln!("quorate: unknown: {error}. Check with --status, and continue with --resume");
             Ok(Outcome::Unknown)
         }
         Failure::Call(error) => Err(error.into()),
@@ -58,18 +58,18 @@ pub(super) async fn follow(
             };
             answered = Instant::now();
             let Some(stored) = view.evacuation.filter(|stored| stored.belongs_with(part)) else {
-                eprintln!("quorate: another evacuation has replaced this one; see --status");
+                errln!("quorate: another evacuation has replaced this one; see --status");
                 return None;
             };
             let line =
                 format!("{cluster}: {}: {}", stored.change.summary, region::progress(&stored));
             if told.insert(cluster, line.clone()).as_ref() != Some(&line) {
-                eprintln!("quorate: {}", output::text(&line));
+                errln!("quorate: {}", output::text(&line));
             }
             *part = stored;
         }
         if answered.elapsed() > PATIENCE {
-            eprintln!(
+            errln!(
                 "quorate: unknown: the plane does not answer. It continues when it is back; see --status"
             );
             return None;

@@ -296,7 +296,7 @@ async fn execute(
         if let Err(failure) = client.start_evacuation(&plan, &key).await {
             return in_plane::failed(failure);
         }
-        eprintln!("quorate: the plane is carrying out the evacuation; Ctrl-C does not stop it");
+        errln!("quorate: the plane is carrying out the evacuation; Ctrl-C does not stop it");
         let ended = in_plane::follow(client, plan.parts()).await;
         return Ok(ended.map_or(Outcome::Unknown, |parts| {
             in_plane::report(&parts, Some(plan), arguments.output)
@@ -317,11 +317,11 @@ fn confirm(arguments: &Arguments) -> Result<bool> {
         Some(region) => region.clone(),
         None if std::io::stdin().is_terminal() => ask(leave)?,
         None if arguments.approve => {
-            eprintln!("quorate: nothing was done: pass --confirm {leave} to approve these plans");
+            errln!("quorate: nothing was done: pass --confirm {leave} to approve these plans");
             return Ok(false);
         }
         None => {
-            eprintln!(
+            errln!(
                 "quorate: nothing was done: pass --confirm {leave} to execute the plan, or --dry-run \
                  to only show it"
             );

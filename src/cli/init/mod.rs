@@ -107,7 +107,7 @@ fn region(text: &str) -> Result<(String, Vec<String>), String> {
 fn ask<T: FromStr<Err: std::fmt::Display>>(question: &str, flag: &str) -> Result<Vec<T>> {
     let missing = || SetupError::Invalid(format!("{flag} is required; see `quorate init --help`"));
     while std::io::stdin().is_terminal() {
-        eprint!("{question}: ");
+        err!("{question}: ");
         std::io::stderr().flush()?;
         let mut answer = String::new();
         if std::io::stdin().read_line(&mut answer)? == 0 {
@@ -117,7 +117,7 @@ fn ask<T: FromStr<Err: std::fmt::Display>>(question: &str, flag: &str) -> Result
         match words.filter(|w| !w.is_empty()).map(str::parse).collect::<Result<Vec<T>, _>>() {
             Ok(values) if values.is_empty() => {}
             Ok(values) => return Ok(values),
-            Err(why) => eprintln!("{why}"),
+            Err(why) => errln!("{why}"),
         }
     }
     Err(missing().into())
@@ -268,8 +268,8 @@ fn write(mut arguments: Arguments) -> Result<()> {
     result?;
     let users = config::Allowlist::read(&out.join("shared/allowlist.yaml"))?;
     for shortage in crate::access::operators::shortages(&users) {
-        eprintln!("quorate: warning: {shortage}. Hint: repeat --user");
+        errln!("quorate: warning: {shortage}. Hint: repeat --user");
     }
-    warnings.iter().for_each(|warning| eprintln!("quorate: warning: {}", warning.what));
+    warnings.iter().for_each(|warning| errln!("quorate: warning: {}", warning.what));
     Ok(())
 }

@@ -244,7 +244,7 @@ async fn follow_clones(config: &AgentConfig) -> Outcome {
         } else if is_good {
             last_good = os::now();
         } else if os::now().since(last_good) > PATIENCE {
-            eprintln!(
+            errln!(
                 "quorate: the cluster is not complete. The agents keep trying; see `quorate status`"
             );
             return Outcome::NotDone;

@@ -102,14 +102,14 @@ impl Given {
 }
 
 fn refuse(command: &str, why: &str) -> Outcome {
-    eprintln!("quorate: refused ({command}): {}", output::text(why));
+    errln!("quorate: refused ({command}): {}", output::text(why));
     Outcome::Refused
 }
 
 pub(super) fn confirms(question: &str) -> Result<bool> {
     let mut answer = String::new();
     if std::io::stdin().is_terminal() {
-        eprint!("{question} [y/N] ");
+        err!("{question} [y/N] ");
         std::io::stdin().read_line(&mut answer)?;
     }
     Ok(["y", "yes"].contains(&&*answer.trim().to_lowercase()))

@@ -100,7 +100,7 @@ async fn survey(postgres: &PostgresConfig) -> Result<Needs> {
 }
 
 fn warn(text: &str) {
-    eprintln!("quorate: warning: {}", output::text(text));
+    errln!("quorate: warning: {}", output::text(text));
 }
 
 /// Writes the needs of this host's server to these nodes' directories.

@@ -136,7 +136,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 fn print_distinct(prefix: &str, lines: &[String]) {
     let mut seen = BTreeSet::new();
     let new = lines.iter().filter(|line| seen.insert(*line));
-    new.for_each(|line| eprintln!("{prefix}{}", output::text(line)));
+    new.for_each(|line| errln!("{prefix}{}", output::text(line)));
 }
 
 /// Prints the problems, and fails if there is one.

@@ -110,15 +110,16 @@ pub(super) async fn remove(link: &Named, confirmed: &str, is_local: bool) -> Res
     if let Some(sent) =
         sides.iter().flat_map(Side::links).find(|link| link.diverted && link.active_active)
     {
-        eprintln!(
+        errln!(
             "warning: the clients of {} are diverted, and need the link in cluster.yaml to reach {}",
-            sent.from, sent.to
+            sent.from,
+            sent.to
         );
     }
     for (side, sent) in sides.iter().filter_map(|side| Some((side, side.outgoing()?))) {
         let runs = matches!(sent.state, LinkState::Streaming | LinkState::Degraded);
         if sent.state != LinkState::Missing && !(runs && side.ask(Action::Drain).await.is_ok()) {
-            eprintln!("warning: {} may lack the last changes of {}", sent.to, sent.from);
+            errln!("warning: {} may lack the last changes of {}", sent.to, sent.from);
         }
     }
     for side in sides.iter().filter(|side| side.subscribes()) {

@@ -437,7 +437,7 @@ async fn deliver(
     let plane = Client::of(identity)?;
     let (survey, mut chosen) = Box::pin(survey(pki, identity, &plane, task)).await?;
     if pki.revoked_serials().any(|serial| !survey.leader.revoked.contains(&serial)) {
-        eprintln!(
+        errln!(
             "quorate: warning: this includes earlier revocations that were not delivered. Hint: to \
              drop them, see \"Revocation\" in docs/operate/certificates.md"
         );
@@ -509,7 +509,7 @@ async fn deliver(
         ask::<()>(&plane, results.clone()).await
     });
     if let Err(why) = recorded.await {
-        eprintln!(
+        errln!(
             "quorate: warning: the audit log has the change, but not its results: {}",
             output::text(&why)
         );
@@ -536,7 +536,7 @@ pub(in crate::cli) async fn show_proposed(
     let change = found.filter(|change| change.digest().as_str().starts_with(start))?;
     let needed: SignOff =
         ask(&plane, Request::Leader(LeaderRequest::Propose(change.clone()))).await.ok()?;
-    print_effects(&change, &ask(&plane, Request::Describe).await.ok()?, |line| eprintln!("{line}"));
+    print_effects(&change, &ask(&plane, Request::Describe).await.ok()?, |line| errln!("{line}"));
     Some((change.digest(), os::wall() + needed.timeout))
 }
 

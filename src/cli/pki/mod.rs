@@ -103,7 +103,7 @@ enum Command {
 pub(super) fn outcome(result: Result<()>) -> Result<Outcome> {
     match result {
         Err(error) if matches!(error.downcast_ref(), Some(SetupError::Invalid(_))) => {
-            eprintln!("quorate: {}", output::text(&error.to_string()));
+            errln!("quorate: {}", output::text(&error.to_string()));
             Ok(Outcome::Usage)
         }
         other => other.map(|()| Outcome::Done),

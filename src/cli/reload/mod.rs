@@ -104,7 +104,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Format::Table => report.table(&identity.name, arguments.dry_run),
         }
         if !left_out.is_empty() {
-            eprintln!(
+            errln!(
                 "quorate: warning: the files of other clusters have changed too, and this reload \
                  leaves them out: {}. Hint: reload without --cluster, and without cluster in \
                  identity.yaml",
@@ -215,11 +215,11 @@ async fn all_clusters(
     let Some((id, report)) = reports.iter().find(|(_, report)| report.failure().is_some()) else {
         return Ok(Outcome::Done);
     };
-    eprintln!("quorate: in cluster {id}:");
+    errln!("quorate: in cluster {id}:");
     let others = reports.iter().any(|(other, report)| other != id && !report.applied.is_empty());
     let outcome = report.outcome()?;
     if others {
-        eprintln!("quorate: other clusters were reloaded before it");
+        errln!("quorate: other clusters were reloaded before it");
     }
     Ok(if others { Outcome::NotDone } else { outcome })
 }

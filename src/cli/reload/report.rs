@@ -184,7 +184,7 @@ impl Report {
             {
                 let why = format!("its {file} differs from that of {first}");
                 if allowed || !changed.contains(file) {
-                    eprintln!("quorate: warning: {name}: {why}");
+                    errln!("quorate: warning: {name}: {why}");
                 } else {
                     let why =
                         format!("{why}; copy the file to every host, or pass --allow-differences");
@@ -324,7 +324,7 @@ impl Report {
             }
             (_, done) => (format!("Only {} reloaded", done.join(", ")), Outcome::NotDone),
         };
-        eprintln!("quorate: {why}. {then}");
+        errln!("quorate: {why}. {then}");
         Ok(outcome)
     }
 }

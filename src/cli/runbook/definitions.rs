@@ -26,8 +26,7 @@ fn ask_plane(dir: Option<&Path>, common: &Common, request: CallRequest) -> Optio
         };
         super::super::runtime()?.block_on(call)
     };
-    let offline =
-        |why| eprintln!("quorate: using the built-in runbooks; your own need --dir ({why})");
+    let offline = |why| errln!("quorate: using the built-in runbooks; your own need --dir ({why})");
     dir.is_none().then(ask)?.map_err(offline).ok()
 }
 

@@ -350,7 +350,7 @@ async fn await_command(client: &Client, at: &StepRef, run: &mut RunbookRun) -> O
         let Some(now) =
             fetch(client).await.ok().and_then(|all| all.find(&at.run.to_string()).cloned())
         else {
-            eprintln!("quorate: the command's result is unknown; see `quorate runbook status`");
+            errln!("quorate: the command's result is unknown; see `quorate runbook status`");
             return Outcome::Unknown;
         };
         *run = now;

@@ -50,7 +50,7 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
     host.agent.with(|config| {
         let node = &config.node.node_id;
         if let Some(typed) = host.confirm.as_ref().filter(|typed| *typed != node.as_str()) {
-            eprintln!("quorate: {typed:?} is not the name of this node ({node}); nothing was done");
+            errln!("quorate: {typed:?} is not the name of this node ({node}); nothing was done");
             return Ok(Outcome::Usage);
         }
         if let Some(owner) = config.data_dir().and_then(another_owner) {

@@ -81,7 +81,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if obstacles.is_empty() {
         return Ok(Outcome::Done);
     }
-    eprintln!(
+    errln!(
         "quorate: refused (upgrade): {}; nothing was changed",
         counted(obstacles.len(), "obstacle")
     );
@@ -115,7 +115,7 @@ async fn survey(arguments: &Arguments) -> Result<(Upgrade, Vec<Obstacle>)> {
             rates.push(found.size.clone_rate());
         }
         for what in &found.unchecked {
-            eprintln!("quorate: not checked on {node}: {}", output::text(what));
+            errln!("quorate: not checked on {node}: {}", output::text(what));
         }
         obstacles.extend(found.obstacles.into_iter().map(|why| (Some(node.clone()), why)));
     }

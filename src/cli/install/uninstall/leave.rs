@@ -222,7 +222,7 @@ fn restart(host: &Host, unit: String, released: Option<NodeId>, plan: &mut Plan)
             && let Err(why) =
                 host.act(async |config| query_peer(config, postgres, primary, DROP_SLOTS).await)?
         {
-            eprintln!(
+            errln!(
                 "quorate: warning: drop the unused quorate_* slots on {primary} yourself: {why}"
             );
         }

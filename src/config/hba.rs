@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
+use bstr::{BString, ByteSlice as _, ByteVec as _};
+
 use super::agent::PostgresConfig;
 use super::problem::Spanned;
 use super::{Problem, owners_rules};
@@ -244,14 +246,16 @@ pub(crate) fn lines(
 }
 
 /// The file with nodes' lines that admit connections without TLS too.
-pub(crate) fn without_required_tls(file: &str) -> String {
-    let relaxed = |line: &str| match line.split_once(' ') {
-        Some((kind, rest)) if rest.starts_with(PEER_DATABASES) && rest.contains(" # node ") => {
-            (kind != "hostnossl").then(|| format!("host {rest}"))
+pub(crate) fn without_required_tls(file: &[u8]) -> Vec<u8> {
+    let relaxed = |line: &[u8]| match line.split_once_str(" ") {
+        Some((kind, rest))
+            if rest.starts_with_str(PEER_DATABASES) && rest.contains_str(" # node ") =>
+        {
+            (kind != b"hostnossl").then(|| [b"host ", rest].concat())
         }
         _ => Some(line.into()),
     };
-    file.split_inclusive('\n').filter_map(relaxed).collect()
+    bstr::concat(file.lines_with_terminator().filter_map(relaxed))
 }
 
 fn setting<'a>(settings: &'a str, key: &str) -> Option<&'a str> {
@@ -271,14 +275,14 @@ pub(crate) fn looked_up_databases(route: &Route) -> Vec<&str> {
 }
 
 /// The file without the agent's blocks.
-pub(crate) fn owners_part(file: &str) -> Result<String, String> {
-    let mut text = String::new();
+pub(crate) fn owners_part(file: impl AsRef<[u8]>) -> Result<BString, String> {
+    let mut text = BString::default();
     let mut open = None;
-    for (number, line) in (1..).zip(file.split_inclusive('\n')) {
-        match (open, line.starts_with(BEGIN), line.starts_with(END)) {
+    for (number, line) in (1..).zip(file.as_ref().lines_with_terminator()) {
+        match (open, line.starts_with_str(BEGIN), line.starts_with_str(END)) {
             (None, true, _) => open = Some(number),
             (None, _, true) => return Err(format!("line {number} has no {BEGIN:?} before it")),
-            (None, ..) => text += line,
+            (None, ..) => text.push_str(line),
             (Some(_), true, _) => break,
             (Some(_), _, is_end) => open = open.filter(|_| !is_end),
         }
@@ -287,17 +291,21 @@ pub(crate) fn owners_part(file: &str) -> Result<String, String> {
 }
 
 /// The file with these blocks. Everything else is kept byte for byte.
-pub(crate) fn with_blocks(file: &str, Blocks { first, last }: &Blocks) -> Result<String, String> {
+pub(crate) fn with_blocks(
+    file: impl AsRef<[u8]>,
+    Blocks { first, last }: &Blocks,
+) -> Result<BString, String> {
     let block = |lines: &[String]| {
         format!(
             "{BEGIN}: the agent rewrites this block; see pg_hba in cluster.yaml\n{}\n{END}\n",
             lines.join("\n")
         )
     };
-    let mut text = block(first) + &owners_part(file)?;
+    let mut text = BString::from(block(first));
+    text.push_str(owners_part(file)?);
     if !last.is_empty() {
-        text.extend((!text.ends_with('\n')).then_some('\n'));
-        text += &block(last);
+        let separator = if text.ends_with(b"\n") { "" } else { "\n" };
+        text.push_str(separator.to_owned() + &block(last));
     }
     Ok(text)
 }
@@ -339,13 +347,14 @@ mod tests {
     fn the_block_moves_to_the_top_and_nothing_else_changes() {
         let own = "# mine\r\nlocal all all peer";
         let line = |text: &str| Blocks { first: vec![text.into()], last: vec![] };
-        let first = with_blocks(own, &line("old")).unwrap();
+        let first = with_blocks(own, &line("old")).unwrap().to_string();
         assert_eq!(with_blocks(&first, &line("old")).unwrap(), first);
-        let second = with_blocks(&format!("above\n{first}"), &line("new")).unwrap();
+        let second = with_blocks(format!("above\n{first}"), &line("new")).unwrap().to_string();
         assert_eq!(second.split_once('\n').unwrap().1, format!("new\n{END}\nabove\n{own}"));
+        assert!(with_blocks(b"# caf\xe9\n", &line("")).unwrap().ends_with(b"\n# caf\xe9\n"));
         for marker in [BEGIN, END] {
             assert!(
-                with_blocks(&first.replace(marker, "#"), &line("")).unwrap_err().contains(marker)
+                with_blocks(first.replace(marker, "#"), &line("")).unwrap_err().contains(marker)
             );
         }
     }

@@ -1,60 +1,32 @@
 //! Values as PostgreSQL's configuration files spell them, in any encoding.
 
-/// Base code point for bytes that are not UTF-8, as in a path or comment in another encoding. Each
-/// such byte maps to a private-use character at the end of Unicode and is restored on writing.
-const RAW_BYTE_BASE: u32 = 0x0010_FF00;
-
-/// Reads a value that follows its opening quote. Also returns what follows the closing quote; `None` if
-/// there is none.
-pub(crate) fn unquote(text: &str) -> (String, Option<String>) {
-    let mut value = String::new();
-    let mut rest = None;
-    let mut letters = text.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '\\' if letters.peek().is_some_and(|c| c.is_digit(8)) => {
-                let digits = (0..3).map_while(|_| letters.next_if(|c| c.is_digit(8))?.to_digit(8));
-                let byte = digits.fold(0, |byte, digit| byte * 8 + digit) & 0xff;
-                value.extend(char::from_u32(if byte < 0x80 { byte } else { RAW_BYTE_BASE + byte }));
+/// Reads a value that follows its opening quote. Its escapes may stand for any bytes. Also returns what follows
+/// the closing quote; `None` if there is none.
+pub(crate) fn unquote(text: &str) -> (Vec<u8>, Option<&str>) {
+    let mut value = vec![];
+    let mut bytes = text.bytes().peekable();
+    let is_octal = |byte: &u8| (b'0'..b'8').contains(byte);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' if bytes.peek().is_some_and(is_octal) => {
+                let digits = (0..3).map_while(|_| bytes.next_if(is_octal));
+                value.push(digits.fold(0, |byte: u8, digit| byte << 3 | (digit - b'0')));
             }
-            '\\' => value.extend(letters.next().map(|escaped| match escaped {
-                'b' => '\u{8}',
-                'f' => '\u{c}',
-                'n' => '\n',
-                'r' => '\r',
-                't' => '\t',
+            b'\\' => value.extend(bytes.next().map(|escaped| match escaped {
+                b'b' => 0x08,
+                b'f' => 0x0c,
+                b'n' => b'\n',
+                b'r' => b'\r',
+                b't' => b'\t',
                 other => other,
             })),
-            '\'' if letters.next_if_eq(&'\'').is_none() => {
-                rest = Some(letters.by_ref().collect());
+            b'\'' if bytes.next_if_eq(&b'\'').is_none() => {
+                return (value, Some(&text[text.len() - bytes.len()..]));
             }
-            _ => value.push(letter),
+            _ => value.push(byte),
         }
     }
-    (text_of(&bytes_of(&value)), rest)
-}
-
-pub(crate) fn text_of(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(
-            chunk.invalid().iter().filter_map(|b| char::from_u32(RAW_BYTE_BASE + u32::from(*b))),
-        );
-    }
-    text
-}
-
-pub(crate) fn bytes_of(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(text.len());
-    for letter in text.chars() {
-        match u32::from(letter).checked_sub(RAW_BYTE_BASE).and_then(|byte| u8::try_from(byte).ok())
-        {
-            Some(byte) => bytes.push(byte),
-            None => bytes.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
-        }
-    }
-    bytes
+    (value, None)
 }
 
 /// How many standbys a value of `synchronous_standby_names` makes each commit wait for.

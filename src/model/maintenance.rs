@@ -55,7 +55,7 @@ fn parse_value(typed: &str) -> Option<String> {
     let typed = typed.trim_start();
     let Some(quoted) = typed.strip_prefix('\'') else { return Some(typed.into()) };
     let (value, rest) = conf::unquote(quoted);
-    rest.filter(|rest| rest.trim().is_empty()).map(|_| value)
+    String::from_utf8(value).ok().filter(|_| rest.is_some_and(|rest| rest.trim().is_empty()))
 }
 
 /// Names are written to a configuration file without quoting.

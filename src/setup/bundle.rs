@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use super::{Deployment, FileSet, SetupError};
 use crate::config::agent::is_tls_file;
 use crate::config::hba::PEER_USER;
-use crate::model::conf::text_of;
 
 pub(crate) const PEER_PASSFILE: &str = "agent/replication.pgpass";
 pub(crate) const ROUTE_PASSWORD: &str = "agent/route.password";
@@ -37,10 +36,8 @@ pub(crate) fn files_below(root: &Path) -> Vec<PathBuf> {
 }
 
 /// A file in any encoding.
-pub(crate) fn read(path: &Path) -> Result<String, SetupError> {
-    let bytes = std::fs::read(path)
-        .map_err(|why| SetupError::file(path, format!("cannot be read: {why}")))?;
-    Ok(text_of(&bytes))
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, SetupError> {
+    std::fs::read(path).map_err(|why| SetupError::file(path, format!("cannot be read: {why}")))
 }
 
 /// The files that a configuration file of PostgreSQL makes the server read.
@@ -73,7 +70,7 @@ fn included(file: &Path, text: &str) -> Vec<PathBuf> {
 pub(crate) fn server_files(
     postgres: Option<&Path>,
     redis: Option<&Path>,
-) -> Vec<(PathBuf, String)> {
+) -> Vec<(PathBuf, Vec<u8>)> {
     let warn = |file: &Path, why: &dyn std::fmt::Display| {
         crate::config::Problem::file(
             file,
@@ -83,7 +80,7 @@ pub(crate) fn server_files(
     };
     let read = |file: &Path| {
         let bytes = super::files::as_owner_of(file, || std::fs::read(file));
-        Some(text_of(&bytes.inspect_err(|why| warn(file, why)).ok()?))
+        bytes.inspect_err(|why| warn(file, why)).ok()
     };
     let mut found = Vec::from_iter(redis.and_then(read).map(|text| (PathBuf::from(REDIS), text)));
     // Only in Debian's layout is it certain that the directory is this server's alone.
@@ -107,7 +104,7 @@ pub(crate) fn server_files(
             continue;
         };
         if let Some(text) = read(&file) {
-            pending.extend(included(&file, &text));
+            pending.extend(included(&file, &String::from_utf8_lossy(&text)));
             found.push((Path::new(POSTGRES).join(name), text));
         }
     }

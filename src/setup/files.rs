@@ -16,17 +16,17 @@ pub(crate) const ASIDE: &str = "before-quorate";
 
 /// Files that are written together: each one's relative path, contents and mode.
 #[derive(Default)]
-pub struct FileSet(Vec<(PathBuf, String, u32)>);
+pub struct FileSet(Vec<(PathBuf, Vec<u8>, u32)>);
 
 impl FileSet {
     /// Adds a file that every user may read.
-    pub fn add(&mut self, path: PathBuf, contents: impl Into<String>) {
-        self.0.push((path, contents.into(), PUBLIC));
+    pub fn add(&mut self, path: PathBuf, contents: impl AsRef<[u8]>) {
+        self.0.push((path, contents.as_ref().into(), PUBLIC));
     }
 
     /// Adds a file that only its owner may read.
-    pub(crate) fn add_secret(&mut self, path: PathBuf, contents: impl Into<String>) {
-        self.0.push((path, contents.into(), SECRET));
+    pub(crate) fn add_secret(&mut self, path: PathBuf, contents: impl AsRef<[u8]>) {
+        self.0.push((path, contents.as_ref().into(), SECRET));
     }
 
     /// Adds `ca.pem`, `cert.pem` and `key.pem` in `directory`.
@@ -64,7 +64,7 @@ impl FileSet {
                 created.push(path);
                 // The umask must not hide a shared file from the service's user.
                 file.set_permissions(Permissions::from_mode(*mode))?;
-                file.write_all(contents.as_bytes())
+                file.write_all(contents)
             });
             if let Err(error) = written {
                 for path in created {

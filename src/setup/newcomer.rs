@@ -292,7 +292,7 @@ fn without_database(text: &str) -> String {
 }
 
 /// The servers' configuration on this host, and its versions of the passwords in `directory`.
-fn current_files(local: &AgentConfig, directory: &Path) -> Vec<(PathBuf, String)> {
+fn current_files(local: &AgentConfig, directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let postgres = local.postgres.as_ref().and_then(|own| own.current_config_file());
     let mut found = bundle::server_files(
         postgres.as_deref(),
@@ -304,9 +304,7 @@ fn current_files(local: &AgentConfig, directory: &Path) -> Vec<(PathBuf, String)
     for name in bundle::files_below(directory).into_iter().filter(is_password) {
         let file = config::whole(local.sources.path("agent.yaml")).with_file_name(&name);
         found.extend(
-            files::as_owner_of(&file, || std::fs::read_to_string(&file))
-                .ok()
-                .map(|text| (name, text)),
+            files::as_owner_of(&file, || std::fs::read(&file)).ok().map(|text| (name, text)),
         );
     }
     found

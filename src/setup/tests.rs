@@ -568,7 +568,8 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
         })
     };
     let first = lines("", true);
-    let with_blocks = |file: &str| crate::config::hba::with_blocks(file, &first).unwrap();
+    let with_blocks =
+        |file: &str| crate::config::hba::with_blocks(file, &first).unwrap().to_string();
     let file = with_blocks("host all blocked all reject");
     // A declared rule and the owner's apply to the clients of a PgBouncer without rules, but not to its lookups.
     let users = file.lines().filter_map(|line| line.split(' ').nth(2));

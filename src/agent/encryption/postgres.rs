@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use bstr::{BString, ByteSlice as _, ByteVec as _};
+
 use super::{AUTHORITY, PAIR, failed, is_set, remove, write};
 use crate::agent::adapter::postgres::lifecycle::standby::{self, quoted};
 use crate::agent::adapter::postgres::logical::link_conninfo;
@@ -18,7 +20,6 @@ use crate::agent::adapter::postgres::{
 };
 use crate::config::agent::{PostgresConfig, is_tls_file};
 use crate::config::{AgentConfig, hba};
-use crate::model::conf::{bytes_of, text_of};
 use crate::os;
 
 pub(super) const REQUIRED: &str = "postgres-required";
@@ -74,7 +75,8 @@ pub(crate) fn overriding(postgres: &PostgresConfig) -> Option<String> {
 }
 
 /// The main file with one line that includes `own`, after every line that could override it.
-fn with_include(text: &str, own: &Path) -> String {
+fn with_include(text: impl AsRef<[u8]>, own: &Path) -> BString {
+    let text = text.as_ref();
     let line = format!(
         "include_if_exists = '{}' # quorate: TLS, unless you set ssl = on\n",
         settings::quoted(&own.to_string_lossy())
@@ -82,14 +84,17 @@ fn with_include(text: &str, own: &Path) -> String {
     let overrides = |(name, _): (String, String)| {
         ["ssl", "include"].iter().any(|start| name.to_lowercase().starts_with(start))
     };
-    if text.split_once(&line).is_some_and(|(_, later)| !files::entries(later).any(overrides)) {
+    let is_last = |later: &[u8]| !files::entries(&later.to_str_lossy()).any(overrides);
+    if text.split_once_str(&line).is_some_and(|(_, later)| is_last(later)) {
         return text.into();
     }
-    let is_earlier =
-        |line: &&str| files::entries(line).any(|(_, value)| is_tls_file(value.as_ref()));
-    let mut kept = String::from_iter(text.split_inclusive('\n').filter(|it| !is_earlier(it)));
-    kept.extend((!kept.is_empty() && !kept.ends_with('\n')).then_some('\n'));
-    kept + &line
+    let is_earlier = |line: &[u8]| {
+        files::entries(&line.to_str_lossy()).any(|(_, value)| is_tls_file(value.as_ref()))
+    };
+    let mut kept = bstr::concat(text.lines_with_terminator().filter(|it| !is_earlier(it)));
+    kept.extend(kept.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
+    kept.push_str(line);
+    kept.into()
 }
 
 /// Channel binding needs the hash of the certificate's signature, so libpq could not log in with a password.
@@ -132,11 +137,11 @@ pub(crate) async fn offer(postgres: &PostgresConfig) -> Result<bool, String> {
     static EDITING: Mutex<()> = Mutex::new(());
     let _editing = EDITING.lock();
     let main = postgres.main_file();
-    let old = text_of(&std::fs::read(&main).map_err(failed(&main))?);
+    let old = std::fs::read(&main).map_err(failed(&main))?;
     let new = with_include(&old, &own);
     if new != old {
-        crate::setup::files::replace(&main, &bytes_of(&new)).map_err(|why| {
-            format!("{why}. Hint: end it with {}", new.lines().last().unwrap_or_default())
+        crate::setup::files::replace(&main, &new).map_err(|why| {
+            format!("{why}. Hint: end it with {}", new.lines().last().unwrap_or_default().as_bstr())
         })?;
     }
     Ok(has_changed || new != old)
@@ -205,8 +210,8 @@ pub(crate) fn stop_requiring(postgres: &PostgresConfig) -> Result<(), String> {
     };
     if postgres.manage_pg_hba && postgres.own_sslmode().is_none() {
         let rules = crate::agent::runtime::hba::file(postgres);
-        let text = text_of(&std::fs::read(&rules).map_err(failed(&rules))?);
-        crate::setup::files::replace(&rules, &bytes_of(&hba::without_required_tls(&text)))
+        let text = std::fs::read(&rules).map_err(failed(&rules))?;
+        crate::setup::files::replace(&rules, &hba::without_required_tls(&text))
             .map_err(|error| error.to_string())?;
     }
     remove(&marker)
@@ -221,14 +226,14 @@ mod tests {
     fn the_include_is_this_nodes_and_follows_whatever_could_override_it() {
         let [first, second] =
             ["/a", "/b"].map(|top| Path::new(top).join(TLS_DIRECTORY).join(SETTINGS));
-        let once = with_include("ssl = off", &first);
+        let once = with_include("ssl = off", &first).to_string();
         let line = once.strip_prefix("ssl = off\n").unwrap();
         assert_eq!(
-            with_include(&format!("{once}work_mem = 1MB"), &first),
+            with_include(format!("{once}work_mem = 1MB"), &first),
             once.clone() + "work_mem = 1MB"
         );
         assert_eq!(
-            with_include(&format!("{line}SSL = off\r\n"), &first),
+            with_include(format!("{line}SSL = off\r\n"), &first),
             format!("SSL = off\r\n{line}")
         );
         assert_eq!(with_include(&once, &second), once.replace("/a/", "/b/"));

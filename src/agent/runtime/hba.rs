@@ -13,7 +13,6 @@ use crate::agent::encryption;
 use crate::agent::fencing::managed_server::has_ever_run;
 use crate::config::agent::PostgresConfig;
 use crate::config::{AgentConfig, hba};
-use crate::model::conf::{bytes_of, text_of};
 use crate::model::topology::Node;
 use crate::os;
 use crate::setup::files;
@@ -118,19 +117,24 @@ async fn update(
         return result;
     }
     let about = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
-    let old = text_of(&std::fs::read(&path).map_err(|error| about(&error))?);
+    let old = std::fs::read(&path).map_err(|error| about(&error))?;
     // A server offers TLS only from its adoption on.
     let requires_tls =
         encryption::postgres::is_required(postgres) && has_ever_run(&config.state_dir);
     let addresses = |node: &Node| addresses[&node.node_id].clone();
-    let lines = hba::lines(&config.cluster, (postgres, requires_tls), &old, addresses);
+    let lines = hba::lines(
+        &config.cluster,
+        (postgres, requires_tls),
+        &String::from_utf8_lossy(&old),
+        addresses,
+    );
     let new = hba::with_blocks(&old, &lines).map_err(|why| about(&why))?;
     if new != old {
         let original = path.with_added_extension(files::ASIDE);
         if !original.exists() {
             std::fs::copy(&path, original).map_err(|error| about(&error))?;
         }
-        files::replace(&path, &bytes_of(&new)).map_err(|error| error.to_string())?;
+        files::replace(&path, &new).map_err(|error| error.to_string())?;
         *needs_load = true;
         tracing::info!("updated quorate's block in {}", path.display());
     }

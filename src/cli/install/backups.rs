@@ -5,14 +5,13 @@ use std::path::Path;
 use super::node::{Node, Stage};
 use super::plan::Plan;
 use crate::model::backup::BackupSettings;
-use crate::setup::bundle;
 use crate::setup::production::{BACKUP_CONFIG, Backups};
 
 /// The configuration from `quorate init`, if this run installs it.
 fn new_config(node: &Node, backup: &BackupSettings) -> Option<String> {
     let installed = backup.config.as_ref().filter(|file| file.ends_with(BACKUP_CONFIG))?;
     let source = node.source_of(installed);
-    bundle::read(&source).ok().filter(|_| source != *installed)
+    crate::os::read_text(&source).ok().filter(|_| source != *installed)
 }
 
 /// Checks a repository that is a directory.

@@ -7,6 +7,8 @@ use color_eyre::Result;
 use rustix::process::{Resource, Rlimit};
 use secrecy::ExposeSecret as _;
 
+use bstr::{BString, ByteSlice as _};
+
 use super::node::Node;
 use super::plan::{self, Access, Plan, systemctl};
 use super::routes::{agents_file, require};
@@ -38,13 +40,15 @@ enum Use {
 }
 
 /// The lines of a `pgbouncer.ini`.
-struct Ini(Vec<String>);
+struct Ini(Vec<BString>);
 
 impl Ini {
     /// The lines of a section that are neither blank nor comments, from its heading on.
     fn section(&self, name: &str) -> impl Iterator<Item = (usize, &str)> {
         let mut is_inside = false;
-        self.0.iter().map(|line| line.trim()).enumerate().filter(move |(_, line)| {
+        // Only comments and passwords are likely to be in another encoding.
+        let lines = self.0.iter().map(|line| line.utf8_chunks().next().map_or("", |it| it.valid()));
+        lines.map(str::trim).enumerate().filter(move |(_, line)| {
             if let Some(heading) = line.strip_prefix('[') {
                 is_inside = heading.split(']').next() == Some(name);
             }
@@ -61,7 +65,7 @@ impl Ini {
     fn add(&mut self, section: &str, line: &str) {
         match self.section(section).last() {
             Some((last, _)) => self.0.insert(last + 1, line.into()),
-            None => self.0.extend([format!("[{section}]"), line.into()]),
+            None => self.0.extend([format!("[{section}]").into(), line.into()]),
         }
     }
 
@@ -142,7 +146,7 @@ impl Ini {
     /// override the owner's, because those only repeat a default or leave something out.
     fn include_settings(&mut self, pooler: &Pooler) -> Vec<String> {
         let heading = self.section("pgbouncer").next().map_or(0, |(at, _)| at + 1);
-        self.0.insert(heading, settings_line(pooler));
+        self.0.insert(heading, settings_line(pooler).into());
         let ignored = self.value("ignore_startup_parameters");
         let lines = [
             (self.value("max_client_conn") == Some("100"))
@@ -246,7 +250,7 @@ fn admit_clients(
         return Ok(vec![]);
     }
     first_files(node, (route, pooler), plan)?;
-    ini.0.retain(|line| !line.ends_with(FORMER_LOOKUP));
+    ini.0.retain(|line| !line.ends_with_str(FORMER_LOOKUP));
     let mut lines = vec![];
     if usage == Use::Shared {
         lines.extend((query.as_deref() != Some(LOOKUP)).then(|| format!("auth_query = {LOOKUP}")));
@@ -310,7 +314,7 @@ pub(super) fn plan(
     let shown = |lines: &[(&str, String)]| {
         joined(lines.iter().map(|(section, line)| format!("[{section}] {line}")), "\n")
     };
-    let found = plan::read(path)?.map(|text| Ini(text.lines().map(Into::into).collect()));
+    let found = plan::read_bytes(path)?.map(|text| Ini(text.lines().map(Into::into).collect()));
     // An included file may have settings that a new line would override.
     let is_plain = |ini: &Ini| {
         ini.section("pgbouncer")
@@ -332,9 +336,10 @@ pub(super) fn plan(
     let auth_file = ini.value("auth_file").map(PathBuf::from);
     let is_elsewhere = auth_file.as_ref().is_some_and(|file| file.parent() != path.parent());
     let auth_file = auth_file.filter(|file| !is_elsewhere && file.exists());
-    let mut users = auth_file.as_deref().map_or(Ok(None), plan::read)?.unwrap_or_default();
+    let mut users = auth_file.as_deref().map_or(Ok(None), plan::read_bytes)?.unwrap_or_default();
+    let listed = users.to_str_lossy().into_owned();
     let mut lacking = ini.lacking(&pooler.file, &admin);
-    let known_users = (!is_elsewhere).then_some(users.as_str());
+    let known_users = (!is_elsewhere).then_some(listed.as_str());
     let had_settings = ini.includes_settings(pooler);
     if lookup.is_some() {
         let usage = ini.usage(pooler, known_users);
@@ -358,7 +363,7 @@ pub(super) fn plan(
     );
     if !lacking.is_empty() {
         let text = format!("add to {PGBOUNCER_INI}, and reload PgBouncer:\n{}", shown(&lacking));
-        plan.write(&text, path, &(ini.0.join("\n") + "\n"), Access::PUBLIC)?;
+        plan.write(&text, path, [bstr::join("\n", &ini.0), "\n".into()].concat(), Access::PUBLIC)?;
     }
     if ini.value("pool_mode").is_none_or(|mode| mode == "session")
         && pooler.databases.values().any(|line| !line.contains("pool_mode"))
@@ -373,10 +378,11 @@ pub(super) fn plan(
             for login in [client, &pooler.admin].into_iter().chain(lookup) {
                 let password = route_password(node, login);
                 let name = identifier(&user(login));
-                if let Some(password) =
-                    password.filter(|_| !users.lines().any(|line| line.trim().starts_with(&name)))
+                if let Some(password) = password
+                    .filter(|_| !users.lines().any(|line| line.trim_ascii().starts_with_str(&name)))
                 {
-                    users = format!("{name} {}\n{users}", identifier(&password));
+                    users = [format!("{name} {}\n", identifier(&password)).into_bytes(), users]
+                        .concat();
                 }
             }
             let names = joined([admin].into_iter().chain(lookup.map(user)), " and ");
@@ -426,7 +432,7 @@ mod tests {
         let expected = text
             .replace("old\n", "old\n%include /q.ini\n")
             .replace("dba\n", "dba\nadmin_users = dba, q\nserver_login_retry = 0.05\n");
-        assert_eq!(ini.0.join("\n"), expected);
+        assert_eq!(bstr::join("\n", &ini.0).as_bstr(), expected);
     }
 
     #[test]

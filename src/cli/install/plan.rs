@@ -11,7 +11,7 @@ use super::{confirms, list, refuse};
 use crate::cli::Outcome;
 use crate::cli::output::say;
 use crate::config;
-use crate::model::conf::{bytes_of, text_of};
+use crate::model::text::decoded;
 use crate::os::account::Account;
 use crate::setup::files::{self, as_owner_of};
 
@@ -54,13 +54,16 @@ pub(super) struct Plan {
 }
 
 /// A file of the host, in any encoding; `None` if it does not exist.
-pub(super) fn read(path: &Path) -> Result<Option<String>> {
+pub(super) fn read_bytes(path: &Path) -> Result<Option<Vec<u8>>> {
     match as_owner_of(path, || std::fs::read(path)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        found => {
-            Ok(Some(text_of(&found.wrap_err_with(|| format!("cannot read {}", path.display()))?)))
-        }
+        found => found.map(Some).wrap_err_with(|| format!("cannot read {}", path.display())),
     }
+}
+
+/// The same as text, which is not to be written back.
+pub(super) fn read(path: &Path) -> Result<Option<String>> {
+    Ok(read_bytes(path)?.map(|bytes| decoded(&bytes).into_owned()))
 }
 
 pub(super) fn systemctl(arguments: &[&str]) -> Result<String> {
@@ -69,9 +72,9 @@ pub(super) fn systemctl(arguments: &[&str]) -> Result<String> {
         .output()
         .wrap_err("cannot run systemctl")?;
     match done.status.success() {
-        true => Ok(text_of(&done.stdout).trim().into()),
+        true => Ok(decoded(&done.stdout).trim().into()),
         false => {
-            Err(eyre!("systemctl {} failed: {}", arguments.join(" "), text_of(&done.stderr).trim()))
+            Err(eyre!("systemctl {} failed: {}", arguments.join(" "), decoded(&done.stderr).trim()))
         }
     }
 }
@@ -161,11 +164,11 @@ impl Plan {
         &mut self,
         text: &str,
         path: &Path,
-        contents: &str,
+        contents: impl AsRef<[u8]>,
         access: Access,
     ) -> Result<bool> {
-        let contents = bytes_of(contents);
-        let differs = read(path)?.is_none_or(|old| bytes_of(&old) != contents);
+        let contents = contents.as_ref().to_vec();
+        let differs = read_bytes(path)?.is_none_or(|old| old != contents);
         if differs {
             self.change(text, path, move |path| write(path, &contents, access));
         }
@@ -175,7 +178,7 @@ impl Plan {
     /// Adds lines to the end of a file, as that is by then.
     pub(super) fn append(&mut self, path: &Path, lines: String) {
         self.change(&format!("add to {}:\n{lines}", path.display()), path, move |path| {
-            let added = bytes_of(&format!("\n# Added by quorate install.\n{lines}\n"));
+            let added = format!("\n# Added by quorate install.\n{lines}\n").into_bytes();
             write(path, &[std::fs::read(path)?, added].concat(), Access::PUBLIC)
         });
     }
@@ -209,11 +212,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = |name: &str| directory.path().join(name);
         std::fs::write(file("a.conf"), b"caf\xe9").unwrap();
-        let text = read(&file("a.conf")).unwrap().unwrap();
+        let text = read_bytes(&file("a.conf")).unwrap().unwrap();
         for (end, changes) in [("1", true), ("1", false), ("2", true)] {
             let mut plan = Plan::default();
             assert_eq!(
-                plan.write("edit", &file("a.conf"), &(text.clone() + end), Access::PUBLIC).unwrap(),
+                plan.write(
+                    "edit",
+                    &file("a.conf"),
+                    [&text, end.as_bytes()].concat(),
+                    Access::PUBLIC
+                )
+                .unwrap(),
                 changes
             );
             plan.carry_out().unwrap();

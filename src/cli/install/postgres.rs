@@ -256,7 +256,9 @@ pub(super) fn roles<'a>(node: &'a Node, postgres: &'a PostgresConfig) -> Roles<'
 /// Says which of the owner's rules will admit other clients than before, and refuses one that asks for no password.
 fn announce_access(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {
     let file = crate::agent::runtime::hba::file(postgres);
-    let text = hba::owners_part(&super::plan::read(&file)?.unwrap_or_default()).unwrap_or_default();
+    let text = hba::owners_part(super::plan::read(&file)?.unwrap_or_default())
+        .unwrap_or_default()
+        .to_string();
     let (rules, _) = owners_rules::parse(&text);
     let list = |heading: &str, is_listed: &dyn Fn(&Rule) -> bool| {
         let lines =
@@ -309,7 +311,7 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
         *file = copy.path().into();
     }
     let given = postgres.replication_passfile.as_ref().filter(|_| node.is_founder());
-    if let Some(text) = given.and_then(|file| bundle::read(&node.source_of(file)).ok()) {
+    if let Some(text) = given.and_then(|file| crate::os::read_text(node.source_of(file)).ok()) {
         let problem = passfile::for_all_servers(&text, &node.declared, &postgres).err();
         plan.obstacles.extend(problem.map(|why| format!("the password file {why}")));
     }

@@ -91,7 +91,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
                     Access::of(&node.user, 0o640),
                 )?;
             }
-            listen(redis, copy, plan)?;
+            listen(redis, copy.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()), plan)?;
         }
     }
     if node.config.cluster.replication_tls == Some(true) && redis.tls.is_none() {

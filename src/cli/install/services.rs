@@ -101,7 +101,7 @@ fn use_revision(revision: &Revision, etc: &Path, plan: &mut Plan) -> Result<()> 
         let target = etc.join(name);
         let what =
             format!("replace {} with that of revision {}", target.display(), revision.number);
-        plan.write(&what, &target, text, Access::PUBLIC)?;
+        plan.write(&what, &target, &**text, Access::PUBLIC)?;
     }
     Ok(())
 }

@@ -3,7 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::model::conf::{bytes_of, text_of, unquote};
+use bstr::{BString, ByteSlice as _};
+
+use crate::model::conf::unquote;
 use crate::model::{Lsn, Position, TimelineHistory};
 use crate::os;
 
@@ -37,7 +39,7 @@ pub(crate) fn has_moving(data_dir: &Path, moving: &Moving) -> bool {
 
 /// Whether `postgresql.auto.conf` has the line that turns off zero-filling of new WAL segments.
 pub(crate) fn is_unfilled(data_dir: &Path) -> bool {
-    read_or_empty(&data_dir.join(AUTO)).is_ok_and(|text| text.contains(settings::UNFILLED))
+    read_or_empty(&data_dir.join(AUTO)).is_ok_and(|text| text.contains_str(settings::UNFILLED))
 }
 
 /// Writes settings as ALTER SYSTEM SET would, or as RESET would for `None`. The file is edited
@@ -52,8 +54,8 @@ pub(crate) fn write_own(data_dir: &Path, own: &[(&str, Option<&str>)]) -> std::i
 /// Like [`write_own`], but ahead of the role-dependent settings, which stay last.
 pub(super) fn write_first(data_dir: &Path, own: &[(&str, Option<&str>)]) -> std::io::Result<()> {
     rewrite_auto(data_dir, |text| {
-        settings::with("", own)
-            + &settings::without(text, |name| own.iter().any(|(own, _)| *own == name))
+        let others = settings::without(text, |name| own.iter().any(|(own, _)| *own == name));
+        bstr::concat([settings::with("", own), others]).into()
     })
 }
 
@@ -65,14 +67,14 @@ fn write(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result<()> {
     os::write_durably(path, contents).map_err(named)
 }
 
-fn rewrite_auto(data_dir: &Path, change: impl Fn(&str) -> String) -> std::io::Result<()> {
+fn rewrite_auto(data_dir: &Path, change: impl Fn(&[u8]) -> BString) -> std::io::Result<()> {
     // The cluster's settings are written from another thread than the role's.
     static WRITING: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _writing = WRITING.lock();
     let auto = data_dir.join(AUTO);
     let text = read_or_empty(&auto)?;
     let next = change(&text);
-    if next == text { Ok(()) } else { write(&auto, bytes_of(&next)) }
+    if next == text { Ok(()) } else { write(&auto, next) }
 }
 
 /// Removes the lines written by this agent, or an older one, that would mask the user's own values.
@@ -82,7 +84,7 @@ fn rewrite_auto(data_dir: &Path, change: impl Fn(&str) -> String) -> std::io::Re
 /// If a file cannot be read or written.
 pub(crate) fn uncover_user_values(data_dir: &Path) -> std::io::Result<()> {
     let included = data_dir.join(INCLUDED);
-    if read_or_empty(&included)?.starts_with(INCLUDED_START) {
+    if read_or_empty(&included)?.starts_with_str(INCLUDED_START) {
         write(&included, "")?;
     }
     write_own(data_dir, &[("restore_command", None)])
@@ -96,36 +98,37 @@ pub(crate) fn forget_options(data_dir: &Path) -> std::io::Result<()> {
     let path = data_dir.join("postmaster.opts");
     let text = read_or_empty(&path)?;
     match without_agent_options(&text) {
-        Some(plain) if plain != text => write(&path, bytes_of(&plain)),
+        Some(plain) if plain != text => write(&path, plain),
         _ => Ok(()),
     }
 }
 
 /// Removes the agent's settings from a `postmaster.opts` line: the program, then each argument in
 /// quotes. `None` if the line has another format.
-fn without_agent_options(line: &str) -> Option<String> {
-    let (program, arguments) = line.trim_end().split_once(" \"")?;
-    let mut arguments = arguments.strip_suffix('"')?.split("\" \"").peekable();
-    let server = |setting: &str| {
-        let name = setting.split('=').next().unwrap_or_default();
+fn without_agent_options(line: impl AsRef<[u8]>) -> Option<BString> {
+    let (program, arguments) = line.as_ref().trim_ascii_end().split_once_str(" \"")?;
+    let mut arguments = arguments.strip_suffix(b"\"")?.split_str("\" \"").peekable();
+    let server = |setting: &[u8]| {
+        let name = setting.split_str("=").next().unwrap_or_default().as_bstr();
         // Keep the location of the data directory.
         name != "data_directory"
             && settings::TABLE.iter().any(|s| s.kind == settings::Kind::Fixed && s.name == name)
             || name == "recovery_end_command"
     };
-    let mut plain = program.to_owned();
+    let mut plain = BString::from(program);
     while let Some(argument) = arguments.next() {
-        if argument == "-c" && arguments.next_if(|setting| server(setting)).is_some() {
+        if argument == b"-c" && arguments.next_if(|setting| server(setting)).is_some() {
             continue;
         }
-        plain.push_str(&format!(" \"{argument}\""));
+        plain.extend([b" \"", argument, b"\""].concat());
     }
-    Some(plain + "\n")
+    plain.push(b'\n');
+    Some(plain)
 }
 
 /// The value of a setting in `postgresql.auto.conf`; `None` if it is not set there.
 pub(crate) fn auto_value(data_dir: &Path, name: &str) -> Option<String> {
-    let text = read_or_empty(&data_dir.join(AUTO)).ok()?;
+    let text = os::read_text(data_dir.join(AUTO)).ok()?;
     entries(&text).filter(|(found, _)| found.eq_ignore_ascii_case(name)).last().map(|(_, v)| v)
 }
 
@@ -134,7 +137,7 @@ pub(crate) fn configured_value(file: &Path, name: &str) -> Option<String> {
     /// PostgreSQL's own limit.
     const NESTING_MAX: usize = 10;
     fn find(file: &Path, name: &str, depth: usize) -> Option<String> {
-        let text = read_or_empty(file).ok().filter(|_| depth <= NESTING_MAX)?;
+        let text = os::read_text(file).ok().filter(|_| depth <= NESTING_MAX)?;
         let values = entries(&text).filter_map(|(key, value)| {
             let place = file.with_file_name(".").join(&value);
             match key.to_lowercase().as_str() {
@@ -175,7 +178,7 @@ pub(crate) fn is_on_at_start(postgres: &crate::config::agent::PostgresConfig, na
 /// The lines of a configuration file: name and value, with or without `=` between them.
 pub(crate) fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
     let plain = |value: &str| match value.strip_prefix('\'') {
-        Some(quoted) => unquote(quoted).0,
+        Some(quoted) => String::from_utf8_lossy(&unquote(quoted).0).into_owned(),
         None => value.split('#').next().unwrap_or_default().trim().to_owned(),
     };
     text.lines().filter_map(move |line| {
@@ -189,10 +192,10 @@ pub(crate) fn entries(text: &str) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Reads a file. A missing file counts as empty; an unreadable file is an error.
-fn read_or_empty(path: &Path) -> std::io::Result<String> {
+fn read_or_empty(path: &Path) -> std::io::Result<BString> {
     match std::fs::read(path) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
-        other => other.map(|bytes| text_of(&bytes)),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(BString::default()),
+        other => other.map(BString::from),
     }
 }
 

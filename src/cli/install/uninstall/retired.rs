@@ -7,6 +7,8 @@ use std::time::Duration;
 use color_eyre::Result;
 use futures_util::future::join_all;
 
+use bstr::ByteSlice as _;
+
 use super::{delete, delete_sudoers, disable};
 use crate::agent::routing::pooler_files::{self, Features};
 use crate::cli::host::{self, AGENT, ETC, PLANE};
@@ -17,7 +19,6 @@ use crate::cli::install::services::{ETCD_UNIT, INSTALLED_FROM, PLANE_UNIT};
 use crate::cli::{release, runtime};
 use crate::config::agent::TLS_DIRECTORY;
 use crate::config::{self, AgentConfig};
-use crate::model::conf::bytes_of;
 use crate::os;
 use crate::setup::production::BACKUP_CONFIG;
 use crate::setup::{bundle, files};
@@ -172,13 +173,13 @@ fn stop_pooler(plan: &mut Plan) -> Result<()> {
     disable(&["pgbouncer.service"], plan);
     let users_file = ini.with_file_name("userlist.txt");
     for file in earlier_versions(&users_file).into_iter().chain([users_file]) {
-        let users = plan::read(&file)?.unwrap_or_default();
-        let kept = users.split_inclusive('\n').filter(|line| !line.starts_with("\"quorate_"));
-        let kept = String::from_iter(kept);
+        let users = plan::read_bytes(&file)?.unwrap_or_default();
+        let kept = users.lines_with_terminator().filter(|line| !line.starts_with(b"\"quorate_"));
+        let kept = bstr::concat(kept);
         if kept != users {
             let what = format!("remove quorate's users from {}", file.display());
             plan.change(&what, &file, move |file| {
-                files::replace(file, &bytes_of(&kept)).map_err(std::io::Error::other)
+                files::replace(file, &kept).map_err(std::io::Error::other)
             });
         }
     }

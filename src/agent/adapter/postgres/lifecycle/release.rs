@@ -206,7 +206,7 @@ pub(crate) async fn give_to_patroni(postgres: &PostgresConfig) -> Result<String,
     };
     let path = postgres.main_file();
     let written = std::fs::File::options().append(true).open(&path).and_then(|mut file| {
-        file.write_all(settings::with("\n", &with_values(true)).as_bytes())?;
+        file.write_all(&settings::with("\n", &with_values(true)))?;
         file.sync_all()?;
         files::write_own(&postgres.data_dir, &with_values(false))
     });

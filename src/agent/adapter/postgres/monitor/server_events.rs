@@ -7,7 +7,6 @@ use std::time::UNIX_EPOCH;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
 use crate::agent::adapter::postgres::{files, settings};
-use crate::model::conf::text_of;
 use crate::model::event::ServerChange;
 use crate::model::plan::digest_of;
 use crate::model::{Digest, WallTime};
@@ -71,7 +70,7 @@ impl ServerWatch {
 
     /// The name of `file`, if the server has loaded other contents than before.
     fn reloaded(&mut self, file: &Path, loaded: WallTime) -> Option<String> {
-        let text = text_of(&std::fs::read(file).ok()?);
+        let text = crate::os::read_text(file).ok()?;
         if modified(file)? > loaded {
             self.loaded.entry(file.to_owned()).or_default();
             return None;

@@ -113,6 +113,13 @@ pub(in crate::agent) async fn validate(
     (allowed, needed): (&[String], &[Needed]),
     stored: &Changes,
 ) -> Result<Needs, String> {
+    for (name, old) in written(config, changes) {
+        if old.is_some_and(|old| old.contains(char::REPLACEMENT_CHARACTER)) {
+            return Err(format!(
+                "the value of {name} in postgresql.auto.conf is not UTF-8, so a rollback could not restore it. Hint: ALTER SYSTEM RESET {name}"
+            ));
+        }
+    }
     const KNOWN: &str = "SELECT context, vartype = 'string', setting, coalesce((SELECT f.setting FROM pg_file_settings f \
         WHERE lower(f.name) = $1 AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1), \
         boot_val, '') FROM pg_settings WHERE lower(name) = $1";

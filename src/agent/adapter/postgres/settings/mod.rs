@@ -30,6 +30,8 @@ pub(super) mod warnings;
 
 use std::ops::RangeInclusive;
 
+use bstr::{BString, ByteSlice as _, ByteVec as _};
+
 use crate::config::agent::PostgresConfig;
 use crate::model::SyncSet;
 use crate::model::size::Size;
@@ -426,40 +428,39 @@ impl Moving {
     }
 
     /// Returns `text`, the contents of `postgresql.auto.conf`, with these settings replaced.
-    pub(crate) fn written_into(&self, text: &str) -> String {
+    pub(crate) fn written_into(&self, text: impl AsRef<[u8]>) -> BString {
         let pairs: Vec<_> = self.pairs().into_iter().map(|(name, v)| (name, Some(v))).collect();
-        let text = with(text, &pairs);
+        let mut text = with(text, &pairs);
         let owners = without(&text, |name| name == "wal_init_zero") != text;
-        if self.unfilled && !owners { text + UNFILLED } else { text }
+        if self.unfilled && !owners {
+            text.push_str(UNFILLED);
+        }
+        text
     }
 }
 
 /// Returns a configuration file's `text` with `settings` moved to the end and set to the given
 /// values. A value of `None` removes the setting. Other lines are kept.
-pub(crate) fn with(text: &str, settings: &[(&str, Option<&str>)]) -> String {
-    let text = text.replace(UNFILLED, "");
+pub(crate) fn with(text: impl AsRef<[u8]>, settings: &[(&str, Option<&str>)]) -> BString {
+    let text = text.as_ref().replace(UNFILLED, "");
     let mut out = without(&text, |name| settings.iter().any(|(server, _)| *server == name));
     for (name, value) in settings {
         if let Some(value) = value {
-            out.push_str(&format!("{name} = '{}'\n", quoted(value)));
+            out.push_str(format!("{name} = '{}'\n", quoted(value)));
         }
     }
     out
 }
 
 /// Returns a configuration file's `text` without the settings whose names match `drop`.
-pub(crate) fn without(text: &str, drop: impl Fn(&str) -> bool) -> String {
-    let mut out = String::new();
-    for line in text.lines() {
-        let name: String = line
-            .trim_start()
-            .chars()
-            .take_while(|c| c.is_ascii_alphanumeric() || *c == '_' || *c == '.')
-            .collect::<String>()
-            .to_ascii_lowercase();
-        if !drop(&name) {
+pub(crate) fn without(text: impl AsRef<[u8]>, drop: impl Fn(&str) -> bool) -> BString {
+    let mut out = BString::default();
+    for line in text.as_ref().lines() {
+        let is_of_name = |c: &char| c.is_ascii_alphanumeric() || *c == '_' || *c == '.';
+        let name = String::from_iter(line.trim_ascii_start().chars().take_while(is_of_name));
+        if !drop(&name.to_ascii_lowercase()) {
             out.push_str(line);
-            out.push('\n');
+            out.push(b'\n');
         }
     }
     out
@@ -493,11 +494,11 @@ mod tests {
     fn wal_zero_fill_is_off_only_for_a_role_change_and_never_overrides_alter_system() {
         let (usual, moves) = (Moving::default(), Moving { unfilled: true, ..Moving::default() });
         let during = moves.written_into("a = '1'\n");
-        assert!(during.ends_with(UNFILLED) && moves.written_into(&during) == during);
+        assert!(during.ends_with_str(UNFILLED) && moves.written_into(&during) == during);
         assert_eq!(usual.written_into(&during), usual.written_into("a = '1'\n"));
         for owners in ["wal_init_zero = 'on'\n", "wal_init_zero = 'off'\n"] {
             assert_eq!(moves.written_into(owners), usual.written_into(owners));
-            assert!(usual.written_into(owners).starts_with(owners));
+            assert!(usual.written_into(owners).starts_with_str(owners));
         }
     }
 
@@ -553,7 +554,7 @@ mod tests {
     #[test]
     fn a_value_with_line_breaks_stays_on_one_line_and_reads_back() {
         let value = "host=a\nsslmode='x'\r\n\\n";
-        let text = with("", &[("primary_conninfo", Some(value))]);
+        let text = with("", &[("primary_conninfo", Some(value))]).to_string();
         assert_eq!(text.lines().count(), 1, "{text}");
         let read: Vec<_> = super::super::files::entries(&text).collect();
         assert_eq!(read, [("primary_conninfo".to_owned(), value.to_owned())]);

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, CWD, RenameFlags};
 
+use bstr::ByteSlice as _;
+
 use super::Result;
 use crate::agent::adapter::postgres::backup::switch::flush;
 use crate::config::agent::{MOVED_MARKER, PostgresConfig, with_version};
 use crate::config::real;
-use crate::model::conf::{bytes_of, text_of};
 use crate::os;
 
 /// A directory, and where it belongs under another version.
@@ -105,16 +106,16 @@ fn create_parent(now: &Path, next: &Path) -> Result {
 
 fn rewrite(file: &Path, renamed: &[(String, String)]) -> Result {
     // The server cannot read it either.
-    let Ok(before) = fs::read(file).map(|bytes| text_of(&bytes)) else { return Ok(()) };
+    let Ok(before) = fs::read(file) else { return Ok(()) };
     let mut text = before.clone();
     for (old, new) in renamed {
         for end in ['/', '\''] {
-            text = text.replace(&format!("{old}{end}"), &format!("{new}{end}"));
+            text = text.replace(format!("{old}{end}"), format!("{new}{end}"));
         }
     }
     if text != before {
         let permissions = file.metadata()?.permissions();
-        os::write_durably(file, bytes_of(&text))?;
+        os::write_durably(file, text)?;
         fs::set_permissions(file, permissions)?;
     }
     Ok(())

@@ -111,6 +111,19 @@ fn every_command_and_flag_is_still_accepted() {
 }
 
 #[test]
+fn the_documented_keys_of_status_are_those_of_the_last_release() {
+    let manual = std::fs::read_to_string("docs/reference/findings.md").unwrap();
+    let section =
+        manual.split("\n## ").find(|part| part.starts_with("The JSON of status")).unwrap();
+    let sample = read(&unpacked("tests/formats/b702ae28"), "json/status.json");
+    let known = keys(&serde_json::from_str(&sample).unwrap(), "");
+    let paths = section.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next());
+    let paths = Vec::from_iter(paths.map(|path| format!(".{}", path.replace("[]", ""))));
+    let missing = Vec::from_iter(paths.iter().filter(|path| !known.contains(*path)));
+    assert!(paths.len() > 30 && missing.is_empty(), "{missing:?}");
+}
+
+#[test]
 fn every_metric_is_still_documented() {
     let manual = std::fs::read_to_string("docs/reference/metrics.md").unwrap();
     let later = samples()

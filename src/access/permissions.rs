@@ -12,7 +12,7 @@ pub(crate) enum Permission {
     Plan,
     /// Request a plan that accepts unknown data loss.
     AcceptLoss,
-    /// Hold, drain, restart, verify and acknowledge.
+    /// Hold, drain, restart, verify and reset the failover limits.
     Operate,
     /// Change the voters.
     Manage,

@@ -38,7 +38,7 @@ pub(super) struct BackupEntry {
     #[serde(default)]
     rebuild_standbys: bool,
     /// The region of each repository, such as `{repo1: eu-west-1}`. Each one gets every backup. Default:
-    /// unknown, and backups go to pgBackRest's first repository.
+    /// unknown, and every repository in pgBackRest's configuration is used.
     #[serde(default)]
     repositories: std::collections::BTreeMap<String, Spanned<String>>,
 }

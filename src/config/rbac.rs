@@ -46,7 +46,7 @@ privileges! {
     Simulate "simulate",
     /// Request and withdraw plans.
     GeneratePlan "generate_plan",
-    /// Hold, drain, restart, verify and acknowledge; take and verify backups.
+    /// Hold, drain, restart, verify and reset the failover limits; take and verify backups.
     Operate "operate",
     /// Execute plans.
     TriggerManualFailover "trigger_manual_failover",

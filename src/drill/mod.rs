@@ -1,7 +1,7 @@
 //! Drills: a runbook, some faults and a set of objectives, played for a score.
 //!
 //! - [`Drill`] is a checked file; [`built_in`] lists those that ship with quorate.
-//! - [`Session`] is one playing of it: a pure state machine that decides when each fault is due,
+//! - [`session::Session`] is one playing of it: a pure state machine that decides when each fault is due,
 //!   keeps the score and writes the debrief. It is the only holder of future faults and answers.
 //! - [`Runner`] does the I/O. It builds the lab, runs the write load, injects the faults after
 //!   writing each to the [`faults`] journal, reports to the control plane and heals at the end.

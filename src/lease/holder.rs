@@ -93,7 +93,9 @@ impl Holder {
         self.sync.sets.last().cloned().unwrap_or_default()
     }
 
-    /// Like [`Self::doubts`]. `late_in_boot` is the host's boot id if `found` is only a late poll.
+    /// Updates the durability warning, and returns whether it changed. `backed` means that enough
+    /// standbys have the WAL from before this epoch. `late_in_boot` is the host's boot id
+    /// if `found` is only a late poll.
     pub(crate) fn warn(
         &mut self,
         found: Option<&Suspicion>,

@@ -46,8 +46,8 @@ impl std::fmt::Display for Listener {
     }
 }
 
-/// Like [`at`], without those that are bound to one address that is not among `own`. With no `own`
-/// addresses, none is left out.
+/// The listeners on this TCP port or Unix socket, without those that are bound to one address that is
+/// not among `own`. With no `own` addresses, none is left out.
 pub(crate) fn at_addresses(own: &[IpAddr], port: u16, socket: &Path) -> Vec<Listener> {
     let counts = |ip: &IpAddr| own.is_empty() || ip.is_unspecified() || own.contains(ip);
     let mut sockets: Vec<(u64, Option<u32>, String)> = Vec::new();

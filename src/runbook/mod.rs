@@ -7,7 +7,7 @@
 //! - [`Runbook`] is a checked file. Its conditions are CEL [`Expression`]s over [`Variables`].
 //! - [`Library`] holds the built-in runbooks and the user's own.
 //! - [`Runs`] is the durable state of a cluster's runs: a pure state machine that takes operators'
-//!   inputs and [`Facts`], and returns [`Event`]s for the audit log. The control plane stores it in
+//!   inputs and [`Facts`], and returns events for the audit log. The control plane stores it in
 //!   the same transaction as the engine's state, so after a crash a run continues at the same step
 //!   and no request is sent twice.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

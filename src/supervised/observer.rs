@@ -69,7 +69,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
 }
 
 impl Observer {
-    /// The same, with logins to PostgreSQL. It succeeds even if they all fail.
+    /// Polls the cluster for the first time. It succeeds even if all logins to PostgreSQL fail.
     pub(crate) async fn log_in(
         supervisor: Supervisor,
         logins: Option<Logins>,

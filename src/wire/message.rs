@@ -159,11 +159,9 @@ pub enum FromAgent {
     /// The newest head of the audit log that the agent has stored. Sent only in reply to
     /// [`ToAgent::AuditHead`].
     AuditHead(Option<Head>),
-    /// A configuration change that the agent has applied. Sent only to a plane that announces
-    /// [`super::RECORDS_RELOADS`].
+    /// A configuration change that the agent has applied.
     Reloaded(Box<AppliedChange>),
-    /// The agent's critical settings, whenever they change. Sent only to a plane that announces that
-    /// it compares them.
+    /// The agent's critical settings, whenever they change.
     Settings(Box<crate::model::drift::Settings>),
     /// The outcome of the intervention with this number.
     Intervened(u64, Intervened),

@@ -141,7 +141,10 @@ pub(crate) async fn offer(postgres: &PostgresConfig) -> Result<bool, String> {
     let new = with_include(&old, &own);
     if new != old {
         crate::setup::files::replace(&main, &new).map_err(|why| {
-            format!("{why}. Hint: end it with {}", new.lines().last().unwrap_or_default().as_bstr())
+            format!(
+                "{why}. Hint: end it with {}",
+                new.lines().next_back().unwrap_or_default().as_bstr()
+            )
         })?;
     }
     Ok(has_changed || new != old)

@@ -32,7 +32,7 @@ fn locked<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 impl Rooms {
-    /// Like `start`, for a configuration that may be reloaded.
+    /// Starts the threads, which exit when the last clone of the result is dropped.
     pub(super) fn watching(
         running: watch::Receiver<Arc<AgentConfig>>,
         credentials: Credentials,

@@ -205,7 +205,7 @@ fn raise_file_limit(plan: &mut Plan) -> Result<()> {
     plan.write(
         &what,
         DROP_IN.as_ref(),
-        &format!("[Service]\nLimitNOFILE={FILES_MAX}\n"),
+        format!("[Service]\nLimitNOFILE={FILES_MAX}\n"),
         Access::PUBLIC,
     )?;
     plan.systemctl("", &["daemon-reload"]);

@@ -123,7 +123,6 @@ fn agents_that_restart_on_a_full_server_leave_a_connection_for_a_superuser() {
     cluster.until("a full server", 30, |view| {
         view.findings.iter().any(|one| one.code == "connections_full")
     });
-    cluster.until_sql("node-1", &format!("SELECT ({OWN}) > 0"), "t");
-    let reserved: u32 = cluster.sql("node-1", &[OWN]).unwrap().parse().unwrap();
-    assert!(reserved <= 2, "{reserved}");
+    // One query, because its backend keeps the last connection for a moment after it has ended.
+    cluster.until_sql("node-1", &format!("SELECT ({OWN}) BETWEEN 1 AND 2"), "t");
 }

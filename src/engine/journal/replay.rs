@@ -160,7 +160,12 @@ impl<'a> Player<'a> {
                 && (has_more || recorded.len() == records.len())
         };
         let found = match (&made, recorded) {
-            (Some(made), _) if made.digest() == *digest => Match::Identical,
+            (Some(made), _) if made.digest() == *digest => match recorded {
+                Some(all) if !self.has_foreign_records && !are_stored_as(records, all) => {
+                    Match::Different
+                }
+                _ => Match::Identical,
+            },
             _ if self.is_own => Match::Different,
             (_, Some(recorded)) if is_alike(recorded) => Match::Reworded,
             (Some(_), None) => Match::Unconfirmed,
@@ -185,6 +190,12 @@ impl<'a> Player<'a> {
         let events = records.iter().map(|record| Event { record: record.clone(), recomputed });
         self.replayed.history.extend(events);
     }
+}
+
+/// Whether `recorded` is what a journal holds of these records. Reading a float may change its last digit.
+fn are_stored_as(made: &[Record], recorded: &[Record]) -> bool {
+    let read_back = || serde_json::from_slice::<Vec<Record>>(&serde_json::to_vec(made).ok()?).ok();
+    made == recorded || read_back().is_some_and(|read| read == recorded)
 }
 
 /// Feeds a journal to the engine of this `build`, under the recorded policy or another.

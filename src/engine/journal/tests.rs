@@ -56,6 +56,17 @@ fn only_the_writing_build_must_reproduce_the_digests() {
 }
 
 #[test]
+fn a_record_that_was_edited_under_its_digest_is_a_difference() {
+    let edits: [fn(&mut Record); 2] = [|it| it.text.push('!'), |it| it.data["facts"] = 1.into()];
+    for (edit, build) in edits.into_iter().zip(["one", "two"]) {
+        let mut entries = recording().0;
+        let Some(Entry::Decided { records: Some(all), .. }) = entries.last_mut() else { panic!() };
+        edit(&mut all[0]);
+        assert_eq!(replay(&entries, build, None).differs, Some(WallTime(5)));
+    }
+}
+
+#[test]
 fn a_replay_that_differs_shows_what_was_recorded() {
     let entries = changed(|records| records.as_mut().unwrap().truncate(1));
     let replayed = replay(&entries, "two", None);

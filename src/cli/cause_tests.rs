@@ -350,6 +350,7 @@ fn a_recovery_is_not_announced_while_a_probe_keeps_the_cluster_degraded() {
     );
     record.kind = "state".into();
     record.set_facts(&EventFacts::ClusterChanged {
+        gist: String::new(),
         from: ClusterState::Degraded,
         to: ClusterState::Healthy,
         reason: String::new(),

@@ -116,7 +116,7 @@ fn blocker(view: &ClusterView, steps: &Steps) -> Option<(&'static str, String)> 
 fn check_healthy(view: &ClusterView) -> std::result::Result<(), String> {
     let not = |why: String| Err(format!("{} is {}: {why}", view.name, view.state.word()));
     if view.engine_state() != ClusterState::Healthy {
-        return not(view.why.clone());
+        return not(view.why.to_string());
     }
     if !matches!(view.phase.phase, Phase::Steady | Phase::Stabilising) {
         return not(format!("phase {}", view.phase.phase.word()));

@@ -9,6 +9,7 @@ use crate::config::Allowlist;
 use crate::config::rbac::Privilege;
 use crate::engine::PersonOrder;
 use crate::model::approval::{ApprovalRequest, break_glass_digest, rejection_digest};
+use crate::model::message::Message;
 use crate::model::plan::PlanKind;
 use crate::model::schedule::Work;
 
@@ -40,7 +41,7 @@ impl From<NotDone> for Rejection {
     }
 }
 
-fn refused<T>(check: &str, why: impl Into<String>) -> Result<T, NotDone> {
+fn refused<T>(check: &str, why: impl Into<Message>) -> Result<T, NotDone> {
     Err(NotDone::new(check, why))
 }
 

@@ -57,7 +57,7 @@ impl Controller {
                 .collect(),
             eligible: workflow.map(|workflow| self.eligible(workflow)).unwrap_or_default(),
             changes: changes(plan, view),
-            blocked: possible.err().map(|refusal| refusal.why),
+            blocked: possible.err().map(|refusal| refusal.why.summary()),
             replaces: open.replaces.clone(),
         })
     }

@@ -9,6 +9,7 @@ use crate::engine::links::diversion_obstacle;
 use crate::engine::{Decision, PersonOrder, evacuation, regions, rules};
 use crate::model::evacuation::{EvacuationPart, EvacuationRequest, Standing};
 use crate::model::link::Divert;
+use crate::model::message::Message;
 use crate::model::plan::Approval;
 use crate::model::text::{counted, visible};
 use crate::model::view::ClusterView;
@@ -170,11 +171,14 @@ impl Controller {
         let order = PersonOrder::Execute { plan: part.plan.clone(), demoted, approval };
         match self.submit(transaction, &part.requested_by, &CallRequest::Order(order)) {
             Ok(_) => self.set_standing(transaction, "plane", Standing::Running),
-            Err(Rejection::Denied(why) | Rejection::Refused(NotDone { why, .. })) => {
+            Err(rejection) => {
                 let request = self.approvals_view().request;
                 let why = match request.map_or(0, |request| request.missing_for(&part.requested_by))
                 {
-                    0 => why,
+                    0 => match rejection {
+                        Rejection::Denied(why) => why,
+                        Rejection::Refused(refusal) => refusal.why.into(),
+                    },
                     missing => format!(
                         "it needs {}. Hint: quorate evacuate --leave {} --approve",
                         counted(missing, "approval"),
@@ -197,9 +201,9 @@ impl Controller {
     fn set_standing(&mut self, transaction: &mut Transaction, who: &str, standing: Standing) {
         let Some(own) = &mut self.evacuation else { return };
         let details = own.part.stopped.clone().unwrap_or_else(|| standing.details());
-        let text = format!("{}: {}: {details}", own.part.change.summary, standing.word());
+        let text = Message::from(standing.word()).about(&own.part.change.summary).because(details);
         (own.part.standing, own.part.blocked, own.signature) = (standing, None, None);
-        self.record_evacuation(transaction, who, text.trim_end_matches(": "));
+        self.record_evacuation(transaction, who, &text);
     }
 
     fn record_evacuation(&self, transaction: &mut Transaction, who: &str, text: &str) {

@@ -45,14 +45,15 @@ impl Controller {
     /// Adds to the record of a recovery what keeps the status degraded, which the engine cannot see.
     pub(crate) fn qualify_recovery(&self, records: &mut [Record]) {
         for record in records.iter_mut().filter(|record| record.kind() == RecordKind::State) {
-            let Some(EventFacts::ClusterChanged { from, to, reason, .. }) = record.facts() else {
+            let Some(EventFacts::ClusterChanged { from, to, reason, gist, .. }) = record.facts()
+            else {
                 continue;
             };
             if to == ClusterState::Healthy && from > to {
                 let view = self.assessed();
                 let cause = view.causes().into_iter().find(|cause| cause.finding.degrades());
                 let remaining = cause.map(|cause| cause.finding.summary);
-                record.set_facts(&EventFacts::ClusterChanged { from, to, reason, remaining });
+                record.set_facts(&EventFacts::ClusterChanged { from, to, reason, gist, remaining });
             }
         }
     }

@@ -3,9 +3,9 @@
 use super::{Controller, Rejection, Transaction};
 use crate::engine::{Decision, Input, PersonOrder, RefusedRequest, rules};
 use crate::model::event::{EventFacts, RefusedKind};
+use crate::model::message::Kind;
 use crate::model::text::{TEXT_MAX, shortened};
 use crate::model::{Digest, NodeId, NotDone, Timestamp, WallTime};
-use crate::runbook::is_unfinished;
 use crate::wire::message::{CallReply, CallRequest};
 
 /// The result of a request.
@@ -129,7 +129,9 @@ impl Controller {
         rejection: Rejection,
     ) -> Answer {
         let kind = match (request, &rejection) {
-            (_, Rejection::Refused(why)) if is_unfinished(why) => RefusedKind::UnfinishedTask,
+            (_, Rejection::Refused(why)) if why.why.is(Kind::UnfinishedTask) => {
+                RefusedKind::UnfinishedTask
+            }
             (CallRequest::Order(PersonOrder::Propose(what)), _) if what.is_role_change() => {
                 RefusedKind::RoleChange
             }

@@ -328,7 +328,7 @@ fn client(identity: &Identity) -> Result<Client, DrillError> {
 
 async fn report(client: &Client, request: DrillRequest) -> Result<(), DrillError> {
     match client.call(&CallRequest::Drill(request)).await {
-        Ok(CallReply::Refused(refused)) => Err(DrillError::Refused(refused.why)),
+        Ok(CallReply::Refused(refused)) => Err(DrillError::Refused(refused.why.into())),
         Err(denied) if denied.not_allowed => Err(DrillError::Refused(denied.to_string())),
         reply => reply.map(drop).map_err(failed),
     }

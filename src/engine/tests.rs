@@ -226,6 +226,7 @@ pub(crate) fn report(node: &str) -> NodeReport {
         replay_lag: None,
     };
     NodeReport {
+        message_parts: vec![],
         routes: Default::default(),
         member: member(node),
         process: 1,
@@ -781,7 +782,13 @@ fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
         world.receive(NodeReport { rooms: vec![disk], ..report(node) });
         assert_eq!(world.engine.view().assessed().writes(), expected, "{node} {what} {free}");
         let (name, kind, why) = ("pooler".into(), "pgbouncer".into(), String::new());
-        let routes = vec![RouteStatus { name, kind, node: None, state: RouteState::Failed, why }];
+        let routes = vec![RouteStatus {
+            name,
+            kind,
+            node: None,
+            state: RouteState::Failed,
+            why: why.into(),
+        }];
         assert_eq!(
             ClusterView { routes, ..world.engine.view().clone() }.assessed().writes(),
             Writes::No

@@ -3,12 +3,11 @@
 use crate::config::rbac::Privilege;
 use crate::model::error::ServerError;
 use crate::model::finding::{Action, Answer, Code, Finding};
+use crate::model::message::Message;
 use crate::model::notification::Severity;
 use crate::model::text::shortened;
 use crate::model::writes::Writes;
 
-/// How the messages of agents and of the engine introduce their advice.
-const HINTS: [&str; 3] = [" (hint: ", "; hint: ", ". Hint: "];
 /// The most characters of another program's message in a summary.
 const QUOTED_MAX: usize = 120;
 
@@ -24,6 +23,7 @@ impl Code {
             answer: rule.answer,
             since: None,
             detail: summary.clone(),
+            evidence: None,
             summary,
             effect: rule.effect,
             action: Action::Manual,
@@ -35,6 +35,7 @@ impl Code {
             caused_by: None,
             part_of: None,
             title: None,
+            stem: None,
             plural: None,
             has_own_cause: false,
             is_tentative: false,
@@ -43,36 +44,21 @@ impl Code {
     }
 }
 
-/// A message without its hint, and the hint.
-fn without_hint(message: &str) -> (&str, Option<&str>) {
-    match HINTS.iter().find_map(|start| Some((start, message.split_once(start)?))) {
-        Some((start, (fact, hint))) if start.contains('(') => {
-            (fact, Some(hint.rsplit_once(')').map_or(hint, |(hint, _)| hint)))
-        }
-        Some((_, (fact, hint))) => (fact, Some(hint)),
-        None => (message, None),
-    }
-}
-
 impl Finding {
-    /// What the detail adds to the summary and the remedy; empty if nothing.
-    pub(crate) fn evidence(&self) -> &str {
-        let fact = without_hint(&self.detail).0;
-        let of_subject = fact.strip_prefix(&self.subject).and_then(|rest| rest.strip_prefix(": "));
-        fact.strip_prefix(&self.summary)
-            .or_else(|| fact.strip_prefix(self.summary.split_once(": ")?.0))
-            .or(of_subject)
-            .unwrap_or(fact)
-            .trim_start_matches([':', ';', ',', ' '])
-    }
-
     /// Replaces the summary, and the detail unless it has its own.
     pub(super) fn saying(mut self, summary: impl Into<String>) -> Self {
         let summary = summary.into();
         if self.detail == self.summary {
             self.detail.clone_from(&summary);
         }
-        Self { summary, plural: None, ..self }
+        Self { summary, stem: None, plural: None, ..self }
+    }
+
+    /// Ends the summary with what may change while the problem lasts.
+    pub(super) fn ending(mut self, end: &str) -> Self {
+        self.stem.get_or_insert_with(|| self.summary.clone());
+        self.summary.push_str(end);
+        self
     }
 
     /// Sets the summary for several nodes, whose names replace `{}`. Findings with the same one are equal.
@@ -85,20 +71,28 @@ impl Finding {
         Self { has_own_cause, ..self }
     }
 
-    /// Sets the detail. A hint in it becomes the remedy.
-    pub(super) fn detailed(mut self, detail: impl ToString) -> Self {
-        self.detail = detail.to_string();
-        if let (_, Some(hint)) = without_hint(&self.detail) {
-            let is_command = ["quorate ", "SELECT ", "ALTER "].iter().any(|c| hint.starts_with(c));
-            self.remedy = if is_command { format!("run {hint}") } else { hint.to_owned() };
+    /// Sets the detail. Its hint becomes the remedy.
+    pub(super) fn detailed(self, message: impl Into<Message>) -> Self {
+        let message = message.into();
+        let evidence = message.beyond(&self.subject, &self.summary);
+        Self {
+            evidence: (message != evidence).then_some(evidence),
+            remedy: message.advice().map_or(self.remedy, str::to_owned),
+            detail: message.into(),
+            ..self
         }
-        self
     }
 
-    /// Takes a message as the detail, and its first clause as the summary.
-    pub(super) fn quoting(self, message: &str) -> Self {
-        let first = without_hint(message).0.split("; ").next().unwrap_or_default();
-        self.saying(shortened(first, QUOTED_MAX)).detailed(message)
+    /// Adds a detail that continues the summary.
+    pub(super) fn adding(self, detail: impl Into<Message>) -> Self {
+        let message = Message::from(&self.summary).and(detail);
+        self.detailed(message)
+    }
+
+    /// Takes the summary from a message, as well as the detail.
+    pub(super) fn quoting(self, message: impl Into<Message>) -> Self {
+        let message = message.into();
+        self.saying(shortened(&message.summary(), QUOTED_MAX)).detailed(message)
     }
 
     /// Like `with_error`, for a message that no agent has classified.
@@ -109,9 +103,8 @@ impl Finding {
     /// Keeps an error of a known kind, and adds its reason to the summary.
     pub(super) fn with_error(mut self, error: ServerError) -> Self {
         let Some(gist) = error.gist() else { return self };
-        if !self.summary.contains(gist) {
-            self.summary = format!("{}: {gist}", self.summary);
-        }
+        self.evidence = Some(self.evidence().to_owned());
+        self = self.ending(&format!(": {gist}"));
         Self { error: Some(error), ..self }
     }
 
@@ -170,24 +163,8 @@ impl Finding {
 
     /// The same finding under another code, which keeps its weight and its effect on writes.
     pub(super) fn recast(self, cause: Finding) -> Self {
-        let Self { severity, answer, detail, action, permission, effect, .. } = self;
-        Self { severity, answer, detail, action, permission, ..cause }.writes(effect.writes)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_gives_the_summary_and_the_remedy() {
-        for (message, summary, remedy) in [
-            ("a is odd (hint: call f(x))", "a is odd", "call f(x)"),
-            ("no backup. Hint: quorate backup run", "no backup", "run quorate backup run"),
-            ("a is odd; b too", "a is odd", "see quorate why"),
-        ] {
-            let found = Code::ClusterDegraded.about("cluster").quoting(message);
-            assert_eq!([found.summary, found.remedy, found.detail], [summary, remedy, message]);
-        }
+        let Self { severity, answer, detail, evidence, action, permission, effect, .. } = self;
+        Self { severity, answer, detail, evidence, action, permission, ..cause }
+            .writes(effect.writes)
     }
 }

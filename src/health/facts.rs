@@ -77,7 +77,7 @@ impl Facts {
         view.exposure = self.exposure;
         for node in &mut view.nodes {
             if let Some(cause) = self.unreadable.get(&node.node) {
-                node.say(node.verdict, NodeReason::Words(cause.clone()));
+                node.say(node.verdict, NodeReason::Words(cause.clone().into()));
             }
         }
         // A failover or a fallback follows the agents' files, and the forecast this plane's.

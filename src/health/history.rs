@@ -231,9 +231,9 @@ impl History {
             let within =
                 if minutes <= 1 { "a minute".into() } else { format!("{minutes} minutes") };
             let summary = format!("{subject} failed {} times in {within}", began.len());
-            let detail = format!("{summary}; the last time: {}", last.detail);
             let found = Code::Flapping.about(subject).saying(summary);
-            Some(Finding { part: last.part.clone(), since: Some(began[0]), detail, ..found })
+            let found = found.adding(format!("the last time: {}", last.detail));
+            Some(Finding { part: last.part.clone(), since: Some(began[0]), ..found })
         })
     }
 

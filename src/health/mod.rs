@@ -22,12 +22,13 @@ use std::cmp::Reverse;
 
 use self::answers::Answers;
 use self::checks::Case;
-pub(crate) use self::checks::role;
+pub(crate) use self::checks::{NEARLY_FULL, role};
 pub(crate) use self::facts::{Budget, Facts};
 pub(crate) use self::history::History;
 pub(crate) use self::trends::Trends;
 use crate::engine::Engine;
 use crate::model::finding::{Answer, Assessment, Code, Finding, Part, Silence};
+use crate::model::message::Message;
 use crate::model::notification::Severity;
 use crate::model::queried::QueriedServers;
 use crate::model::reason::StateReason;
@@ -176,13 +177,13 @@ fn state(view: &ClusterView, findings: &[Finding]) -> (ClusterState, Option<Stat
     let trouble = findings.iter().find(|one| one.degrades() && of_plane.iter().any(|c| one.is(*c)));
     let reason = match (trouble, worst) {
         (Some(trouble), _) if view.state == ClusterState::Healthy => {
-            StateReason::Plane { trouble: trouble.detail.clone() }
+            StateReason::Plane { trouble: Message::from(&trouble.detail) }
         }
         (Some(trouble), _) => {
-            StateReason::Plane { trouble: format!("{}; {}", trouble.detail, view.why) }
+            StateReason::Plane { trouble: Message::from(&trouble.detail).and(&view.why) }
         }
         _ if state == view.state => return (state, None),
-        (None, Some(worst)) => StateReason::Words(worst.detail.clone()),
+        (None, Some(worst)) => StateReason::Words(Message::from(&worst.detail)),
         (None, None) if findings.iter().any(|one| one.is_tentative && one.silenced.is_none()) => {
             StateReason::Words("no problem has lasted long enough to count".into())
         }

@@ -152,11 +152,7 @@ impl Changes {
             format!("{}, by {}", done.what, with_reason(&done.by, self.reasons.get(&done.by)));
         let is_done = result == "done";
         // The agent may have done less than was asked.
-        let what = if is_done {
-            &done.what
-        } else {
-            asked.trim_start_matches("the ").trim_start_matches("a ")
-        };
+        let what = if is_done { &done.what } else { &asked };
         Some(Change { what: what.to_owned(), is_done, result, detail, ..done })
     }
 }

@@ -237,7 +237,7 @@ fn combined(
 /// Whether the data could be recovered without any node, and the evidence. Only a restore proves that.
 fn recovery_from_backups(status: Option<&BackupStatus>, verified: usize) -> (Option<bool>, String) {
     let Some(status) = status else { return (None, "quorate manages no backups".into()) };
-    match status.problem.as_ref().or(status.failures.first()) {
+    match status.problem.as_deref().or(status.failures.first().map(String::as_str)) {
         _ if status.is_current().is_none() => {
             (None, "now the state of the backups is unknown".into())
         }

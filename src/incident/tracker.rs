@@ -182,10 +182,10 @@ impl Incidents {
             // A Redis Cluster never has a single primary.
             let has_begun = view.last_primary.is_some() || view.supervisor.is_some();
             if lasts >= limit && running.is_none() && has_begun {
-                self.begin_outage(now, title(view, &view.why)).stop_writes(now.view, since);
+                self.begin_outage(now, title(view, view.why.gist())).stop_writes(now.view, since);
             } else if was_open && running.is_none() {
                 // The open incident becomes critical at once.
-                self.begin_outage(now, title(view, &view.why));
+                self.begin_outage(now, title(view, view.why.gist()));
             }
         } else if view.is_only_observed() && view.engine_state() == ClusterState::Unknown {
             if lasts >= if self.watch.served { UNKNOWN_FOR } else { DEGRADED_FOR } {
@@ -270,9 +270,8 @@ impl Incidents {
     /// Records show what is over before the next observation.
     fn read(&mut self, now: Observation<'_>, record: &Record) {
         let facts = record.facts();
-        if let Some(EventFacts::ClusterChanged {
-            from, to: ClusterState::Critical, reason, ..
-        }) = &facts
+        if let Some(EventFacts::ClusterChanged { from, to: ClusterState::Critical, gist, .. }) =
+            &facts
         {
             let expected = !self.watch.served
                 || *from == ClusterState::Unknown
@@ -282,7 +281,7 @@ impl Incidents {
                 let ended_it =
                     |run: &&RunView| run.body.is_emergency() && run.ended >= Some(record.wall);
                 let run = now.view.run.as_ref().filter(ended_it);
-                let title = run.map_or_else(|| title(now.view, reason), run_title);
+                let title = run.map_or_else(|| title(now.view, gist.clone()), run_title);
                 self.begin_outage(now, title).stop_writes(now.view, record.wall);
             }
         }
@@ -294,7 +293,7 @@ impl Incidents {
         {
             open.resume_writes(record.wall);
         }
-        if let Some(EventFacts::Found { node }) = &facts
+        if let Some(EventFacts::Found { node, .. }) = &facts
             && open.diverged.len() < LISTED_MAX
             && let Ok(diverged) = serde_json::from_value(record.data["found"]["diverged"].clone())
         {
@@ -504,21 +503,19 @@ fn deeper_cause(view: &ClusterView) -> Option<String> {
     root.rule()?.is_incident.then(|| root_title(view, root))
 }
 
-/// The cause, or else the first clause of a state's reason. The rest describes a moment, and would mislead later.
-fn title(view: &ClusterView, why: &str) -> String {
+/// The cause, or else `otherwise`. The rest of a state's reason describes a moment, and would mislead later.
+fn title(view: &ClusterView, otherwise: String) -> String {
     if let Some(title) = deeper_cause(view) {
         return title;
     }
-    // A missing lease is only a symptom.
-    let first = match causes(view).next() {
-        Some(cause) if matches!(view.reason, StateReason::NoLease { .. }) => {
-            cause.summary.split([':', ',']).next()
+    match (causes(view).next(), &view.reason) {
+        // A missing lease is only a symptom.
+        (Some(cause), StateReason::NoLease { .. }) => {
+            cause.stem.clone().unwrap_or(cause.summary.clone())
         }
-        Some(cause) if matches!(view.reason, StateReason::Blocked { .. }) => Some(&*cause.summary),
-        _ if view.is_only_observed() => why.split("; ").next(),
-        _ => why.split(": ").next(),
-    };
-    first.unwrap_or_default().to_owned()
+        (Some(cause), StateReason::Blocked { .. }) => cause.summary.clone(),
+        _ => otherwise,
+    }
 }
 
 /// Whether a switchover or failback was under way at `wall`.

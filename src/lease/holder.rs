@@ -133,9 +133,9 @@ impl Holder {
     /// the local WAL, if it is known and this epoch's commits are synchronous.
     pub(crate) fn inherits(&mut self, why: String, until: Option<Lsn>) {
         if self.doubt.why.is_none() {
-            (self.doubt.why, self.doubt.own_log) = (Some(why.clone()), false);
+            (self.doubt.why, self.doubt.own_log) = (Some(why.as_str().into()), false);
         }
-        (self.doubt.inherited, self.doubt.until) = (Some(why), until);
+        (self.doubt.inherited, self.doubt.until) = (Some(why.into()), until);
         self.doubt.number += 1;
     }
     /// Records the former primaries that had not been seen stopped when this epoch was won.

@@ -537,8 +537,12 @@ fn excluded(entry: &EpochSync, besides: Option<Excluded>) -> Vec<Excluded> {
 fn unknown_if_warned(entry: &EpochSync) -> Option<LossAccount> {
     let reply = entry.doubt.why.clone()?;
     Some(
-        Basis::Doubted { holder: entry.holder.node.clone(), epoch: entry.epoch, said: reply }
-            .unknown(),
+        Basis::Doubted {
+            holder: entry.holder.node.clone(),
+            epoch: entry.epoch,
+            said: reply.into(),
+        }
+        .unknown(),
     )
 }
 

@@ -391,7 +391,7 @@ fn grants_do_not_prove_zero_loss_under_a_durability_warning() {
 #[test]
 fn wal_that_a_primary_started_with_is_part_of_its_timeline() {
     let lost = |until| {
-        let why = Some("not on 1 of its standbys yet".to_owned());
+        let why = Some("not on 1 of its standbys yet".into());
         let warning = Doubt { number: 1, inherited: why.clone(), why, until, ..Doubt::default() };
         vec![EpochSync { epoch: Epoch(2), doubt: warning, ..won_history().remove(0) }]
     };

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeId;
 use super::words::joined;
+use crate::model::message::{Message, display_message, message};
 
 /// What `--accept-loss` names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -83,7 +84,7 @@ pub enum AvoidableLoss {
         /// The slots.
         names: Vec<String>,
         /// Why it has no copy.
-        why: String,
+        why: Message,
     },
     /// The new primary's Redis would evict keys.
     Keys {
@@ -122,28 +123,27 @@ impl AvoidableLoss {
         };
         format!("{self}. Hint: either {fix}, or accept the loss once with {}", self.kind().option())
     }
-}
 
-impl std::fmt::Display for AvoidableLoss {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+    pub(crate) fn message(&self) -> Message {
         match self {
             Self::Unlogged(tables) => {
-                write!(f, "a new primary has no rows of unlogged tables: {tables}")
+                message!("a new primary has no rows of unlogged tables: {tables}")
             }
             Self::UnloggedAtRestart(tables) => {
                 let (name, method) = tables.unsupported.clone().unwrap_or_default();
                 let cause = format!("{name} uses the access method {method}");
                 let cause = super::text::visible(&cause);
-                write!(f, "the restart would empty unlogged tables, because {cause}: {tables}")
+                message!("the restart would empty unlogged tables, because {cause}: {tables}")
             }
             Self::Slots { node, names, why } => {
-                write!(f, "{node} has no copy of the logical slot {}: {why}", names.join(", "))
+                message!("{node} has no copy of the logical slot {}", names.join(", ")).because(why)
             }
-            Self::Keys { node, limit } => write!(
-                f,
+            Self::Keys { node, limit } => message!(
                 "Redis on {node} has more data than its maxmemory ({limit} bytes), so it would \
                  evict keys as primary"
             ),
         }
     }
 }
+
+display_message!(AvoidableLoss);

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::restore::RestoreReport;
 use super::{NodeId, Span, WallTime};
+use crate::model::message::{Message, message};
 
 /// What a verification runs, unless `cluster.yaml` has its own query.
 pub(crate) const VERIFY_QUERY: &str = "SELECT count(*) FROM pg_catalog.pg_class";
@@ -80,7 +81,7 @@ pub struct Repository {
     pub(crate) has_gap: bool,
     /// What is missing, damaged or unreadable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) fault: Option<String>,
+    pub(crate) fault: Option<Message>,
     /// Each of pgBackRest's repositories.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) repos: Vec<RepoReport>,
@@ -163,7 +164,7 @@ pub struct BackupStatus {
     /// The node that read it, or failed to; `None` if no node has reported on it.
     pub(crate) node: Option<NodeId>,
     /// What is too old or missing, or why the repository cannot be read.
-    pub problem: Option<String>,
+    pub problem: Option<Message>,
     /// Why the last backup and the last verification failed, if they did.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<String>,
@@ -176,22 +177,25 @@ impl BackupStatus {
     }
 }
 
+/// The hint for most problems of a repository.
+pub(crate) const TAKE_ONE: &str = "run quorate backup run";
+
 impl Repository {
     /// What is missing, damaged or too old at `now`.
-    pub(crate) fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<String> {
+    pub(crate) fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<Message> {
         if self.fault.is_some() {
             return self.fault.clone();
         }
         let Some((newest, (_, until))) = self.newest.as_ref().zip(self.recoverable) else {
-            return Some("there is no backup. Hint: quorate backup run".into());
+            return Some(message!("there is no backup").hint(TAKE_ONE));
         };
         let [most, most_wal] = [settings.max_age, settings.max_wal_age]
             .map(|limit| humantime::format_duration(limit.std()));
         if newest.ended.until(now) > settings.max_age {
-            return Some(format!(
-                "the last backup, of {}, is older than {most}. Hint: quorate backup run",
-                newest.ended.seconds()
-            ));
+            return Some(
+                message!("the last backup, of {}, is older than {most}", newest.ended.seconds())
+                    .hint(TAKE_ONE),
+            );
         }
         let is_stale = |repo: &&RepoReport| {
             repo.last_backup.is_none_or(|ended| ended.until(now) > settings.max_age)
@@ -201,12 +205,12 @@ impl Repository {
         {
             let is_skipped = !settings.regions.is_empty()
                 && settings.regions.iter().all(|(declared, _)| declared != number);
-            let hint =
-                if is_skipped { "add it to backup.repositories" } else { "quorate backup run" };
-            return Some(format!("repo{number} has no backup from the last {most}. Hint: {hint}"));
+            let hint = if is_skipped { "add it to backup.repositories" } else { TAKE_ONE };
+            return Some(message!("repo{number} has no backup from the last {most}").hint(hint));
         }
         (self.has_wal_time && until.until(now) > settings.max_wal_age).then(|| {
-            format!("the archived WAL ends at {}, more than {most_wal} ago. Hint: check archive_command, and set archive_timeout", until.seconds())
+            message!("the archived WAL ends at {}, more than {most_wal} ago", until.seconds())
+                .hint("check archive_command, and set archive_timeout")
         })
     }
 }

@@ -5,12 +5,11 @@
 //! high-water mark of the flushed WAL. Data that belongs to another cluster, has diverged, or ends
 //! before the mark has no valid position.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::injected_bugs::{Bug, planted};
 use super::{Epoch, Lsn, Position, TimelineHistory};
+use crate::model::message::{Message, display_message, message};
 
 /// A fingerprint of the WAL just before a position. It distinguishes WAL of equal length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -100,30 +99,29 @@ pub enum DataFault {
     },
 }
 
-impl fmt::Display for DataFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+display_message!(DataFault);
+
+impl DataFault {
+    pub(crate) fn message(&self) -> Message {
         match self {
-            DataFault::AnotherSystem { found, expected } => write!(
-                f,
-                "another cluster's data (system identifier {found}, expected {expected}); it is \
-                 left untouched: move it away and the node will be cloned"
-            ),
-            DataFault::Stray { timeline } => write!(
-                f,
-                "WAL on timeline {timeline} has diverged (this server, or the one it was copied \
-                 from, accepted writes without a lease): the agent will save that WAL and \
-                 rewind or clone the server as soon as it can"
-            ),
-            DataFault::ForeignLine { found, accepted } => write!(
-                f,
-                "WAL is on timeline {found}, which no elected primary wrote; the cluster's \
-                 timeline is {accepted}"
-            ),
-            DataFault::Below { found, mark } => write!(
-                f,
-                "WAL ends at {found}, but this node had flushed up to {mark}: the data is an \
-                 older copy"
-            ),
+            Self::AnotherSystem { found, expected } => message!("another cluster's data")
+                .because(format!("system identifier {found}, expected {expected}"))
+                .and("it is left untouched: move it away and the node will be cloned"),
+            Self::Stray { timeline } => message!("WAL on timeline {timeline} has diverged")
+                .because(
+                    "this server, or the one it was copied from, accepted writes without a lease",
+                )
+                .and(
+                    "the agent will save that WAL and rewind or clone the server as soon as it can",
+                ),
+            Self::ForeignLine { found, accepted } => {
+                message!("WAL is on timeline {found}, which no elected primary wrote")
+                    .and(format!("the cluster's timeline is {accepted}"))
+            }
+            Self::Below { found, mark } => {
+                message!("WAL ends at {found}, but this node had flushed up to {mark}")
+                    .because("the data is an older copy")
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! How far a node is with the encryption of its replication.
 
+use crate::model::message::Message;
 use serde::{Deserialize, Serialize};
 
 /// What an agent reports, unless the owner has declined TLS or the cluster is on one machine.
@@ -12,7 +13,7 @@ pub enum Encryption {
         has_plain_redis: bool,
     },
     /// Its server cannot offer TLS, or a test of a peer has failed, for this reason.
-    Blocked(String),
+    Blocked(Message),
     /// It connects to its peers only with TLS.
     Required,
 }

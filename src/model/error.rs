@@ -154,6 +154,13 @@ impl ServerError {
         (Self::new(kind, reason), line[..at].contains(": ERROR:  "))
     }
 
+    /// The server's log of a failed start, in short. PostgreSQL names a wrong line before the error that ends it.
+    pub(crate) fn of_start(log: &str) -> String {
+        let message = ["LOG:", "FATAL:", "PANIC:"].iter().find_map(|level| log.split_once(level));
+        let first_line = message.and_then(|(_, rest)| rest.split(['\n', ';']).next());
+        shortened(first_line.unwrap_or(log).trim(), 160)
+    }
+
     /// The reason in the fewest words; `None` if it is not a known one.
     pub(crate) fn gist(&self) -> Option<&str> {
         let of_system = OF_SYSTEM.iter().find(|(words, _)| self.reason.contains(words));

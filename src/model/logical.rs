@@ -8,6 +8,7 @@ use super::Digest;
 use super::link::{Diversion, LinkReport};
 use super::observation::{Found, NodeReport};
 use super::readiness::Slot;
+use crate::model::message::Message;
 
 /// What happens to logical slots in a role change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +28,7 @@ pub enum SlotPolicy {
 #[serde(default)]
 pub struct LogicalReport {
     /// Why this standby lacks a copy of a slot.
-    pub(crate) copy_problem: Option<String>,
+    pub(crate) copy_problem: Option<Message>,
     /// What the agent has changed lately, for the audit log.
     pub(crate) changes: Vec<Found>,
     /// This cluster's end of each link, on a primary.
@@ -35,7 +36,7 @@ pub struct LogicalReport {
     pub(crate) diversion: Diversion,
     /// Why `diversion` is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) diversion_problem: Option<String>,
+    pub(crate) diversion_problem: Option<Message>,
     /// Whether this agent would accept an automatic diversion now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_stranded: bool,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::estimate::LagEstimate;
 use super::{Lsn, Member, NodeId, Span};
+use crate::model::message::Message;
 
 /// Evidence that a former primary cannot acknowledge a write, strongest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,7 +46,7 @@ impl FenceRung {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Suspicion {
     /// Why acknowledged commits may not be durable.
-    pub why: String,
+    pub why: Message,
     /// Whether the primary's own WAL may lack commits too, because they were acknowledged before
     /// being flushed. If not, only the standbys are unreliable, and the primary has every commit.
     pub own_log: bool,
@@ -60,7 +61,7 @@ pub struct Doubt {
     pub(crate) number: u64,
     /// Why acknowledged commits may not be durable; `None` if there is no warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
+    pub why: Option<Message>,
     /// Whether the warning also covers the primary's own WAL ([`Suspicion::own_log`]).
     #[serde(default = "yes")]
     pub(crate) own_log: bool,
@@ -70,7 +71,7 @@ pub struct Doubt {
     /// Why commits from before this epoch may exist only on the primary. Cleared once enough
     /// synchronous standbys have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub inherited: Option<String>,
+    pub inherited: Option<Message>,
     /// The end of the primary's WAL when this epoch began. A node that reaches this LSN on its
     /// timeline has the inherited commits. `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::{Plan, Proposal};
 use super::words::joined;
 use super::{Digest, NodeId, WallTime, conf};
+use crate::model::message::Message;
 
 /// New values by name; `None` resets a setting.
 pub(crate) type Changes = BTreeMap<String, Option<String>>;
@@ -272,7 +273,7 @@ pub struct MaintenanceReport {
     pub(crate) plan: Option<(Digest, Stage)>,
     /// Why its last attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) problem: Option<String>,
+    pub(crate) problem: Option<Message>,
     /// Its stored settings cannot be read, so `version` says nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unreadable: bool,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::NodeId;
 use super::plan::Check;
 use super::words::{Refusal, if_known};
+use crate::model::message::Message;
 
 /// A refusal: nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +15,7 @@ pub struct NotDone {
     /// Which check refused it.
     pub(crate) check: String,
     /// The reason, and what would change the result.
-    pub(crate) why: String,
+    pub(crate) why: Message,
     /// The reason in machine-readable form, if the engine refused.
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<Box<Refusal>>,
@@ -28,7 +29,7 @@ pub struct NotDone {
 
 impl NotDone {
     /// A refusal by `check`, with only a text as its reason.
-    pub(crate) fn new(check: impl Into<String>, why: impl Into<String>) -> Self {
+    pub(crate) fn new(check: impl Into<String>, why: impl Into<Message>) -> Self {
         Self { check: check.into(), why: why.into(), reason: None, failing: vec![], instead: None }
     }
 }

@@ -7,6 +7,7 @@ use super::epoch_history::{EpochSync, ReleaseNotice};
 use super::error::ServerError;
 use super::event::ServerEvent;
 use super::loss::Doubt;
+use super::message::{Message, Parts, display_message, message};
 use super::readiness::Serving;
 use super::share::Shares;
 use super::{
@@ -15,6 +16,7 @@ use super::{
 
 /// One agent's report; sent at every interval and at once when something changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct NodeReport {
     /// The reporting node.
     pub member: Member,
@@ -66,7 +68,7 @@ pub struct NodeReport {
     pub encryption: Option<super::encryption::Encryption>,
     /// Why passwords from a variable or a command may be out of date.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub secret_problems: Vec<String>,
+    pub secret_problems: Vec<Message>,
     /// The revision that the agent runs; `None` if it has not opted in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<super::revision::RevisionState>,
@@ -114,6 +116,9 @@ pub struct NodeReport {
     /// Slot copies and links, if the cluster has any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logical: Option<Box<super::logical::LogicalReport>>,
+    /// The parts of the messages above; empty from an older agent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub message_parts: Vec<Parts>,
 }
 
 impl NodeReport {
@@ -146,7 +151,7 @@ impl NodeReport {
         known.then(|| end.lsn.bytes_since(here.replayed))
     }
     /// What on this node would make a role change fail, or leave clients without service after one.
-    pub(crate) fn unfit(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn unfit(&self) -> impl Iterator<Item = &Message> {
         let redis = self.resource.companion.iter().flat_map(|redis| &redis.facts.unfit);
         let routes = self.routes.values().flat_map(|route| &route.unfit);
         self.resource.unfit.iter().chain(redis).chain(routes)
@@ -381,16 +386,18 @@ impl StandbyFacts {
 impl StopEvidence {
     /// The value of `how` when the node has no data to run a server on.
     pub const NOTHING: &str = "empty";
+    /// The value of `how`, before its cause, for a server that nobody stopped.
+    pub(crate) const FOUND_DEAD: &str = "found dead";
     /// Whether there was nothing to stop, because the node has never had data.
     pub(crate) fn is_of_nothing(&self) -> bool {
         self.how == Self::NOTHING
     }
     /// Describes how the database stopped, as far as that is known.
-    pub(crate) fn words(&self) -> String {
-        match &*self.how {
+    pub(crate) fn message(&self) -> Message {
+        match self.how.gist().as_str() {
             "kill" => "its agent killed its database".into(),
-            how if how.starts_with("found dead") => format!("its database was {how}"),
-            how => format!("its database is stopped ({how})"),
+            Self::FOUND_DEAD => self.how.clone().after("its database was "),
+            _ => message!("its database is stopped ({})", self.how),
         }
     }
 }
@@ -401,7 +408,7 @@ pub struct StopEvidence {
     /// When the last process was seen to be gone.
     pub at: WallTime,
     /// How it stopped: `fast`, `immediate`, `kill` or `found dead`.
-    pub how: String,
+    pub how: Message,
     /// Processes that had to be killed.
     pub(crate) killed: u32,
     /// Processes with this data directory that remain; evidence only when 0.
@@ -478,7 +485,7 @@ pub struct ResourceFacts {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
     /// A description of the current problem; empty if there is none.
-    pub trouble: String,
+    pub trouble: Message,
     /// Why the last attempt to reach the desired state failed; `None` if the state was reached or
     /// no attempt has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -490,8 +497,8 @@ pub struct ResourceFacts {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<ServerEvent>,
     /// The error that new connections get; empty if they are accepted.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub refuses: String,
+    #[serde(default, skip_serializing_if = "str::is_empty")]
+    pub refuses: Message,
     /// `fsync` is off on this standby, so its flush position cannot be trusted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsynced: bool,
@@ -525,7 +532,7 @@ pub struct ResourceFacts {
     pub supervisor: String,
     /// What in the server's own configuration or state would make a role change fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unfit: Vec<String>,
+    pub unfit: Vec<Message>,
     /// A Redis replica's `maxmemory` in bytes, if it would evict keys that its primary keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evicts_above: Option<u64>,
@@ -566,7 +573,7 @@ impl Checkpoint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setback {
     /// Why the last one failed.
-    pub what: String,
+    pub what: Message,
     /// When the first one failed, by the node's wall clock.
     pub(crate) first: WallTime,
     /// When the last one did.
@@ -577,9 +584,9 @@ pub struct Setback {
 
 impl Setback {
     /// Records another failed attempt.
-    pub(crate) fn after(before: Option<Self>, what: &str, at: WallTime) -> Self {
+    pub(crate) fn after(before: Option<Self>, what: impl Into<Message>, at: WallTime) -> Self {
         let (first, times) = before.map_or((at, 0), |b| (b.first, b.times));
-        Self { what: what.to_owned(), first, last: at, times: times.saturating_add(1) }
+        Self { what: what.into(), first, last: at, times: times.saturating_add(1) }
     }
 
     /// The factor for the retry delay. It doubles every ten failures, up to 16: a persistent
@@ -631,55 +638,39 @@ pub enum Blocked {
 impl Blocked {
     /// The `source` of a setting made with `ALTER ROLE ALL SET`.
     pub(crate) const FOR_ALL_ROLES: &str = "ALTER ROLE ALL";
-}
 
-impl std::fmt::Display for Blocked {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+    pub(crate) fn message(&self) -> Message {
+        const SLOW: &str = "slow or paused replay, or a slow disk on the standby";
         match self {
-            Blocked::ReadOnly { source } => {
-                let auto = source.contains("postgresql.auto.conf");
-                let hint = match &**source {
-                    Self::FOR_ALL_ROLES => "ALTER ROLE ALL RESET default_transaction_read_only",
-                    _ if auto => {
-                        "ALTER SYSTEM RESET default_transaction_read_only; SELECT pg_reload_conf()"
+            Self::ReadOnly { source } => message!("default_transaction_read_only = on ({source})")
+                .because("clients' writes are refused")
+                .hint(match &**source {
+                    Self::FOR_ALL_ROLES => "run ALTER ROLE ALL RESET default_transaction_read_only",
+                    _ if source.contains("postgresql.auto.conf") => {
+                        "run ALTER SYSTEM RESET default_transaction_read_only; SELECT pg_reload_conf()"
                     }
-                    "command line" => {
-                        "remove it from the server's command line and restart the \
-                                       server"
-                    }
+                    "command line" => "remove it from the server's command line and restart the server",
                     _ => "set it to off there; SELECT pg_reload_conf()",
-                };
-                write!(
-                    f,
-                    "default_transaction_read_only = on ({source}): clients' writes are refused; \
-                     hint: {hint}"
-                )
+                }),
+            Self::Database { database } => message!("database {database} is read-only")
+                .because("ALTER DATABASE … SET default_transaction_read_only = on")
+                .and("writes in new sessions are refused")
+                .hint(format!("run ALTER DATABASE {database} RESET default_transaction_read_only")),
+            Self::Full { limit } => message!("all {limit} non-superuser connection slots are in use")
+                .because("new clients are refused (the rest are reserved for superusers)"),
+            Self::Rejected { error, .. } => message!("writes are refused").because(error),
+            Self::Waiting { sessions: 1, longest } => {
+                message!("a commit has waited {longest} for a streaming standby").because(SLOW)
             }
-            Blocked::Database { database } => write!(
-                f,
-                "database {database} is read-only (ALTER DATABASE … SET \
-                 default_transaction_read_only = on): writes in new sessions are refused; hint: \
-                 ALTER DATABASE {database} RESET default_transaction_read_only"
-            ),
-            Blocked::Full { limit } => write!(
-                f,
-                "all {limit} non-superuser connection slots are in use: new clients are refused \
-                 (the rest are reserved for superusers)"
-            ),
-            Blocked::Rejected { error, .. } => write!(f, "writes are refused: {error}"),
-            Blocked::Waiting { sessions: 1, longest } => write!(
-                f,
-                "a commit has waited {longest} for a streaming standby: slow or paused replay, or \
-                 a slow disk on the standby"
-            ),
-            Blocked::Waiting { sessions, longest } => write!(
-                f,
-                "{sessions} commits are waiting for a streaming standby, the longest for \
-                 {longest}: slow or paused replay, or a slow disk on the standby"
-            ),
+            Self::Waiting { sessions, longest } => message!(
+                "{sessions} commits are waiting for a streaming standby, the longest for {longest}"
+            )
+            .because(SLOW),
         }
     }
 }
+
+display_message!(Blocked);
 
 /// A deviation from the desired state that the agent found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -687,7 +678,7 @@ pub struct Found {
     /// When, by the node's wall clock.
     pub(crate) at: WallTime,
     /// A description of the deviation.
-    pub what: String,
+    pub what: Message,
     /// What was done about it.
     pub done: String,
     /// What the saved WAL holds, if the finding is diverged WAL.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::link::sql::identifier;
 use super::text::visible;
 use super::words::joined;
+use crate::model::message::Message;
 
 /// The methods that admit whoever has the role's password.
 pub(crate) const BY_PASSWORD: [&str; 4] = ["scram-sha-256", "md5", "password", "trust"];
@@ -26,7 +27,7 @@ pub(crate) enum Gap {
         refused: Option<Vec<Client>>,
     },
     /// It keeps earlier rules, for this reason.
-    Stale(String),
+    Stale(Message),
 }
 
 /// A client of a pooler.

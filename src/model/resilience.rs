@@ -58,12 +58,12 @@ pub enum Lost {
 }
 
 macro_rules! hints {
-    ($($name:ident = $text:literal,)*) => {
+    ($($name:ident = $cause:literal $(/ $remedy:literal)?,)*) => {
         /// Why a loss is not survived, and what would change that.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(rename_all = "snake_case")]
         pub enum Hint {
-            $(#[doc = $text] $name,)*
+            $(#[doc = $cause] $name,)*
             /// A hint of a later release.
             #[serde(other)]
             Other,
@@ -72,7 +72,14 @@ macro_rules! hints {
         impl Hint {
             pub(crate) fn words(self) -> &'static str {
                 match self {
-                    $(Self::$name => $text,)*
+                    $(Self::$name => concat!($cause $(, "; ", $remedy)?),)*
+                    Self::Other => self.cause(),
+                }
+            }
+
+            pub(crate) fn cause(self) -> &'static str {
+                match self {
+                    $(Self::$name => $cause,)*
                     Self::Other => "upgrade this program to see the reason",
                 }
             }
@@ -81,24 +88,24 @@ macro_rules! hints {
 }
 
 hints! {
-    NoCopy = "no other copy of the data is running; add a standby elsewhere",
-    NoQuorum = "too few voters would remain; add a witness in a third place",
-    VotersDown = "too few voters would remain; bring back those that are down or partitioned",
-    NoCandidate = "no remaining standby may be promoted; see `quorate why`",
-    Asynchronous = "commits are asynchronous; set synchronous_standbys or accept_estimated_loss",
-    SynchronousAcross = "commits may be acknowledged there alone; set synchronous_across",
-    InFallback = "commits are in fallback; bring back the wanted standbys",
-    Unproved = "zero loss could not be proved now; see `quorate why`",
-    Redis = "Redis may lose writes; see redis.accept_unknown_loss",
-    CommitsWait = "commits would wait for a standby; set synchronous_fallback: alone",
+    NoCopy = "no other copy of the data is running" / "add a standby elsewhere",
+    NoQuorum = "too few voters would remain" / "add a witness in a third place",
+    VotersDown = "too few voters would remain" / "bring back those that are down or partitioned",
+    NoCandidate = "no remaining standby may be promoted" / "see `quorate why`",
+    Asynchronous = "commits are asynchronous" / "set synchronous_standbys or accept_estimated_loss",
+    SynchronousAcross = "commits may be acknowledged there alone" / "set synchronous_across",
+    InFallback = "commits are in fallback" / "bring back the wanted standbys",
+    Unproved = "zero loss could not be proved now" / "see `quorate why`",
+    Redis = "Redis may lose writes" / "see redis.accept_unknown_loss",
+    CommitsWait = "commits would wait for a standby" / "set synchronous_fallback: alone",
     Manual = "the policy's strategy is manual",
-    Policy = "a hold or a limit of the policy blocks failover; see `quorate why`",
-    Plane = "no plane would remain; run one elsewhere",
-    Etcd = "etcd would lose its majority; spread it over three regions",
-    Route = "a route would be lost; run it in another place too",
-    Drift = "cluster.yaml differs between hosts; see `quorate config drift`",
-    PlaneDown = "etcd may lose its majority; bring back the plane that is down",
-    Estimate = "the lag is not known to be within accept_estimated_loss; see `quorate why`",
+    Policy = "a hold or a limit of the policy blocks failover" / "see `quorate why`",
+    Plane = "no plane would remain" / "run one elsewhere",
+    Etcd = "etcd would lose its majority" / "spread it over three regions",
+    Route = "a route would be lost" / "run it in another place too",
+    Drift = "cluster.yaml differs between hosts" / "see `quorate config drift`",
+    PlaneDown = "etcd may lose its majority" / "bring back the plane that is down",
+    Estimate = "the lag is not known to be within accept_estimated_loss" / "see `quorate why`",
     Diverted = "clients are diverted to a peer, which has only the linked tables",
 }
 

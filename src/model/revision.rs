@@ -108,7 +108,7 @@ pub(crate) fn standing(
         .nodes
         .iter()
         .filter_map(|node| Some((node.node.as_str(), node.report.as_ref()?.revision.as_ref()?)));
-    let all = Vec::from_iter(plane.map(|own| ("the plane", own)).into_iter().chain(agents));
+    let all = Vec::from_iter(plane.map(|own| ("plane", own)).into_iter().chain(agents));
     let newest = all
         .iter()
         .rev()
@@ -118,7 +118,8 @@ pub(crate) fn standing(
     let others = all
         .iter()
         .filter(|(_, own)| own.digest != newest.digest || own.problem.is_some())
-        .map(|(name, own)| {
+        .map(|(host, own)| {
+            let name = if *host == "plane" { "the plane" } else { host };
             let (number, why) = (
                 own.number,
                 own.problem.as_ref().map(|why| format!(": {why}")).unwrap_or_default(),
@@ -130,7 +131,7 @@ pub(crate) fn standing(
                     format!("{name} runs revision {number}, not {}{why}", newest.number)
                 }
             };
-            ((*name).to_owned(), line)
+            ((*host).to_owned(), line)
         });
     Some((newest.number, others.collect()))
 }

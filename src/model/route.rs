@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::link::Diversion;
 use super::{Digest, Epoch, NodeId, Span};
+use crate::model::message::{Message, message};
 
 /// One way for clients to reach the primary, as declared in `cluster.yaml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,7 +184,7 @@ pub struct RouteReport {
     /// That epoch's primary; `None` before the first update.
     pub(crate) to: Option<NodeId>,
     /// The result of the update; `None` until the first attempt has ended.
-    pub(crate) result: Option<Result<Written, String>>,
+    pub(crate) result: Option<Result<Written, Message>>,
     /// What kind of error `result` has; `None` from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<super::error::ServerError>,
@@ -197,13 +198,13 @@ pub struct RouteReport {
     pub(crate) pause: Option<(Digest, Pause)>,
     /// What keeps some clients from the primary although the test write works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) warning: Option<String>,
+    pub(crate) warning: Option<Message>,
     /// How its pooler differs from `pg_hba.conf`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<super::pooler_access::Gap>,
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unfit: Option<String>,
+    pub(crate) unfit: Option<Message>,
     /// For a service: the open sessions of each node that has no share, if it has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sessions: BTreeMap<NodeId, u32>,
@@ -274,13 +275,22 @@ pub struct RouteStatus {
     /// Whether it leads to the primary.
     pub state: RouteState,
     /// Why it has failed or is unknown, or a warning about a route that works; otherwise empty.
-    pub(crate) why: String,
+    pub(crate) why: Message,
+}
+
+impl RouteStatus {
+    fn label(&self) -> String {
+        let on = self.node.as_ref().map_or(String::new(), |node| format!(" on {node}"));
+        format!("{}{on} {}", self.name, self.state.word())
+    }
+
+    pub(crate) fn message(&self) -> Message {
+        message!("route {}", self.label()).because(&self.why)
+    }
 }
 
 impl std::fmt::Display for RouteStatus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let on = self.node.as_ref().map_or(String::new(), |node| format!(" on {node}"));
-        let separator = if self.why.is_empty() { "" } else { ": " };
-        write!(f, "{}{on} {}{separator}{}", self.name, self.state.word(), self.why)
+        Message::from(self.label()).because(&self.why).fmt(f)
     }
 }

@@ -20,6 +20,7 @@ use super::recovery::WayOut;
 use super::runbook::RunbooksView;
 use super::topology::{Role, Strategy};
 use super::{ClusterId, Digest, Epoch, NodeId, Span, WallTime};
+use crate::model::message::Message;
 
 /// What a quorum concludes about a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -253,7 +254,7 @@ pub struct NodeView {
     /// Its health verdict.
     pub verdict: Verdict,
     /// The reason for the verdict, as text.
-    pub why: String,
+    pub why: Message,
     /// The same reason in machine-readable form.
     #[serde(default, deserialize_with = "super::words::or_default")]
     pub reason: NodeReason,
@@ -311,7 +312,7 @@ impl NodeView {
     }
     /// Sets the verdict and its reason.
     pub(crate) fn say(&mut self, verdict: Verdict, reason: NodeReason) {
-        (self.verdict, self.why, self.reason) = (verdict, reason.to_string(), reason);
+        (self.verdict, self.why, self.reason) = (verdict, reason.message(), reason);
     }
 }
 
@@ -605,7 +606,7 @@ pub struct ClusterView {
     /// The cluster's state.
     pub state: ClusterState,
     /// The reason for the state, as text.
-    pub why: String,
+    pub why: Message,
     /// The same reason in machine-readable form.
     #[serde(default, deserialize_with = "super::words::or_default")]
     pub reason: StateReason,
@@ -778,7 +779,7 @@ impl ClusterView {
 
     /// Sets the state and its reason.
     pub(crate) fn say(&mut self, state: ClusterState, reason: StateReason) {
-        (self.state, self.why, self.reason) = (state, reason.to_string(), reason);
+        (self.state, self.why, self.reason) = (state, reason.message(), reason);
     }
     /// The highest epoch that can have been won. `None` unless a majority of the voters was seen in
     /// the last 2 s, which ensures that every other majority includes one of them.

@@ -133,9 +133,9 @@ pub(crate) fn remember<'a>(secrets: impl IntoIterator<Item = &'a Secret>) {
 
 /// Repeats `check` on a thread of its own, and publishes the problems that it returns. A refused login
 /// makes the next check due.
-pub(crate) fn watch(
-    check: impl AsyncFn() -> Vec<String> + Send + 'static,
-) -> watch::Receiver<Vec<String>> {
+pub(crate) fn watch<T: From<String> + Send + Sync + 'static>(
+    check: impl AsyncFn() -> Vec<T> + Send + 'static,
+) -> watch::Receiver<Vec<T>> {
     let (sender, problems) = watch::channel(vec![]);
     let own = sender.clone();
     let mut refusals = REFUSALS.subscribe();
@@ -154,7 +154,7 @@ pub(crate) fn watch(
         }
     });
     if let Err(error) = started {
-        sender.send_replace(vec![format!("cannot check the secrets: {error}")]);
+        sender.send_replace(vec![format!("cannot check the secrets: {error}").into()]);
     }
     problems
 }
@@ -167,7 +167,7 @@ mod tests {
     async fn a_refused_login_has_the_secrets_read_again_at_once() {
         let checks = std::sync::atomic::AtomicU32::new(0);
         let (count, mut counted) = tokio::sync::watch::channel(0);
-        let _problems = super::watch(async move || {
+        let _problems = super::watch::<String>(async move || {
             count.send_replace(checks.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1);
             vec![]
         });

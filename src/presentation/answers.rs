@@ -208,10 +208,7 @@ pub(crate) fn data(view: &ClusterView) -> Said {
         _ => return Said::new().say(ink, now),
     };
     let rank = if is_urgent { 0 } else { SPARE };
-    Said::new()
-        .say(past.0, past.1)
-        .then(rank, ". ")
-        .say(ink, now.replacen("At risk: a ", "At risk: the next ", 1))
+    Said::new().say(past.0, past.1).then(rank, ". ").say(ink, now)
 }
 
 /// The loss of the last failover: its estimate, until the former primary's WAL has been measured.
@@ -336,7 +333,9 @@ fn risk(view: &ClusterView) -> (Ink, String) {
             if !matches!(loss, LossAccount::None { .. }) =>
         {
             let what = may_lose(view, loss, failed);
-            (if failed { Ink::Bad } else { Ink::Warn }, format!("At risk: a failover {what}"))
+            let has_moved = view.primary.is_some() && view.run.iter().any(|run| run.rpo.is_some());
+            let which = if has_moved { "the next" } else { "a" };
+            (if failed { Ink::Bad } else { Ink::Warn }, format!("At risk: {which} failover {what}"))
         }
         Then::Promotes { .. } if failed => (Ink::Good, "Safe: a failover loses no commit".into()),
         Then::Promotes { waits_for, .. } => match host.map(|host| (host.hint, host.loss)) {

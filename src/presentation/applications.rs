@@ -38,7 +38,7 @@ fn route(same: &[RouteStatus]) -> Option<Row> {
         RouteState::Unknown => Ink::Unknown,
     };
     let nodes = joined(same.iter().filter_map(|route| route.node.as_ref()), ", ");
-    let details = details([first.why.clone(), first.kind.clone(), nodes].map(Some));
+    let details = details([first.why.to_string(), first.kind.clone(), nodes].map(Some));
     Some(Row { what: "route", name: first.name.clone(), state: first.state.word(), ink, details })
 }
 
@@ -121,6 +121,7 @@ pub(crate) fn backup(status: &BackupStatus, now: WallTime) -> Row {
         status
             .problem
             .clone()
+            .map(String::from)
             .or(status.node.is_none().then(|| "no report on the repository".into())),
         newest.map(|newest| {
             format!("last backup {} ago ({})", number::since(newest.ended.until(now)), newest.kind)

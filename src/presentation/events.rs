@@ -87,7 +87,7 @@ pub(crate) fn line(record: &Record) -> String {
         rules::PROPOSED => plan().map(|plan| format!("{} requested a {plan}", record.actor)),
         rules::INCIDENT_OPENED => {
             let [id, title] = ["id", "title"].map(|key| record.data["incident"][key].as_str());
-            id.zip(title).map(|(id, title)| format!("{id} opened: {}", gist(title)))
+            id.zip(title).map(|(id, title)| format!("{id} opened: {title}"))
         }
         _ => record.facts().and_then(|facts| of_facts(record, facts)),
     };
@@ -97,21 +97,23 @@ pub(crate) fn line(record: &Record) -> String {
 /// `None` where the stored sentence is short enough.
 fn of_facts(record: &Record, facts: EventFacts) -> Option<String> {
     Some(match facts {
-        EventFacts::NodeChanged { node, to, reason, .. } => {
+        EventFacts::NodeChanged { node, to, gist, .. } => {
             let verb = if to == Verdict::Failed { "has" } else { "is" };
-            match to == Verdict::Healthy || reason.is_empty() {
+            match to == Verdict::Healthy || gist.is_empty() {
                 true => format!("{node} {verb} {}", to.word()),
-                false => format!("{node} {verb} {}: {}", to.word(), gist(&reason)),
+                false => format!("{node} {verb} {}: {gist}", to.word()),
             }
         }
-        EventFacts::ClusterChanged { from, to, reason, remaining } => match (from, to, remaining) {
-            (_, ClusterState::Critical, _) => format!("The cluster is critical: {}", gist(&reason)),
-            (_, ClusterState::Unknown, _) => "The cluster's state is unknown".into(),
-            (ClusterState::Critical, ..) => "The cluster is no longer critical".into(),
-            (.., Some(problem)) => format!("The cluster is still degraded: {}", gist(&problem)),
-            (_, ClusterState::Degraded, _) => format!("The cluster is degraded: {}", gist(&reason)),
-            (_, ClusterState::Healthy, _) => "The cluster is healthy".into(),
-        },
+        EventFacts::ClusterChanged { from, to, gist, remaining, .. } => {
+            match (from, to, remaining) {
+                (_, ClusterState::Critical, _) => format!("The cluster is critical: {gist}"),
+                (_, ClusterState::Unknown, _) => "The cluster's state is unknown".into(),
+                (ClusterState::Critical, ..) => "The cluster is no longer critical".into(),
+                (.., Some(problem)) => format!("The cluster is still degraded: {problem}"),
+                (_, ClusterState::Degraded, _) => format!("The cluster is degraded: {gist}"),
+                (_, ClusterState::Healthy, _) => "The cluster is healthy".into(),
+            }
+        }
         EventFacts::RoleTaken { node, has_resumed: true } => format!("{node} resumed as primary"),
         EventFacts::RoleTaken { node, .. } => format!("{node} was promoted"),
         EventFacts::PlanEnded(end) if record.rule == rules::VERIFIED => success(&end),
@@ -122,27 +124,15 @@ fn of_facts(record: &Record, facts: EventFacts) -> Option<String> {
             format!("{node} verified the last backup")
         }
         EventFacts::BackupDone { node, task } => format!("{node} completed {}", task.words()),
-        EventFacts::Found { node } => {
+        EventFacts::Found { node, gist } => {
             let found = Found::deserialize(&record.data["found"]).ok()?;
-            format!("{node}: {}; {}", gist(&found.what), found.done)
+            format!("{node}: {gist}; {}", found.done)
         }
         EventFacts::Server { node, change, .. } => of_server(node.as_str(), change)?,
         EventFacts::Alert(alert) => of_alert(alert),
         EventFacts::Runbook { what } => format!("Runbook {what}"),
         _ => return None,
     })
-}
-
-/// The first clause of a reason, whose details are on its card and in the audit log.
-fn gist(reason: &str) -> String {
-    let first = |text: &str| {
-        let ends = [": ", "; ", " ("].iter().filter_map(|end| text.find(end));
-        text[..ends.min().unwrap_or(text.len())].to_owned()
-    };
-    match reason.split_once(": ") {
-        Some((name, rest)) if !name.contains(' ') => format!("{} ({name})", first(rest)),
-        _ => first(reason),
-    }
 }
 
 fn success(end: &PlanEnd) -> String {
@@ -191,17 +181,5 @@ fn of_alert(AlertFacts { kind, code, subject, problem, .. }: AlertFacts) -> Stri
         (None, Some(Code::PoolWaiting)) => format!("The pool of route {subject} has recovered"),
         (None, Some(code)) => format!("Resolved: {}", code.rule().summary.replace("{}", &subject)),
         (None, None) => format!("Resolved: {} ({subject})", kind.word().replace('_', " ")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::gist;
-
-    #[test]
-    fn a_reason_is_cut_to_one_clause_that_keeps_its_subject() {
-        assert_eq!(gist("commits are blocked: 0 of 1 standbys streaming"), "commits are blocked");
-        assert_eq!(gist("db1: writes are off (a.conf:10): refused"), "writes are off (db1)");
-        assert_eq!(gist("not streaming"), "not streaming");
     }
 }

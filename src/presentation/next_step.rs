@@ -2,7 +2,7 @@
 
 use super::answers::sentence;
 use super::headline::{Label, Line, Mark};
-use super::text::{Ink, SPARE, Said};
+use super::text::{Ink, Said};
 use super::{recovery_options, role_change};
 use crate::access::permissions::{Permission, Permissions};
 use crate::model::approval::RequestView;
@@ -133,8 +133,7 @@ impl NextStep {
             true => (Mark::Yours, Ink::Warn, Ink::Strong),
             false => (Mark::None, Ink::Muted, Ink::Text),
         };
-        let (step, detail) = self.text.split_at(self.text.find("; ").unwrap_or(self.text.len()));
-        let sentence = Said::new().say(text, step).then(SPARE, "").say(text, detail);
+        let sentence = Said::from_words(&self.text, text).with_spare_clauses();
         Line { label: Label::Word(mark, ink, "NEXT".into()), said: sentence }
     }
 }
@@ -218,8 +217,7 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
             if !matches!(view.phase.phase, Phase::Steady | Phase::Stabilising)
                 && view.phase.ways_out.iter().all(|option| option.act == Act::Wait) =>
         {
-            let text = role_change::next(view, since).to_string();
-            NextStep::note(sentence(view, text.split("; ").next().unwrap_or_default()))
+            NextStep::note(sentence(view, &role_change::next(view, since).essence()))
         }
         (Some(finding), _) => of_finding(view, finding, user),
         // A takeover, for example, is no problem of the cluster.
@@ -430,10 +428,9 @@ pub(crate) fn of_plan(view: &ClusterView, plan: &Plan, user: User<'_>) -> NextSt
         ));
     }
     match request {
-        Some(RequestView { blocked: Some(why), .. }) => NextStep::note(format!(
-            "The {title} cannot run now: {}",
-            why.split("; ").next().unwrap_or_default()
-        )),
+        Some(RequestView { blocked: Some(why), .. }) => {
+            NextStep::note(format!("The {title} cannot run now: {why}"))
+        }
         Some(request) if request.missing() > 0 => match request.eligible.as_slice() {
             names
                 if user.may.has(Permission::Approve)

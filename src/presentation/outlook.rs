@@ -391,7 +391,7 @@ fn obstacle_of_host(death: &Death) -> Option<&'static str> {
     let host = death.host.as_ref().filter(|_| matches!(death.then, Then::Promotes { .. }))?;
     let hint =
         host.hint.filter(|hint| host.writes != Returns::Automatic && *hint != Hint::Manual)?;
-    hint.words().split("; ").next()
+    Some(hint.cause())
 }
 
 /// The estimated downtime against the target `limit`. Uses the longer of a server failure and a

@@ -1,11 +1,12 @@
 //! Every node and cluster reason has a message, fits its lines, and survives serialisation.
 
 use super::text::{Ink, Said, line_of};
+use crate::model::message::Message;
 use crate::model::observation::{Blocked, Certificate, ResourceState, StopEvidence};
 use crate::model::plan::Check;
 use crate::model::readiness::{ArchiveFails, Held, Slot};
 use crate::model::reason::{
-    Amiss, Chore, LastLease, LastWrites, NodeReason, StateReason, Unaccounted,
+    Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted,
 };
 use crate::model::view::{Drained, Verdict};
 use crate::model::{DataFault, Epoch, NodeId, Span, WallTime};
@@ -72,21 +73,21 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
         NodeReason::Data { fault: DataFault::Stray { timeline: 4 } },
         NodeReason::Empty,
         NodeReason::Stopped { evidence: stopped() },
-        NodeReason::Hangs { said: String::new() },
-        NodeReason::Hangs { said: sentence() },
+        NodeReason::Hangs { said: Message::default() },
+        NodeReason::Hangs { said: sentence().into() },
         NodeReason::NotLookedAt,
-        NodeReason::Comes { now: "starting".into(), before: String::new() },
-        NodeReason::Comes { now: "starting".into(), before: sentence() },
+        NodeReason::Comes { now: "starting".into(), before: Message::default() },
+        NodeReason::Comes { now: "starting".into(), before: sentence().into() },
         NodeReason::Copies { found: vec![sentence(), sentence()] },
         NodeReason::Unreadable { line: sentence() },
         NodeReason::HeldUp { held },
         NodeReason::WouldRefuse { blocked: blocked() },
         NodeReason::Unguarded { said: sentence() },
-        NodeReason::FollowsNobody { said: String::new() },
+        NodeReason::FollowsNobody { said: Message::default() },
         NodeReason::NoLease,
         NodeReason::Lapses { said: sentence() },
         NodeReason::CannotSave { said: sentence() },
-        NodeReason::TurnsAway { said: sentence() },
+        NodeReason::TurnsAway { said: sentence().into() },
         NodeReason::Chores {
             list: vec![
                 archive(0),
@@ -154,7 +155,7 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
     all
 }
 
-fn all_problems(name: &str) -> Vec<Amiss> {
+fn all_problems(name: &str) -> Vec<Problem> {
     let check = Check {
         name: "replays".into(),
         passed: false,
@@ -166,31 +167,17 @@ fn all_problems(name: &str) -> Vec<Amiss> {
         would_change: "pg_wal_replay_resume()".into(),
     };
     let certificate = Certificate { what: "own".into(), ..Certificate::default() };
-    let all = vec![
-        Amiss::Node { node: name.into(), verdict: Verdict::Degraded },
-        Amiss::Certificate { whose: name.into(), certificate },
-        Amiss::Undeclared { nodes: vec![name.into()] },
-        Amiss::PlaneRoom { free: 12 << 20, path: "/var/lib/quorate/plane".into() },
-        Amiss::NoFailover { failing: vec![(name.into(), check)] },
-        Amiss::Load { carried: 300, wanted: 400 },
-        Amiss::FewHeard { heard: 1, agents: 5 },
-        Amiss::SharesApart,
-        Amiss::NotAsDeclared { epoch: Epoch(7) },
-    ];
-    for problem in &all {
-        match problem {
-            Amiss::Node { .. }
-            | Amiss::Certificate { .. }
-            | Amiss::Undeclared { .. }
-            | Amiss::PlaneRoom { .. }
-            | Amiss::NoFailover { .. }
-            | Amiss::Load { .. }
-            | Amiss::FewHeard { .. }
-            | Amiss::SharesApart
-            | Amiss::NotAsDeclared { .. } => {}
-        }
-    }
-    all
+    vec![
+        Problem::Node { node: name.into(), verdict: Verdict::Degraded },
+        Problem::Certificate { whose: name.into(), certificate },
+        Problem::Undeclared { nodes: vec![name.into()] },
+        Problem::PlaneRoom { free: 12 << 20, path: "/var/lib/quorate/plane".into() },
+        Problem::NoFailover { failing: vec![(name.into(), check)] },
+        Problem::Load { carried: 300, wanted: 400 },
+        Problem::FewHeard { heard: 1, agents: 5 },
+        Problem::SharesApart,
+        Problem::NotAsDeclared { epoch: Epoch(7) },
+    ]
 }
 
 fn of_states(name: &str) -> Vec<StateReason> {
@@ -218,12 +205,12 @@ fn of_states(name: &str) -> Vec<StateReason> {
         StateReason::Suspect { node: node(), because: None },
         StateReason::Suspect {
             node: node(),
-            because: Some(NodeReason::Hangs { said: sentence() }),
+            because: Some(NodeReason::Hangs { said: sentence().into() }),
         },
         failed(LastLease::Over),
         failed(LastLease::RunsOut),
         failed(LastLease::MayBeRenewed { silent: 2, voters: 3 }),
-        StateReason::LetsNobodyIn { node: node(), said: sentence() },
+        StateReason::LetsNobodyIn { node: node(), said: sentence().into() },
         StateReason::NotPromoted { node: node() },
         waits(None, None),
         waits(Some("starting"), None),
@@ -238,7 +225,7 @@ fn of_states(name: &str) -> Vec<StateReason> {
         StateReason::NoPlane { holder: None, takes_writes: false },
         StateReason::NoPlane { holder: Some(node()), takes_writes: true },
         StateReason::NobodyCarries,
-        StateReason::Plane { trouble: sentence() },
+        StateReason::Plane { trouble: sentence().into() },
         StateReason::Words("everything is fine".into()),
     ];
     all.extend(

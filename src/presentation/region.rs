@@ -1,6 +1,7 @@
 //! Regions and evacuations as text.
 
 use crate::model::evacuation::{EvacuationPart, Standing};
+use crate::model::message::Message;
 use crate::model::region::{LossRisk, RegionDecision, RegionPlan};
 use crate::model::text::counted;
 
@@ -31,7 +32,7 @@ pub(crate) fn progress(part: &EvacuationPart) -> String {
         Standing::Waiting => part.blocked.clone().unwrap_or_default(),
         standing => standing.details(),
     };
-    format!("{}: {details}", part.standing.word()).trim_end_matches(": ").to_owned()
+    Message::from(part.standing.word()).because(details).into()
 }
 
 /// An evacuation in one line; `None` if it has no parts.

@@ -77,7 +77,7 @@ pub(crate) fn moved(view: &ClusterView, since: Span) -> Option<Line> {
         // The reason for an automatic failover describes the failed node.
         let seen = run.body.kind == PlanKind::Failover && run.body.is_by_policy();
         let subject = run.body.demoted().filter(|n| seen && !names(&run.body.reason, n.as_str()));
-        let why = run.body.reason.split("; ").next().unwrap_or_default();
+        let why = &run.body.reason;
         let why = match subject {
             Some(node) => format!("{node}: {why}"),
             None if !run.body.is_by_policy() => format!("“{why}”"),

@@ -103,7 +103,7 @@ impl Said {
     pub(crate) fn text(words: impl Into<String>) -> Self {
         Self::new().say(Ink::Text, words)
     }
-    /// Splits a string into clauses at `; ` and ` · `. The first clause is always shown.
+    /// Typesets any text so that a narrow screen can end it at a `; ` or a ` · `, as `wrap` does at a space.
     pub(crate) fn from_words(words: &str, ink: Ink) -> Self {
         let mut sentence = Self::new();
         for (i, part) in words.split(" · ").enumerate() {
@@ -120,6 +120,16 @@ impl Said {
             }
         }
         sentence
+    }
+    /// Makes every clause optional that may be dropped.
+    #[must_use]
+    pub(crate) fn with_spare_clauses(mut self) -> Self {
+        self.clauses.iter_mut().filter(|c| c.rank > 0).for_each(|c| c.rank = SPARE);
+        self
+    }
+    /// The text of the clauses that are always shown.
+    pub(crate) fn essence(&self) -> String {
+        line_of(&self.drawn(0)).replace(HARD_SPACE, " ")
     }
     /// Appends text to the current clause. Control characters are shown as escapes.
     #[must_use]

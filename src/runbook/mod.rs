@@ -39,5 +39,4 @@ pub(crate) use parse::{Checker, is_name};
 pub(crate) use run::{Facts, Submission};
 pub use runs::Runs;
 pub(crate) use runs::Submitted;
-pub(crate) use runs::is_unfinished;
 pub(crate) use variables::Variables;

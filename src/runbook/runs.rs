@@ -14,6 +14,7 @@ use super::view::left_behind;
 use crate::config::problem::nearest;
 use crate::engine::rules;
 use crate::model::approval::Remark;
+use crate::model::message::{Kind, Message, message};
 use crate::model::plan::PlanKind;
 use crate::model::runbook::{Progress, RunState, RunbookRun, StepInput, StepRef};
 use crate::model::view::{ClusterState, ClusterView};
@@ -53,15 +54,7 @@ pub struct Runs {
     events: Vec<Event>,
 }
 
-/// Part of the refusal of a task whose `expect` condition is not true.
-const NOT_DONE_YET: &str = "is not done yet";
-
-/// Whether a task was refused because its condition does not hold yet.
-pub(crate) fn is_unfinished(refusal: &NotDone) -> bool {
-    refusal.check == "runbook" && refusal.why.contains(NOT_DONE_YET)
-}
-
-pub(super) fn refused<T>(why: impl Into<String>) -> Result<T, NotDone> {
+pub(super) fn refused<T>(why: impl Into<Message>) -> Result<T, NotDone> {
     Err(NotDone::new("runbook", why))
 }
 
@@ -246,9 +239,11 @@ impl Runs {
                         .into_iter()
                         .map(|(name, value)| format!("{name} is {value}"));
                     let values = crate::model::words::joined(values, ", ");
-                    return refused(format!(
-                        "step {id} {NOT_DONE_YET}: {values}. Hint: finish it, or skip it with a reason"
-                    ));
+                    return refused(
+                        message!("step {id} is not done yet: {values}")
+                            .hint("finish it, or skip it with a reason")
+                            .of_kind(Kind::UnfinishedTask),
+                    );
                 }
                 run.join(who);
                 run.succeed(who, text, facts);

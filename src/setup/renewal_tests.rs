@@ -67,7 +67,9 @@ impl Site {
     }
 
     fn ask(&self, request: Request) -> Result<serde_json::Value, String> {
-        self.agent.answer_as_agent(&self.config, "ann", request).map_err(|refusal| refusal.why)
+        self.agent
+            .answer_as_agent(&self.config, "ann", request)
+            .map_err(|refusal| refusal.why.into())
     }
 
     fn request(&self, permit: &Seal) -> Seal {

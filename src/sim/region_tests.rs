@@ -9,6 +9,7 @@ use crate::engine::PersonOrder;
 use crate::model::Span;
 use crate::model::command::AloneOrder;
 use crate::model::loss::LossAccount;
+use crate::model::message::Message;
 use crate::model::protection::Domain;
 use crate::model::resilience::{DomainLoss, Hint, Lost, Place, Places, Returns};
 use crate::model::view::ClusterState;
@@ -296,7 +297,7 @@ fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
         let mut view = warm.view();
         view.made = view.run.as_ref().unwrap().ended.unwrap() + Span::secs(seconds);
         let (name, kind) = ("pooler".into(), "pgbouncer".into());
-        view.routes = vec![RouteStatus { name, kind, node: None, state, why: String::new() }];
+        view.routes = vec![RouteStatus { name, kind, node: None, state, why: Message::default() }];
         crate::engine::regions::after_regional_failover(&view).map(|(_, option)| option.is_some())
     };
     assert_eq!(found(&failed_over, 30, RouteState::Failed), None);

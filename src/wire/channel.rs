@@ -298,8 +298,7 @@ impl Client {
         // What a plane reports explains more than a failed connection.
         failures.sort_by_key(|error| (error.not_leading.is_none(), error.address.clone()));
         let mut first = failures.remove(0);
-        // A hint ends the message, and applies to the other planes too.
-        failures.retain(|_| !first.why.contains("Hint: "));
+        failures.retain(|other| other.closed || other.why != first.why);
         for other in failures.iter().filter(|other| other.not_leading.is_none()) {
             first.why = format!("{}; {other}", first.why);
         }

@@ -91,7 +91,7 @@ impl Client {
                     node.node.clone(),
                     runs,
                     match agent.call(request).await {
-                        Ok(CallReply::Refused(refusal)) => Err(refusal.why),
+                        Ok(CallReply::Refused(refusal)) => Err(refusal.why.into()),
                         reply => reply.map_err(|error| error.to_string()),
                     },
                 )

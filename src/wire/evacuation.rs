@@ -58,7 +58,7 @@ impl std::fmt::Display for Unapproved {
 }
 
 fn refused(cluster: &ClusterId, why: impl Into<String>) -> Failure {
-    Failure::Refused(cluster.clone(), NotDone::new("evacuation", why))
+    Failure::Refused(cluster.clone(), NotDone::new("evacuation", why.into()))
 }
 
 impl Client {

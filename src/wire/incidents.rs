@@ -24,7 +24,7 @@ pub(crate) enum ReadError {
 
 fn unexpected<T>(reply: CallReply) -> Result<T, ReadError> {
     Err(ReadError::Other(match reply {
-        CallReply::Refused(refused) => refused.why,
+        CallReply::Refused(refused) => refused.why.into(),
         _ => "unexpected reply from the plane".into(),
     }))
 }

@@ -1,5 +1,6 @@
 //! A client for Redis servers and Sentinels, and the parsed output of `INFO`.
 
+use crate::model::message::Message;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -79,6 +80,12 @@ impl From<redis::RedisError> for Error {
             }
             _ => Self::Unreachable(error.to_string()),
         }
+    }
+}
+
+impl From<Error> for Message {
+    fn from(error: Error) -> Self {
+        error.to_string().into()
     }
 }
 

@@ -60,6 +60,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         is_pending: false,
     };
     NodeReport {
+        message_parts: vec![],
         routes: Default::default(),
         member: member(node),
         process: 1,

@@ -291,7 +291,7 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
         let assessment = cluster.expected_loss();
         assert!(
             matches!(assessment, LossAccount::Unknown { .. })
-                && assessment.reason().contains(&format!("hint: {reset}")),
+                && assessment.reason().contains(&format!("hint: run {reset}")),
             "{assessment}"
         );
         let output = cluster.runtime.block_on(cluster.client.call(&CallRequest::Verify)).unwrap();
@@ -301,7 +301,7 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
         if whose == "for all roles" {
             cluster.until("the oldest session is named", 20, |v| {
                 durability_warning(v)
-                    .is_some_and(|d| d.contains("oldest: postgres on postgres; hint: "))
+                    .is_some_and(|d| d.contains("oldest: postgres on postgres (hint: "))
             });
             monitor = None;
         }
@@ -333,7 +333,7 @@ fn a_read_only_server_is_reported_from_every_source_on_primary_and_standby() {
             let words = format!("{} {}", view.why, cluster.why_of(&view, node));
             let hint = match source {
                 Source::File | Source::Included => "set it to off there; SELECT pg_reload_conf()",
-                _ => "ALTER SYSTEM RESET",
+                _ => "run ALTER SYSTEM RESET",
             };
             assert!(
                 words.contains(READ_ONLY) && words.contains(&format!("hint: {hint}")),

@@ -75,7 +75,7 @@ pub(crate) async fn run(service: Service, (host, service_port): (String, u16), m
         if state != facts.state {
             (facts.state, facts.since) = (state, at);
         }
-        facts.trouble = result.err().unwrap_or_default();
+        facts.trouble = result.err().unwrap_or_default().into();
         facts.check = CheckTimes { live: took, ready: took, deep: took };
         if !asked.is_empty() && facts.proof.as_ref().is_none_or(|proof| proof.asked != asked) {
             facts.proof = serving.zip(took).map(|(epoch, took)| WriteProof {
@@ -85,7 +85,7 @@ pub(crate) async fn run(service: Service, (host, service_port): (String, u16), m
                 asked: asked.clone(),
             });
             facts.unproved =
-                took.is_none().then(|| Unproved { asked, why: facts.trouble.clone(), at });
+                took.is_none().then(|| Unproved { asked, why: facts.trouble.to_string(), at });
         }
         let resource = Resource {
             settled,

@@ -18,6 +18,7 @@ use crate::config::AgentConfig;
 use crate::config::agent::TLS_DIRECTORY;
 use crate::config::hba::PEER_USER;
 use crate::model::encryption::Encryption;
+use crate::model::message::Message;
 use crate::os;
 use crate::setup::files;
 
@@ -99,7 +100,7 @@ struct Reloads {
     redis: bool,
 }
 
-async fn step(config: &AgentConfig, reloads: &mut Reloads) -> Result<Option<Encryption>, String> {
+async fn step(config: &AgentConfig, reloads: &mut Reloads) -> Result<Option<Encryption>, Message> {
     let directory = directory(&config.state_dir);
     if copy_certificate(config)? {
         *reloads = Reloads { postgres: true, redis: true };
@@ -120,7 +121,7 @@ async fn step(config: &AgentConfig, reloads: &mut Reloads) -> Result<Option<Encr
         None => Ok(()),
     };
     let of_redis = match plain_redis.filter(|_| is_wanted) {
-        Some(own) => redis::advance(config, own, &mut reloads.redis).await,
+        Some(own) => redis::advance(config, own, &mut reloads.redis).await.map_err(Message::from),
         None => Ok(()),
     };
     let is_remote = config.cluster.nodes.iter().any(|node| {

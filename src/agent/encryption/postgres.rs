@@ -20,6 +20,7 @@ use crate::agent::adapter::postgres::{
 };
 use crate::config::agent::{PostgresConfig, is_tls_file};
 use crate::config::{AgentConfig, hba};
+use crate::model::message::{Message, message};
 use crate::os;
 
 pub(super) const REQUIRED: &str = "postgres-required";
@@ -66,12 +67,13 @@ pub(crate) fn is_strict(postgres: &PostgresConfig, conninfo: &str) -> bool {
 }
 
 /// The setting with which `ALTER SYSTEM` would override the agent's file.
-pub(crate) fn overriding(postgres: &PostgresConfig) -> Option<String> {
+pub(crate) fn overriding(postgres: &PostgresConfig) -> Option<Message> {
     let name = NAMES.into_iter().find(|name| files::auto_value(&postgres.data_dir, name).is_some());
     let name = name.filter(|_| !files::is_on_at_start(postgres, "ssl"))?;
-    Some(format!(
-        "postgresql.auto.conf sets {name}, so TLS cannot be turned on. Hint: ALTER SYSTEM RESET {name}"
-    ))
+    Some(
+        message!("postgresql.auto.conf sets {name}, so TLS cannot be turned on")
+            .hint(format!("run ALTER SYSTEM RESET {name}")),
+    )
 }
 
 /// The main file with one line that includes `own`, after every line that could override it.
@@ -111,15 +113,18 @@ async fn has_library(postgres: &PostgresConfig) -> Result<bool, ProgramError> {
 }
 
 /// Has the server's files turn TLS on, once the node's certificate is ready. Returns whether they have changed.
-pub(crate) async fn offer(postgres: &PostgresConfig) -> Result<bool, String> {
+pub(crate) async fn offer(postgres: &PostgresConfig) -> Result<bool, Message> {
     let both = file(postgres, PAIR).filter(|pair| pair.exists()).zip(file(postgres, SETTINGS));
     let Some((pair, own)) = both else { return Ok(false) };
     let is_written = own.metadata().is_ok_and(|found| found.len() > 0);
     if files::is_on_at_start(postgres, "ssl") {
-        return if is_written { write(&own, b"") } else { Ok(false) };
+        return Ok(is_written && write(&own, b"")?);
     }
     let obstacle = if is_signed_with_ed25519(&pair) {
-        Some("PostgreSQL's clients cannot use a certificate that is signed with Ed25519. Hint: give the server one of your own".into())
+        Some(
+            message!("PostgreSQL's clients cannot use a certificate that is signed with Ed25519")
+                .hint("give the server one of your own"),
+        )
     } else if !is_written && !has_library(postgres).await.map_err(|error| error.to_string())? {
         Some("PostgreSQL was built without TLS".into())
     } else {
@@ -141,10 +146,10 @@ pub(crate) async fn offer(postgres: &PostgresConfig) -> Result<bool, String> {
     let new = with_include(&old, &own);
     if new != old {
         crate::setup::files::replace(&main, &new).map_err(|why| {
-            format!(
-                "{why}. Hint: end it with {}",
+            message!("{why}").hint(format!(
+                "end it with {}",
                 new.lines().next_back().unwrap_or_default().as_bstr()
-            )
+            ))
         })?;
     }
     Ok(has_changed || new != old)
@@ -186,7 +191,7 @@ pub(super) async fn advance(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     needs_reload: &mut bool,
-) -> Result<(), String> {
+) -> Result<(), Message> {
     if !file(postgres, PAIR).is_some_and(|pair| pair.exists()) {
         return Ok(());
     }

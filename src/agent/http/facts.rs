@@ -6,6 +6,7 @@ use crate::agent::machine::{Goal, Machine};
 use crate::agent::runtime::heartbeat::HeartbeatSchedule;
 use crate::config::AgentConfig;
 use crate::lease::Holder;
+use crate::model::message::Message;
 use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
 use crate::model::{Epoch, NodeId, Position, Span, Timestamp};
 
@@ -58,7 +59,7 @@ pub(crate) struct RouterFacts {
     /// Where the poolers lead.
     pub diversion: crate::model::link::Diversion,
     /// Why that is unknown.
-    pub diversion_problem: Option<String>,
+    pub diversion_problem: Option<Message>,
     /// An active-active link, which has the servers that a diversion leads to.
     pub peer: Option<Arc<crate::model::link::Link>>,
     /// The same for the other peer, in a link of three clusters.

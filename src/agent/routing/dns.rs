@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use super::{Target, program};
+use crate::model::message::{Message, message};
 use crate::model::route::DnsName;
 
 const EPOCH: &str = "quorate-epoch=";
@@ -58,7 +59,7 @@ pub async fn send(dns: &DnsName, script: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// If the name has a newer epoch, or the server does not show the change afterwards.
-pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, String> {
+pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, Message> {
     let address = address_of(&target.host).await?;
     let check = async || {
         let (texts, addresses) = read(dns).await?;
@@ -71,7 +72,7 @@ pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, String> {
             epoch,
             &format!("delete the TXT record of {}", dns.name),
         )?;
-        Ok::<_, String>((epoch == Some(target.epoch.0) && addresses == [address], texts))
+        Ok::<_, Message>((epoch == Some(target.epoch.0) && addresses == [address], texts))
     };
     let (false, texts) = check().await? else { return Ok(false) };
     send(dns, &script(dns, &texts, target.epoch.0, address)).await?;
@@ -79,7 +80,7 @@ pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, String> {
         .await?
         .0
         .then_some(true)
-        .ok_or_else(|| format!("{} does not show the update of {}", dns.server.0, dns.name))
+        .ok_or_else(|| message!("{} does not show the update of {}", dns.server.0, dns.name))
 }
 
 async fn address_of(host: &str) -> Result<IpAddr, String> {

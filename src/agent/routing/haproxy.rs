@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use super::Target;
+use crate::model::message::{Message, message};
 use crate::model::route::Backend;
 use crate::model::share::Shares;
 use crate::model::{Epoch, NodeId};
@@ -65,7 +66,7 @@ fn changes(
 ///
 /// # Errors
 /// If HAProxy has a newer epoch, or does not show the change afterwards.
-pub async fn update(backend: &Backend, nodes: &[&str], target: &Target) -> Result<bool, String> {
+pub async fn update(backend: &Backend, nodes: &[&str], target: &Target) -> Result<bool, Message> {
     apply(backend, target.epoch, |state| changes(&backend.name, state, nodes, target.node.as_str()))
         .await
 }
@@ -97,7 +98,7 @@ fn weight_changes(backend: &str, state: &str, shares: &Shares) -> Result<Vec<Str
 pub(crate) async fn set_weights(
     backend: &Backend,
     shares: &Shares,
-) -> Result<(bool, BTreeMap<NodeId, u32>), String> {
+) -> Result<(bool, BTreeMap<NodeId, u32>), Message> {
     let changed =
         apply(backend, shares.epoch, |state| weight_changes(&backend.name, state, shares)).await?;
     // The columns are pxname, svname, qcur, qmax and scur.
@@ -116,7 +117,7 @@ async fn apply(
     backend: &Backend,
     epoch: Epoch,
     changes: impl Fn(&str) -> Result<Vec<String>, String>,
-) -> Result<bool, String> {
+) -> Result<bool, Message> {
     let name = &backend.name;
     let variable = format!("proc.quorate_{}", name.replace('-', "_"));
     let read = async || {
@@ -127,19 +128,21 @@ async fn apply(
             .and_then(|(_, rest)| rest.split('>').next()?.parse::<u64>().ok());
         super::must_not_be_older(epoch, stored, "restart HAProxy")?;
         let set = (stored != Some(epoch.0)).then(|| format!("set var {variable} int({epoch})"));
-        Ok::<Vec<_>, String>(set.into_iter().chain(changes(&state)?).collect())
+        Ok::<Vec<_>, Message>(set.into_iter().chain(changes(&state)?).collect())
     };
     let commands = read().await?;
     if commands.is_empty() {
-        return save_state(backend, false).await.map(|()| false);
+        save_state(backend, false).await?;
+        return Ok(false);
     }
     let reply = send(backend, &commands.join("; ")).await?;
     match read().await?.is_empty() {
-        true => save_state(backend, true).await.map(|()| true),
-        false => Err(format!(
-            "HAProxy did not apply the change ({}). Hint: the socket needs `level admin`",
+        true => save_state(backend, true).await.map(|()| true).map_err(Message::from),
+        false => Err(message!(
+            "HAProxy did not apply the change ({})",
             reply.trim().lines().next().unwrap_or("no reply")
-        )),
+        )
+        .hint("give the socket `level admin`")),
     }
 }
 

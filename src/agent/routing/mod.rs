@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use super::http::RouterFacts;
 use crate::config::AgentConfig;
 use crate::model::command::Order;
+use crate::model::message::{Message, message};
 use crate::model::route::{Route, RouteReport};
 use crate::model::{ClusterId, Digest, Epoch, NodeId};
 use crate::os::program;
@@ -48,11 +49,10 @@ pub struct Target {
 }
 
 /// Fails if the route was last updated in a newer epoch. `hint` says how to reset it.
-fn must_not_be_older(epoch: Epoch, stored: Option<u64>, hint: &str) -> Result<(), String> {
+fn must_not_be_older(epoch: Epoch, stored: Option<u64>, hint: &str) -> Result<(), Message> {
     match stored.filter(|stored| *stored > epoch.0) {
-        Some(stored) => Err(format!(
-            "the route has epoch {stored}, which is newer than {epoch}. Hint: if the cluster was bootstrapped again, {hint}"
-        )),
+        Some(stored) => Err(message!("the route has epoch {stored}, which is newer than {epoch}")
+            .hint(format!("if the cluster was bootstrapped again, {hint}"))),
         None => Ok(()),
     }
 }

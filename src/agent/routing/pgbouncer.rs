@@ -18,6 +18,7 @@ use super::Target;
 use super::pause_guard::PauseGuard;
 use crate::model::Span;
 use crate::model::inspection::Intervened;
+use crate::model::message::{Message, message};
 use crate::model::route::Pooler;
 use crate::model::text::visible;
 use crate::model::topology::Node;
@@ -113,15 +114,13 @@ fn command(verb: &str, name: &str) -> String {
 }
 
 /// Fails if other PgBouncer processes serve some of the clients.
-async fn must_be_alone(admin: &Postgres, pooler: &Pooler) -> Result<(), String> {
+async fn must_be_alone(admin: &Postgres, pooler: &Pooler) -> Result<(), Message> {
     let shares =
         |row: &SimpleQueryRow| text(row, "key") == "so_reuseport" && text(row, "value") == "1";
     let port = pooler.admin.port;
     if admin.rows("SHOW CONFIG").await?.iter().any(shares) && os::listeners::is_shared(port) {
-        return Err(format!(
-            "several PgBouncer processes share port {port} (so_reuseport), and a command reaches only \
-             one. Hint: give each its own port and route"
-        ));
+        return Err(message!("several PgBouncer processes share port {port} (so_reuseport), and a command reaches only \
+             one").hint("give each its own port and route"));
     }
     Ok(())
 }
@@ -131,7 +130,7 @@ pub(super) enum Inspection {
     /// This database of the route is paused, or else all of PgBouncer.
     Paused(Option<String>),
     /// The warning is about a database that leads to a standby, and is not listed as read-only.
-    Running { warning: Option<String> },
+    Running { warning: Option<Message> },
 }
 
 /// Whether all of PgBouncer is paused. Before 1.19, only the error of a pause that is never allowed shows it.
@@ -145,7 +144,7 @@ pub(super) async fn inspect(
     pooler: &Pooler,
     standbys: &[&Node],
     has_failed: bool,
-) -> Result<Inspection, String> {
+) -> Result<Inspection, Message> {
     must_be_alone(admin, pooler).await?;
     if has_failed && is_all_paused(admin).await {
         return Ok(Inspection::Paused(None));
@@ -164,7 +163,8 @@ pub(super) async fn inspect(
         );
     }
     let warning = is_rogue.first().map(|first| {
-        format!("PgBouncer's database {first} (hint: list it, or \"*\", under databases; or under read_only)")
+        message!("PgBouncer's database {first}")
+            .hint("list it, or \"*\", under databases; or under read_only")
     });
     Ok(Inspection::Running { warning })
 }
@@ -181,13 +181,13 @@ pub(super) fn has_resumed(pooler: &Pooler, target: &Target) -> bool {
 ///
 /// # Errors
 /// If the file has a newer epoch, or PgBouncer does not show the new address afterwards.
-pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, String> {
+pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, Message> {
     redirect(pooler, target, true).await
 }
 
 /// Like [`update`]. With `kills`, the connections of each database that changes and is not paused are
 /// closed.
-async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool, String> {
+async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool, Message> {
     let _lock = lock(pooler).await?;
     let path = pooler.file.display();
     let old = match std::fs::read_to_string(&pooler.file) {
@@ -195,17 +195,16 @@ async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool,
         read => read.map_err(|error| format!("cannot read {path}: {error}"))?,
     };
     if !old.trim().is_empty() && !old.starts_with(HEADER) {
-        return Err(format!(
-            "{path} was not written by quorate, so it is left alone. Hint: name a new, empty file"
-        ));
+        return Err(message!("{path} was not written by quorate, so it is left alone")
+            .hint("name a new, empty file"));
     }
     let stored = old.lines().next().and_then(|line| line.strip_prefix(HEADER)?.parse().ok());
     let diversion =
         old.lines().find_map(|line| line.strip_prefix(DIVERSION)?.parse().ok()).unwrap_or(0);
     if diversion > target.diversion.version {
-        return Err(format!(
-            "{path} has a newer diversion. Hint: if no agent knows it, empty the file"
-        ));
+        return Err(
+            message!("{path} has a newer diversion").hint("if no agent knows it, empty the file")
+        );
     }
     // The epochs of two clusters cannot be compared.
     let stored = stored.filter(|_| diversion == target.diversion.version);
@@ -236,9 +235,8 @@ async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool,
     reloaded().insert(pooler.file.clone(), new);
     let after = databases(&admin).await?;
     if let Some(name) = astray(&after) {
-        return Err(format!(
-            "PgBouncer's database {name} did not change. Hint: put `%include {path}` last in [databases]"
-        ));
+        return Err(message!("PgBouncer's database {name} did not change")
+            .hint(format!("put `%include {path}` last in [databases]")));
     }
     let has_moved = |name: &String| after.get(name).is_some_and(is_right);
     let moved: Vec<_> =
@@ -288,7 +286,7 @@ impl Paused<'_> {
     }
 
     /// Points the paused databases at `target`. Their clients keep waiting.
-    pub(super) async fn redirect(&self, pooler: &Pooler, target: &Target) -> Result<bool, String> {
+    pub(super) async fn redirect(&self, pooler: &Pooler, target: &Target) -> Result<bool, Message> {
         redirect(pooler, target, false).await
     }
 

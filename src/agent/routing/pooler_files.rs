@@ -18,6 +18,7 @@ use crate::agent::encryption;
 use crate::config::AgentConfig;
 use crate::config::hba::{POOLER_USER, ROUTE_USER, looked_up_databases, on_server};
 use crate::model::link::sql::literal;
+use crate::model::message::{Message, message};
 use crate::model::pooler_access::{Client, Gap, Rules, ServerRule, Surroundings};
 use crate::model::route::{AccessRules, Pooler, Route};
 use crate::model::words::joined;
@@ -115,7 +116,7 @@ enum Answer {
 pub(super) async fn server_rules(
     route: &Route,
     session: &Postgres,
-) -> Option<Result<Vec<ServerRule>, String>> {
+) -> Option<Result<Vec<ServerRule>, Message>> {
     let pooler = route.pooler()?;
     let (name, settings) = pooler.databases.get_key_value(route.client.database.as_ref()?)?;
     looked_up_databases(route).contains(&on_server(name, settings)).then_some(())?;
@@ -124,16 +125,17 @@ pub(super) async fn server_rules(
         "SELECT pg_quorate.access_rules(ARRAY[{}]::pg_catalog.text[])",
         joined(names, ", ")
     );
-    let found = session.rows(&sql).await.and_then(|rows| {
+    let found = session.rows(&sql).await.map_err(Message::from).and_then(|rows| {
         let json = rows.first().and_then(|row| row.get(0));
         match serde_json::from_str(json.unwrap_or_default()).map_err(|error| error.to_string())? {
             Answer::Rules(rules) => Ok(rules),
             Answer::InvalidLine(line) => {
-                Err(format!("line {line} of the primary's pg_hba.conf is invalid"))
+                Err(message!("line {line} of the primary's pg_hba.conf is invalid"))
             }
-            Answer::NotLoaded => Err("the primary has not loaded its changed pg_hba.conf. Hint: \
-                                      SELECT pg_reload_conf()"
-                .into()),
+            Answer::NotLoaded => {
+                Err(message!("the primary has not loaded its changed pg_hba.conf")
+                    .hint("run SELECT pg_reload_conf()"))
+            }
         }
     });
     Some(found)
@@ -283,7 +285,7 @@ impl PoolerFiles {
         config: &AgentConfig,
         (route, pooler): (&Route, &Pooler),
         admin: &Postgres,
-        server: Option<Result<Vec<ServerRule>, String>>,
+        server: Option<Result<Vec<ServerRule>, Message>>,
     ) -> Result<Option<Gap>, String> {
         let rows = admin.rows("SHOW CONFIG").await?;
         let found =
@@ -291,13 +293,18 @@ impl PoolerFiles {
         let value = |key: &str| found.get(key).map_or("", String::as_str);
         let is_included = Path::new(value("auth_hba_file")) == pooler.hba_file();
         let mut written = match server {
-            Some(Ok(server)) => self.write_rules((route, pooler), &server, admin).await,
+            Some(Ok(server)) => {
+                self.write_rules((route, pooler), &server, admin).await.map_err(Message::from)
+            }
             Some(Err(why)) => Err(why),
             None => Ok(()),
         };
         if !looked_up_databases(route).is_empty() {
             let has_prepared_statements = found.contains_key("max_prepared_statements");
-            written = self.write_settings(config, pooler, has_prepared_statements).and(written);
+            written = self
+                .write_settings(config, pooler, has_prepared_statements)
+                .map_err(Message::from)
+                .and(written);
         }
         if is_included && !self.is_loaded {
             admin.rows("RELOAD").await?;

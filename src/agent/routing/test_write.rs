@@ -1,6 +1,7 @@
 //! A real write through a route, as a client would send it.
 
 use crate::model::DatabaseKind;
+use crate::model::message::Message;
 use crate::model::pooler_access::ServerRule;
 use crate::model::route::{Route, Written};
 use crate::wire::outbound::{self, Postgres};
@@ -25,7 +26,7 @@ pub(super) struct PoolHistory {
     /// The roles' and databases' `default_transaction_read_only` at the last test. A session keeps it.
     defaults: Vec<String>,
     /// The primary's access rules, if the last test has asked for them.
-    pub(super) rules: Option<Result<Vec<ServerRule>, String>>,
+    pub(super) rules: Option<Result<Vec<ServerRule>, Message>>,
 }
 
 pub(super) async fn run(

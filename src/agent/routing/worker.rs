@@ -18,6 +18,7 @@ use crate::config::AgentConfig;
 use crate::model::backoff::{Attempts, Backoff};
 use crate::model::error::{ErrorKind, ServerError};
 use crate::model::link::Link;
+use crate::model::message::{Message, message};
 use crate::model::pooler_access::Gap;
 use crate::model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
 use crate::model::topology::{Cluster, Role};
@@ -33,8 +34,10 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
 /// How often a standby checks that it could take a route over, while it could.
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(30);
-const CUT_OFF: &str = "its agent gets no lease renewals from the primary, so it can neither update nor \
-    test the route. Hint: check the network between the two hosts";
+fn cut_off() -> Message {
+    message!("its agent gets no lease renewals from the primary, so it can neither update nor test the route")
+        .hint("check the network between the two hosts")
+}
 
 pub(super) struct Worker {
     /// As it was when the worker started.
@@ -192,7 +195,7 @@ impl Worker {
             let is_cut_off = !self.route.nodes.is_empty() && self.report.to.is_some();
             let unknown = unknown_diversion(&self.route, &self.facts.borrow()).cloned();
             self.report.error = None;
-            self.report.result = unknown.or(is_cut_off.then(|| CUT_OFF.into())).map(Err);
+            self.report.result = unknown.or(is_cut_off.then(cut_off)).map(Err);
             self.publish();
             let removed = match &self.route.method {
                 Method::VirtualIp(address) => limited(limit, virtual_ip::remove(address)).await,
@@ -210,7 +213,7 @@ impl Worker {
             self.publish();
         }
         self.report.unfit = None;
-        self.report.result.take_if(|result| result.as_ref().is_err_and(|why| why == CUT_OFF));
+        self.report.result.take_if(|result| result.as_ref().is_err_and(|why| *why == cut_off()));
         let result = limited(limit, self.update_and_test(target)).await;
         let error = self.error.take();
         if let Some(result) =
@@ -252,13 +255,13 @@ impl Worker {
         };
         let problem = limited(self.route.timeout, check).await.err();
         let name = &self.route.name;
-        self.report.unfit = problem.map(|why| format!("cannot take over route {name}: {why}"));
+        self.report.unfit = problem.map(|why| message!("cannot take over route {name}: {why}"));
         self.takeover_checked = Some(Instant::now());
         self.publish();
     }
 
     /// `None` if nothing had to change, and no test was due.
-    async fn update_and_test(&mut self, target: &Target) -> Result<Option<Written>, String> {
+    async fn update_and_test(&mut self, target: &Target) -> Result<Option<Written>, Message> {
         let peer = match &target.diversion.to {
             Some(peer) => Some(self.find_peer(peer, false).await?),
             None => None,
@@ -301,12 +304,12 @@ impl Worker {
                 Inspection::Paused(None) => {
                     self.error =
                         Some(ServerError::new(ErrorKind::Paused, "all databases are paused"));
-                    return Err("PgBouncer is paused. Hint: RESUME".into());
+                    return Err(message!("PgBouncer is paused").hint("RESUME"));
                 }
                 Inspection::Paused(Some(name)) => {
                     let reason = format!("database {name} is paused");
                     self.error = Some(ServerError::new(ErrorKind::Paused, &reason));
-                    return Err(format!("PgBouncer's {reason}. Hint: RESUME {name}"));
+                    return Err(message!("PgBouncer's {reason}").hint(format!("RESUME {name}")));
                 }
             }
             self.publish();
@@ -316,19 +319,19 @@ impl Worker {
             // The address must not expire during a slow write.
             Method::VirtualIp(address) => tokio::select! {
                 written = write => written,
-                why = virtual_ip::keep(address, self.cluster.lease) => return Err(why),
+                why = virtual_ip::keep(address, self.cluster.lease) => return Err(why.into()),
             },
             _ => write.await,
         };
         if let Some((pooler, admin)) = self.route.pooler().zip(admin) {
             let rules = self.pool.rules.take();
             let gap = self.files.follow(&self.config, (&self.route, pooler), &admin, rules).await;
-            self.report.gap = gap.unwrap_or_else(|why| Some(Gap::Stale(why)));
+            self.report.gap = gap.unwrap_or_else(|why| Some(Gap::Stale(why.into())));
             self.publish();
         }
         let written = written.map_err(|why| format!("the test write failed: {why}"))?;
         if peer.is_some_and(|peer| peer.identity != written) {
-            return Err(format!(
+            return Err(message!(
                 "the test write reached a server other than the primary of {}",
                 target.node
             ));
@@ -435,15 +438,17 @@ impl Worker {
     }
 }
 
-pub(super) async fn limited<T>(
+pub(super) async fn limited<T, E: From<String>>(
     limit: Span,
-    work: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
-    timeout(limit.std(), work).await.unwrap_or_else(|_| Err(format!("no result within {limit}")))
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    timeout(limit.std(), work)
+        .await
+        .unwrap_or_else(|_| Err(format!("no result within {limit}").into()))
 }
 
 /// Why it is unknown which cluster a pooler should lead to.
-fn unknown_diversion<'a>(route: &Route, facts: &'a RouterFacts) -> Option<&'a String> {
+fn unknown_diversion<'a>(route: &Route, facts: &'a RouterFacts) -> Option<&'a Message> {
     facts.diversion_problem.as_ref().filter(|_| route.pooler().is_some() && facts.peer.is_some())
 }
 

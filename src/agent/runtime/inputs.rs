@@ -267,7 +267,8 @@ impl Agent {
                 .as_ref()
                 .map(|_| Box::new(self.restoring.backups.report())),
             routes: self.routing.reports.borrow().clone(),
+            message_parts: vec![],
         };
-        self.shown.send_modify(|s| s.report = Some(report));
+        self.shown.send_modify(|s| s.report = Some(report.with_message_parts()));
     }
 }

@@ -65,6 +65,7 @@ use super::start_error::other;
 use crate::config::AgentConfig;
 use crate::lease::VoterRecord;
 use crate::model::command::{Command, CommandReply};
+use crate::model::message::Message;
 use crate::model::observation::{Checkpoint, NodeReport, ResourceFacts};
 use crate::model::restore::RestoreStage;
 use crate::model::{DataMark, NodeId, Timestamp};
@@ -134,7 +135,7 @@ struct Agent {
     routers: watch::Sender<RouterFacts>,
     routing: Routing,
     has_new_nodes: watch::Receiver<bool>,
-    secret_problems: watch::Receiver<Vec<String>>,
+    secret_problems: watch::Receiver<Vec<Message>>,
     hba_problem: watch::Receiver<Option<String>>,
     broken_lookups: watch::Receiver<BTreeMap<String, String>>,
     encryption: watch::Receiver<Option<crate::model::encryption::Encryption>>,

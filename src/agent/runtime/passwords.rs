@@ -12,6 +12,7 @@ use crate::config::AgentConfig;
 use crate::config::passwords::Password;
 use crate::config::redis::RedisConfig;
 use crate::config::secret::Secret;
+use crate::model::message::{Message, message};
 use crate::os::secrets::{self, CHECK_MAX};
 use crate::wire::redis::{Connection, Login};
 
@@ -26,15 +27,16 @@ fn saved(password: &Password) -> Option<String> {
 }
 
 /// The server outlasts the agent, which would be locked out after a restart.
-async fn check_accepted(server: &RedisConfig, password: &SecretString) -> Result<(), String> {
+async fn check_accepted(server: &RedisConfig, password: &SecretString) -> Result<(), Message> {
     let login = Login { user: server.user.clone(), password: Some(password.clone()), tls: None };
     let ping =
         async { Connection::unix(&server.socket, &login).await?.call::<()>(&["PING"]).await };
     ping.await.map_err(|error| {
-        format!(
-            "the password redis has changed, but the server does not accept it ({error}). Hint: add it \
-             on every server (docs/start/redis.md)"
-        )
+        message!("the password redis has changed, but the server does not accept it ({error})")
+            .hint(
+                "add it \
+             on every server (docs/start/redis.md)",
+            )
     })
 }
 
@@ -42,7 +44,7 @@ async fn refresh(
     password: &Password,
     redis: Option<&RedisConfig>,
     limit: Duration,
-) -> Result<(), String> {
+) -> Result<(), Message> {
     let Password { name, source, copy, .. } = password;
     let value = secrets::read_within(source, limit).await;
     let value = value.map_err(|why| format!("cannot read the password {name}: {why}"))?;
@@ -55,7 +57,7 @@ async fn refresh(
     {
         check_accepted(server, &value).await?;
     }
-    save(copy, &text).map_err(|error| format!("cannot write {}: {error}", copy.display()))
+    save(copy, &text).map_err(|error| message!("cannot write {}: {error}", copy.display()))
 }
 
 /// Waits for a command only if the agent cannot start without its password, and has no copy yet.
@@ -79,7 +81,7 @@ pub(super) async fn prepare(config: &AgentConfig, limit: Duration) -> Result<(),
 }
 
 /// Call it once the copies have been read for the start.
-pub(super) fn watch(config: &AgentConfig) -> watch::Receiver<Vec<String>> {
+pub(super) fn watch(config: &AgentConfig) -> watch::Receiver<Vec<Message>> {
     let all =
         Vec::from_iter(config.passwords.iter().map(|password| (password.clone(), saved(password))));
     if all.is_empty() {
@@ -91,7 +93,7 @@ pub(super) fn watch(config: &AgentConfig) -> watch::Receiver<Vec<String>> {
             let failure = refresh(password, redis.as_ref(), CHECK_MAX).await.err();
             let is_stale = password.is_read_at_start && saved(password) != *in_use;
             failure.or(is_stale.then(|| {
-                format!("the password {} has changed. Hint: restart the agent", password.name)
+                message!("the password {} has changed", password.name).hint("restart the agent")
             }))
         };
         join_all(all.iter().map(check)).await.into_iter().flatten().collect()

@@ -50,7 +50,7 @@ pub(super) async fn catch_up(
         let (newest, from) = offered.borrow_and_update().clone();
         let problem = fetch(&reloader, &credentials, newest, &from).await.err();
         let has_failed = problem.is_some();
-        reloader.note_refusal(problem.map(|refusal| (newest, refusal.why)));
+        reloader.note_refusal(problem.map(|refusal| (newest, refusal.why.into())));
         if has_failed {
             tokio::time::sleep(RETRY).await;
         }

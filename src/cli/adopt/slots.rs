@@ -14,10 +14,11 @@ use crate::model::NotDone;
 use crate::model::supervised::patroni_slot;
 use crate::model::words::joined;
 
-const DROP: &str = "SELECT CASE WHEN active THEN slot_name || ' is in use' \
-    ELSE 'dropped ' || slot_name || pg_drop_replication_slot(slot_name)::text END \
-    FROM pg_replication_slots WHERE slot_type = 'physical' \
+const DROP: &str = "SELECT 'dropped ' || slot_name || pg_drop_replication_slot(slot_name)::text \
+    FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active \
     AND slot_name::text = ANY(string_to_array($1, ','))";
+const LEFT: &str = "SELECT slot_name || ' is in use' FROM pg_replication_slots \
+    WHERE slot_type = 'physical' AND slot_name::text = ANY(string_to_array($1, ','))";
 
 pub(super) async fn drop_leftovers(config: &AgentConfig) -> Result<Outcome> {
     let postgres = config.postgres.as_ref().ok_or_else(|| eyre!("this node has no PostgreSQL"))?;
@@ -34,18 +35,24 @@ pub(super) async fn drop_leftovers(config: &AgentConfig) -> Result<Outcome> {
     let names = joined(config.cluster.data_nodes().map(|node| patroni_slot(&node.node_id)), ",");
     let mut outcome = Outcome::Done;
     for node in config.cluster.data_nodes().map(|node| &node.node_id) {
-        let result = if *node == config.node.node_id {
-            let rows =
-                async { Session::connect(postgres).await?.query(DROP, &[&names]).await }.await;
-            rows.map(|rows| rows.iter().map(|row| row.get(0)).collect())
-                .map_err(|error| error.to_string())
-        } else {
-            query_peer(config, postgres, node, &DROP.replace("$1", &format!("'{names}'"))).await
+        let query = async |sql: &'static str| {
+            if *node != config.node.node_id {
+                let sql = sql.replace("$1", &format!("'{names}'"));
+                return query_peer(config, postgres, node, &sql).await;
+            }
+            let session = Session::connect(postgres).await.map_err(|error| error.to_string())?;
+            let rows = session.query(sql, &[&names]).await.map_err(|error| error.to_string())?;
+            Ok(rows.iter().map(|row| row.get(0)).collect())
         };
-        let lines: Vec<String> = result.unwrap_or_else(|why| vec![why]);
-        if !lines.iter().all(|line| line.starts_with("dropped ")) {
+        let (mut lines, left) = match query(DROP).await {
+            Ok(dropped) => (dropped, query(LEFT).await),
+            Err(why) => (vec![], Err(why)),
+        };
+        let left: Vec<String> = left.unwrap_or_else(|why| vec![why]);
+        if !left.is_empty() {
             outcome = Outcome::NotDone;
         }
+        lines.extend(left);
         say!(
             "{node}: {}",
             output::text(&if lines.is_empty() {

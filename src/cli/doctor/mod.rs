@@ -33,10 +33,13 @@ use crate::agent::runtime::host_checks;
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::engine::evidence::certificates::is_ending;
+use crate::engine::evidence::disk_space::{SEGMENT_BYTES, is_low_on_space};
+use crate::health::NEARLY_FULL;
 use crate::model::Span;
 use crate::model::observation::Room;
 use crate::model::readiness::Slot;
 use crate::model::reason::Chore;
+use crate::model::vitals::percent;
 use crate::os;
 use crate::wire::tls::{Credentials, TlsError};
 
@@ -522,11 +525,10 @@ async fn check_commit_overrides(
     Ok(())
 }
 
-/// Unlike the cluster's status, this warns of an unused slot before it retains much WAL.
 fn slot(slot: Slot) -> Finding {
     let finding =
         Finding::new("slots", &slot.name, format!("retains {} MiB of WAL", slot.holds >> 20));
-    if slot.may_be_dropped() {
+    if slot.is_left() {
         return finding.but(Verdict::Mind, Chore::Slot(slot).to_string());
     }
     finding
@@ -579,24 +581,25 @@ fn disk_usage(config: &AgentConfig, findings: &mut Vec<Finding>) {
         })
     });
     let disks = host_checks::look(&config.state_dir, data).into_iter().chain(besides);
-    for Room { what, path, free, total } in disks {
-        let finding = Finding {
-            source: path,
-            ..Finding::new("room", what, format!("{} MiB of {} MiB free", free >> 20, total >> 20))
-        };
-        findings.push(match (free, total) {
-            (_, 0) => finding.but(Verdict::Unknown, "the directory was not found"),
-            // File systems for sockets are often smaller than 64 MiB.
-            (free, total) if free < (64 << 20).min(total / 10) => finding.but(
-                Verdict::Wrong,
-                "the disk is full; hint: free disk space before \
-                    anything else",
-            ),
-            (free, total) if free < total / 10 => {
-                finding.but(Verdict::Mind, "less than 10% of the disk is free")
-            }
-            _ => finding,
-        });
+    let least = config.policy.constraints.disk_free_min;
+    findings.extend(disks.map(|room| disk(&room, least)));
+}
+
+/// Judges a directory by the limits of the findings `disk_full`, `disk_low` and `disk_filling`.
+fn disk(room: &Room, least: u64) -> Finding {
+    let Room { what, path, free, total } = room;
+    let found = format!("{} MiB of {} MiB free", free >> 20, total >> 20);
+    let finding = Finding { source: path.clone(), ..Finding::new("room", what, found) };
+    if *total == 0 {
+        finding.but(Verdict::Unknown, "the directory was not found")
+    } else if is_low_on_space(room, SEGMENT_BYTES) {
+        finding.but(Verdict::Wrong, "the disk is full; hint: free disk space before anything else")
+    } else if is_low_on_space(room, least) {
+        finding.but(Verdict::Mind, "less is free than the policy's min_disk_free_mb asks for")
+    } else if percent(total.saturating_sub(*free), *total) >= NEARLY_FULL {
+        finding.but(Verdict::Mind, format!("the disk is at least {NEARLY_FULL}% full"))
+    } else {
+        finding
     }
 }
 
@@ -673,6 +676,18 @@ fn certificates(config: &AgentConfig, findings: &mut Vec<Finding>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_is_judged_by_the_policy_and_by_how_full_it_is() {
+        use Verdict::*;
+        let verdict = |(what, free, total): (&str, u64, u64)| {
+            let (free, total) = (free << 20, total << 20);
+            disk(&Room { what: what.into(), path: String::new(), free, total }, 512 << 20).verdict
+        };
+        let disks = [("data", 8, 999), ("wal", 500, 999), ("data", 600, 9_999), ("data", 600, 999)];
+        assert_eq!(disks.map(verdict), [Wrong, Mind, Mind, Right]);
+        assert_eq!(verdict(("socket", 4, 5)), Right);
+    }
 
     #[test]
     fn an_asynchronous_cluster_is_only_a_warning_before_adoption() {

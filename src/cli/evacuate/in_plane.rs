@@ -14,6 +14,7 @@ use crate::cli::submission::PATIENCE;
 use crate::config::Identity;
 use crate::engine::evacuation::{self, FleetPlan, FleetRun};
 use crate::model::evacuation::EvacuationPart;
+use crate::model::message::message;
 use crate::model::text::counted;
 use crate::presentation::region;
 use crate::wire::Client;
@@ -26,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) fn failed(failure: Failure) -> Result<Outcome> {
     match failure {
         Failure::Refused(cluster, mut refusal) => {
-            refusal.why = format!("{cluster}: {}", refusal.why);
+            refusal.why = message!("{cluster}: {}", refusal.why);
             Ok(refused(&refusal))
         }
         Failure::Call(error) if error.outcome_unknown => {

@@ -210,10 +210,14 @@ fn progress(config: &AgentConfig, report: &NodeReport) -> Option<(String, bool)>
     } else {
         let is_working =
             matches!(server.state, ResourceState::Rebuilding | ResourceState::Starting);
-        let text = if server.trouble.is_empty() { server.state.word() } else { &server.trouble };
+        // The details have a countdown, which would repeat the error at every check.
+        let text = if server.trouble.is_empty() {
+            server.state.word().into()
+        } else {
+            server.trouble.summary()
+        };
         Some((
-            // The countdown would repeat the error at every look.
-            text.split(" (retrying in").next().unwrap_or(text).into(),
+            text,
             is_working
                 && server
                     .setback

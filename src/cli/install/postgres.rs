@@ -266,7 +266,7 @@ fn announce_access(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> R
         (!lines.is_empty()).then(|| format!("{heading}:\n{lines}"))
     };
     if node.declared.replication_tls == Some(true) && !files::is_on_at_start(postgres, "ssl") {
-        plan.obstacles.extend(encryption::postgres::overriding(postgres));
+        plan.obstacles.extend(encryption::postgres::overriding(postgres).map(String::from));
         let main = postgres.main_file();
         plan.announced.push(format!(
             "offer TLS with the node's certificate, by a line in {}",

@@ -51,7 +51,7 @@ pub(super) async fn create(link: &Named, is_dry_run: bool, no_copy: bool) -> Res
     let ends = describe(&pairs).await?;
     let forbidden = sides.iter().filter_map(|side| side.outgoing()?.forbidden.clone());
     let problems = ends.iter().flatten().flat_map(End::problems);
-    refuse_any(forbidden.chain(problems).chain(differences(&ends)).collect())?;
+    refuse_any(forbidden.chain(problems.map(String::from)).chain(differences(&ends)).collect())?;
     warn(&ends);
     let planned = subscriptions(&pairs, &ends, no_copy)?;
     for one in &planned {
@@ -140,7 +140,12 @@ pub(super) async fn print_sql(link: &Named) -> Result<Outcome> {
         return Err(Refusal("a link with one direction needs no SQL".into()).into());
     }
     refuse_any(
-        ends.iter().flatten().filter_map(End::leftover).chain(own.unfit_tables()).collect(),
+        ends.iter()
+            .flatten()
+            .filter_map(End::leftover)
+            .chain(own.unfit_tables())
+            .map(String::from)
+            .collect(),
     )?;
     sql::script(own, &peers).lines().for_each(|line| say!("{line}"));
     Ok(Outcome::Done)

@@ -33,7 +33,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     request: Request,
 ) -> Result<T, String> {
     match client.certificates(&request).await {
-        Ok(reply) => reply.map_err(|refusal| refusal.why),
+        Ok(reply) => reply.map_err(|refusal| refusal.why.into()),
         Err(error) => Err(error.why),
     }
 }

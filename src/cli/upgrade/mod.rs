@@ -13,6 +13,7 @@ use super::identity::IdentityArguments;
 use super::output::{self, Format, say};
 use super::submission::{self, Submission};
 use crate::model::NodeId;
+use crate::model::message::message;
 use crate::model::plan::Proposal;
 use crate::model::text::counted;
 use crate::model::topology::Role;
@@ -131,9 +132,9 @@ async fn ask(client: &Client, request: &CallRequest) -> Survey {
                 tokio::time::sleep(Duration::from_millis(200)).await
             }
             Ok(CallReply::Refused(refusal)) => break refusal.why,
-            Ok(other) => break format!("unexpected answer: {other:?}"),
-            Err(error) => break error.to_string(),
+            Ok(other) => break message!("unexpected answer: {other:?}"),
+            Err(error) => break error.to_string().into(),
         }
     };
-    Survey { obstacles: vec![why], ..Survey::default() }
+    Survey { obstacles: vec![why.into()], ..Survey::default() }
 }

@@ -9,6 +9,7 @@ use crate::console::event::{CallFailed, Change, EvacuationChange, Event};
 use crate::console::input::confirm::TypedProof;
 use crate::engine::PersonOrder;
 use crate::model::approval::ApprovalRequest;
+use crate::model::message::message;
 use crate::model::plan::Proposal;
 use crate::model::{NodeId, NotDone, WallTime};
 use crate::os;
@@ -163,7 +164,7 @@ impl CommandExecutor {
             };
             let ended = work.await.unwrap_or_else(|failure| match failure {
                 Failure::Refused(cluster, refusal) => Changed::Refused(NotDone {
-                    why: format!("{cluster}: {}", refusal.why),
+                    why: message!("{cluster}: {}", refusal.why),
                     ..refusal
                 }),
                 // Earlier clusters may have taken their part.

@@ -333,7 +333,7 @@ pub(crate) fn hide_cause(view: &mut ClusterView) {
     for finding in view.findings.iter_mut().filter(|one| one.is_problem()) {
         finding.action = crate::model::finding::Action::Manual;
         finding.summary = HIDDEN.into();
-        finding.detail = HIDDEN.into();
+        (finding.detail, finding.evidence) = (HIDDEN.into(), None);
         finding.title = None;
         finding.error = None;
         finding.shell = None;

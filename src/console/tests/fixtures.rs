@@ -3,12 +3,13 @@
 
 use crate::audit;
 use crate::model::loss::{FenceRung, LossAccount};
+use crate::model::message::Message;
 use crate::model::observation::{
     HoldingFacts, NodeReport, Pids, ResourceFacts, ResourceState, VoteFacts,
 };
 use crate::model::outlook::{Answer, Death, ForecastView, IfDied, Next, Outlook, Then};
 use crate::model::plan::{Candidate, Check, Plan, PlanKind, Proposal, Step, StepKind};
-use crate::model::reason::{Amiss, LastLease, NodeReason, StateReason};
+use crate::model::reason::{LastLease, NodeReason, Problem, StateReason};
 use crate::model::record::{ChainVerdict, ChainedRecord, Record};
 use crate::model::recovery::{Act, Brings, Ground, Keeps, WayOut};
 use crate::model::topology::{Role, Strategy};
@@ -108,7 +109,7 @@ pub(super) fn node(name: &str, role: Role, place: &str) -> NodeView {
         place: place.into(),
         address: format!("{name}:5432"),
         verdict: Verdict::Healthy,
-        why: String::new(),
+        why: Message::default(),
         reason: NodeReason::Well,
         phi_milli: 120,
         heartbeat_age: Some(Span::millis(200)),
@@ -139,6 +140,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         Role::Witness => ResourceState::None,
     };
     NodeReport {
+        message_parts: vec![],
         routes: Default::default(),
         member: Member::new(name, "9c41"),
         process: 1,
@@ -308,7 +310,7 @@ pub(super) fn pay_ledger() -> ClusterView {
         source: Maker::Plane,
         made: NOW,
         state: ClusterState::Healthy,
-        why: StateReason::Well.to_string(),
+        why: StateReason::Well.to_string().into(),
         reason: StateReason::Well,
         phase: PhaseView {
             phase: Phase::Steady,
@@ -586,7 +588,7 @@ pub(super) fn failing_over() -> ClusterView {
 /// `pay-ledger` after the failover: `pg-dub-2` is primary and `pg-dub-1` is still down.
 pub(super) fn verified() -> ClusterView {
     let mut view = failing_over();
-    let away = Amiss::Node { node: "pg-dub-1".into(), verdict: Verdict::Failed };
+    let away = Problem::Node { node: "pg-dub-1".into(), verdict: Verdict::Failed };
     view.say(ClusterState::Degraded, StateReason::Unwell { list: vec![away] });
     view.primary = Some("pg-dub-2".into());
     view.epoch = Epoch(42);

@@ -4,6 +4,7 @@ use super::super::model::Screen;
 use super::*;
 use crate::model::approval::Remark;
 use crate::model::loss::LossAccount;
+use crate::model::message::Message;
 use crate::model::route::{RouteState, RouteStatus};
 use crate::model::view::{ClusterState, Maker};
 use crate::presentation::next_step::Target;
@@ -16,7 +17,11 @@ fn pooled(states: [RouteState; 3]) -> ClusterView {
         kind: "pgbouncer".into(),
         node: Some(node.node.clone()),
         state,
-        why: if state == RouteState::Failed { "connection refused".into() } else { String::new() },
+        why: if state == RouteState::Failed {
+            "connection refused".into()
+        } else {
+            Message::default()
+        },
     };
     view.routes = view.nodes.iter().zip(states).map(route).collect();
     if states.contains(&RouteState::Failed) {
@@ -69,7 +74,7 @@ fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
         let (node, age) = (&mut view.nodes[1], Some(Span::secs(seconds)));
         (node.verdict, node.heartbeat_age) = (Verdict::Failed, age);
         node.reason = NodeReason::Silent { age, seeing: 0, observers: 3 };
-        let list = vec![Amiss::Node { node: node.node.clone(), verdict: node.verdict }];
+        let list = vec![Problem::Node { node: node.node.clone(), verdict: node.verdict }];
         (view.state, view.reason) = (ClusterState::Degraded, StateReason::Unwell { list });
         assert_shows(&model((80, 24), &[view]), words);
     }

@@ -9,6 +9,7 @@ use crate::lab::incidents::Incident;
 use crate::model::charts::{Sample, Samples};
 use crate::model::drill::DrillProgress;
 use crate::model::inspection::Intervened;
+use crate::model::message::Message;
 use crate::model::observation::Blocked;
 use crate::model::route::{RouteState, RouteStatus};
 use crate::model::topology::Role;
@@ -29,7 +30,7 @@ fn routed(state: RouteState) -> ClusterView {
         kind: "pgbouncer".into(),
         node: None,
         state,
-        why: String::new(),
+        why: Message::default(),
     };
     ClusterView { routes: vec![route], ..fixtures::pay_ledger() }
 }

@@ -41,12 +41,11 @@ fn link(model: &Model) -> (Ink, String) {
         }
     };
     let stale = age.is_none_or(|a| a > STALE);
-    let unavailable =
-        model.view().and_then(|view| view.failover_unavailable.as_ref()?.split(" (").next());
+    let unavailable = model.view().and_then(|view| view.failover_unavailable.as_deref());
     match (&model.door().link, age) {
         (_, Some(age)) if stale => (Ink::Warn, format!("STALE {}", number::age(age))),
         (Link::Live { .. }, Some(_)) if let Some(why) = unavailable => {
-            (Ink::Bad, format!("NO FAILOVER, {}", fit(why, 24)))
+            (Ink::Bad, format!("NO FAILOVER, {}", crate::presentation::wrap_words(why, 24)[0]))
         }
         _ if model.place() == Screen::Simulation => (Ink::Unreal, "not live".into()),
         (Link::Live { plane: true, .. }, Some(age)) => (Ink::Good, words(age)),

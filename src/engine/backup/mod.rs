@@ -15,6 +15,7 @@ use crate::model::backup::{BackupReport, BackupStatus, BackupTask, RepoReport, R
 use crate::model::command::{Command, Order};
 use crate::model::event::EventFacts;
 use crate::model::freshness;
+use crate::model::message::{Message, message};
 use crate::model::{NodeId, NotDone, Span, WallTime};
 
 /// How long after its end a backup is in the repository's list. pgBackRest first waits for its WAL.
@@ -85,7 +86,7 @@ impl<'a> Backups<'a> {
             Ok(repository) => {
                 self.unshared(node, repository).or(repository.problem(settings, self.wall))
             }
-            Err(why) => Some(format!("{node} cannot read the backup repository: {why}")),
+            Err(why) => Some(message!("{node} cannot read the backup repository").because(why)),
         };
         let last_backup =
             repository.as_ref().ok().and_then(|read| Some(read.newest.as_ref()?.ended));
@@ -104,7 +105,7 @@ impl<'a> Backups<'a> {
     }
 
     /// Names a node whose repository lacks a backup that `reader` has found, and is therefore another one.
-    fn unshared(&self, reader: &NodeId, repository: &Repository) -> Option<String> {
+    fn unshared(&self, reader: &NodeId, repository: &Repository) -> Option<Message> {
         let lacks = |node: &NodeId, repo: &RepoReport| {
             let report = self.backup_report(node)?;
             let own =
@@ -117,11 +118,9 @@ impl<'a> Backups<'a> {
             let is_later =
                 self.age_on(node, report.read_at?)? + margin < self.age_on(reader, ended)?;
             is_later.then(|| {
-                format!(
+                message!(
                     "{node} does not find the last backup that {reader} has in repo{}, so they do not share \
-                     that repository. Hint: mount one file system there on every data node",
-                    repo.number
-                )
+                     that repository", repo.number).hint("mount one file system there on every data node")
             })
         };
         self.nodes

@@ -2,12 +2,12 @@
 
 use crate::engine::handlers::Health;
 use crate::model::observation::Certificate;
-use crate::model::reason::Amiss;
+use crate::model::reason::Problem;
 use crate::model::{NodeId, Span};
 
 /// A certificate with less validity left than this causes a warning.
 const WARN_BEFORE_EXPIRY: Span = Span::secs(30 * 24 * 3_600);
-/// The same for the engine's own state. Journals replay only with the limit that they were written with.
+/// The same for the engine's own state, which decisions rest on.
 const ENGINE_LIMIT: Span = Span::secs(14 * 24 * 3_600);
 
 /// Whether the certificate expires soon. Short-lived certificates are renewed late, so for them the
@@ -18,7 +18,7 @@ pub(crate) fn is_ending(certificate: &Certificate) -> bool {
 
 impl Health<'_> {
     /// The first of the certificates that expire soon.
-    pub(crate) fn expiring_certificate(&self) -> Option<Amiss> {
+    pub(crate) fn expiring_certificate(&self) -> Option<Problem> {
         let reported = self.nodes.iter().filter(|(_, m)| !m.verdict.is_suspect_or_failed());
         let of_nodes = reported.filter_map(|(node, m)| Some((node, m.report.as_ref()?)));
         let of_nodes = of_nodes
@@ -26,7 +26,7 @@ impl Health<'_> {
         let own = self.plane.certificates.iter().map(|c| ("the plane", c));
         let ending = of_nodes.chain(own).filter(|(_, c)| is_ending(c) && c.left < ENGINE_LIMIT);
         let (whose, first) = ending.min_by_key(|(_, c)| c.until)?;
-        Some(Amiss::Certificate { whose: whose.to_owned(), certificate: first.clone() })
+        Some(Problem::Certificate { whose: whose.to_owned(), certificate: first.clone() })
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::engine::Engine;
 use crate::model::finding::{Code, Concern};
 use crate::model::observation::{Certificate, ResourceState, Room};
-use crate::model::reason::Amiss;
+use crate::model::reason::Problem;
 use crate::model::view::ClusterState;
 
 impl Engine {
@@ -18,14 +18,16 @@ impl Engine {
                 self.planner().observation().map_or(vec![], |seen| seen.warnings.clone());
             return warnings
                 .iter()
-                .map(|text| Code::SupervisorWarning.concern(tool.name(), text))
+                .map(|text| {
+                    Code::SupervisorWarning.concern(tool.name(), Problem::Reported(text.into()))
+                })
                 .collect();
         }
         let health = self.health();
         if self.evidence().shares_traffic() {
-            let concern = |problem: Amiss| match problem {
-                Amiss::Node { .. } => None,
-                Amiss::Load { .. } => Some(Code::LoadShed.concern("cluster", problem)),
+            let concern = |problem: Problem| match problem {
+                Problem::Node { .. } => None,
+                Problem::Load { .. } => Some(Code::LoadShed.concern("cluster", problem)),
                 _ => Some(Code::SharesWrong.concern("cluster", problem)),
             };
             return health.sharing_problems().into_iter().flatten().filter_map(concern).collect();
@@ -34,7 +36,8 @@ impl Engine {
         let Some((report, primary)) = holder.map(|report| (report, &report.member.node)) else {
             return vec![];
         };
-        let reduced = health.fewer_acknowledge(report).map(|why| why.to_string());
+        let state = |reason| Problem::State(Box::new(reason));
+        let reduced = health.fewer_acknowledge(report).map(state);
         let is_new = report.sync_stage().is_some_and(|stage| stage.has_had_no_standby())
             && self
                 .evidence()
@@ -43,12 +46,12 @@ impl Engine {
         let code = if is_new { Code::NotProtectedYet } else { Code::ProtectionReduced };
         let others = [
             (code, reduced.or_else(|| health.lost_protection(report))),
-            (Code::PrimaryMisplaced, health.misplaced(primary).map(|why| why.to_string())),
-            (Code::VotersDiffer, health.undeclared_voters().map(|why| why.to_string())),
-            (Code::NoSuccessor, self.ranking().no_failover_now(primary).map(|why| why.to_string())),
+            (Code::PrimaryMisplaced, health.misplaced(primary).map(state)),
+            (Code::VotersDiffer, health.undeclared_voters()),
+            (Code::NoSuccessor, self.ranking().no_failover_now(primary)),
         ];
         let others =
-            others.into_iter().filter_map(|(code, text)| Some(code.concern(primary, text?)));
+            others.into_iter().filter_map(|(code, problem)| Some(code.concern(primary, problem?)));
         // The view has the routes.
         let warnings =
             health.warnings(primary).into_iter().filter(|one| one.code != Code::RouteWarning);

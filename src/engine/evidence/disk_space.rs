@@ -3,17 +3,20 @@
 use crate::engine::handlers::Health;
 use crate::model::observation::{NodeReport, Room};
 use crate::model::plan::Check;
-use crate::model::reason::Amiss;
+use crate::model::reason::Problem;
 use crate::model::topology::Policy;
 use crate::model::words::{Finding, Space};
 
-/// The free bytes that a directory needs. A state directory is small, and may be on a small disk of
-/// its own.
+/// The usual size of a WAL segment.
+pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
+
+/// The free bytes that a directory needs. One without data may be on a small disk of its own.
 fn needed(space: &Room, least: u64) -> u64 {
-    if space.what == "state" { least.min(space.total / 10) } else { least }
+    let has_data = matches!(&*space.what, "data" | "wal" | "tablespace");
+    if has_data { least } else { least.min(space.total / 10) }
 }
 
-fn is_low_on_space(space: &Room, least: u64) -> bool {
+pub(crate) fn is_low_on_space(space: &Room, least: u64) -> bool {
     space.total > 0 && space.free < needed(space, least)
 }
 
@@ -25,9 +28,9 @@ pub(crate) fn is_short(space: &Room, policy: &Policy) -> bool {
 impl Health<'_> {
     /// The warning for a plane that is low on space. A decision that cannot be recorded is not
     /// carried out.
-    pub(crate) fn plane_disk_warning(&self) -> Option<Amiss> {
+    pub(crate) fn plane_disk_warning(&self) -> Option<Problem> {
         let space = self.plane.disk_space.as_ref().filter(|space| is_short(space, self.policy))?;
-        Some(Amiss::PlaneRoom { free: space.free, path: space.path.clone() })
+        Some(Problem::PlaneRoom { free: space.free, path: space.path.clone() })
     }
 }
 
@@ -40,7 +43,6 @@ pub(crate) fn enough(report: &NodeReport, least: u64) -> bool {
 
 /// Whether a directory of the database has no space for another WAL segment of the usual size.
 pub(crate) fn is_database_full(report: &NodeReport) -> bool {
-    const SEGMENT_BYTES: u64 = 16 << 20;
     let data = &report.resource;
     data.disk_total > 0 && data.disk_free < SEGMENT_BYTES
         || report

@@ -33,7 +33,9 @@ impl Assessor<'_> {
         let logical = report.logical.iter().flat_map(|logical| &logical.changes);
         let found = (report.resource.found.iter().chain(redis).chain(logical))
             .filter(|found| is_new(found.at))
-            .map(|found| (found.clone(), EventFacts::Found { node: node.clone() }));
+            .map(|found| {
+                (found.clone(), EventFacts::Found { node: node.clone(), gist: found.what.gist() })
+            });
         let ended = self.durable.last_run.as_ref().and_then(|run| run.ended);
         let events = report.resource.events.iter().filter(|event| is_new(event.noticed));
         let events = events.filter_map(|event| {

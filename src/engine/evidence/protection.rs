@@ -3,6 +3,7 @@
 use crate::engine::handlers::Health;
 use crate::model::observation::NodeReport;
 use crate::model::protection::Domain;
+use crate::model::reason::Problem;
 
 impl Health<'_> {
     /// The primary's failure domain, while a fallback lets commits exist only there.
@@ -17,7 +18,7 @@ impl Health<'_> {
 
     /// The protection that the primary's commits have lost. Every set of a change counts, because
     /// the newest lacks earlier commits until its standbys have caught up.
-    pub(crate) fn lost_protection(&self, report: &NodeReport) -> Option<String> {
+    pub(crate) fn lost_protection(&self, report: &NodeReport) -> Option<Problem> {
         let cluster = self.cluster;
         let primary = &report.member.node;
         let (protection, needed) = (cluster.protection, cluster.synchronous_standbys);
@@ -28,18 +29,12 @@ impl Health<'_> {
         let least = sets.iter().map(|set| set.k).min()?;
         let home = protection.across.of(cluster.node(primary)?);
         if least == 0 {
-            Some(format!(
-                "no standby is known to have the commits of {primary}; losing its host may lose \
-                 them, and a paused host is not fenced"
-            ))
+            Some(Problem::Unprotected { primary: primary.clone() })
         } else if sets.iter().any(|set| cluster.is_local(primary, set)) {
-            Some(format!(
-                "commits are acknowledged inside {home}; losing that {} may lose them",
-                protection.across.word()
-            ))
+            Some(Problem::Confined { place: home, kind: protection.across.word().into() })
         } else {
             (least < needed && protection.falls_back())
-                .then(|| format!("commits wait for only {least} of {needed} standbys"))
+                .then_some(Problem::FewStandbys { least, needed })
         }
     }
 }

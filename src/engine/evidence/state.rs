@@ -10,9 +10,10 @@ use crate::engine::procedure::upgrade::cancel_upgrades;
 use crate::engine::{Engine, rules};
 use crate::model::epoch_history::ReleaseNotice;
 use crate::model::event::EventFacts;
+use crate::model::message::{Message, message};
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
 use crate::model::reason::{
-    Amiss, Chore, LastLease, LastWrites, NodeReason, StateReason, Unaccounted,
+    Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted,
 };
 use crate::model::topology::Strategy;
 use crate::model::view::{ClusterState, Verdict};
@@ -23,11 +24,11 @@ const FIRST_REPORT_WAIT: Span = Span::secs(2);
 
 /// The error of a primary that was promoted in its epoch, but whose server answers that it is
 /// starting up or shutting down.
-pub(crate) fn connection_refusal(report: &NodeReport) -> Option<&str> {
+pub(crate) fn connection_refusal(report: &NodeReport) -> Option<&Message> {
     let epoch = report.holding.as_ref()?.epoch;
     let promoted = report.vote.history.iter().any(|h| h.epoch == epoch && h.promoted);
     let closed = promoted && report.resource.state == ResourceState::Starting;
-    closed.then_some(report.resource.trouble.as_str())
+    closed.then_some(&report.resource.trouble)
 }
 
 impl Engine {
@@ -294,7 +295,13 @@ impl Assessor<'_> {
             let phi = self.nodes[&node].phi_milli(now);
             let data = serde_json::json!({"votes": votes, "phi_milli": phi, "reason": why,
                 "node": node, "from": from.word(), "to": to.word()});
-            let facts = EventFacts::NodeChanged { node, from, to, reason: why.to_string() };
+            let facts = EventFacts::NodeChanged {
+                node,
+                from,
+                to,
+                reason: why.to_string(),
+                gist: why.message().gist(),
+            };
             let data = facts.added_to(data);
             self.evidence().note(decision, rules::VERDICT, "plane", "verdict", text, data);
         }
@@ -320,8 +327,9 @@ impl Assessor<'_> {
             let text = format!("cluster: {} → {}: {what}", self.state.word(), state.word());
             let from = *self.state;
             let data = serde_json::json!({"reason": why, "from": from.word(), "to": state.word()});
+            let gist = if over { "recovered".into() } else { why.message().gist() };
             let facts =
-                EventFacts::ClusterChanged { from, to: state, reason: what, remaining: None };
+                EventFacts::ClusterChanged { from, to: state, reason: what, gist, remaining: None };
             let data = facts.added_to(data);
             self.evidence().note(decision, rules::CLUSTER_STATE, "plane", "state", text, data);
         }
@@ -384,7 +392,7 @@ impl Assessor<'_> {
             return (ClusterState::Unknown, StateReason::Unseen { node: primary, age });
         }
         if let Some(why) = self.redis().hung_redis(&primary) {
-            let why = format!("Redis on {primary} accepts no writes: {why}");
+            let why = message!("Redis on {primary} accepts no writes").because(why);
             return (ClusterState::Critical, StateReason::Words(why));
         }
         if is_suspect {
@@ -469,7 +477,7 @@ impl Assessor<'_> {
         let confirming = confirming.len();
         let doubts = report.holding.as_ref().map(|h| &h.doubt);
         let warning = doubts.and_then(|d| d.why.as_ref());
-        let unaccounted = |why: &String| Unaccounted { node: primary.clone(), why: why.clone() };
+        let unaccounted = |why: &Message| Unaccounted { node: primary.clone(), why: why.clone() };
         if confirming < in_force {
             let comes = |r: &&NodeReport| {
                 let state = &r.resource.state;
@@ -511,18 +519,15 @@ impl Assessor<'_> {
         }
         if let Some(lost) = self.health().lost_protection(report) {
             let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
-            let nodes = self.health().unhealthy_nodes().map(|node| node.to_string());
-            let all =
-                [lost].into_iter().chain(own.map(|why| unaccounted(why).to_string())).chain(nodes);
-            return (
-                ClusterState::Degraded,
-                StateReason::Words(crate::model::words::joined(all, "; ")),
-            );
+            let nodes = self.health().unhealthy_nodes().map(|node| node.message());
+            let own = own.map(|why| unaccounted(why).message());
+            let all = [lost.message()].into_iter().chain(own).chain(nodes);
+            return (ClusterState::Degraded, StateReason::Words(all.collect()));
         }
         if let Some(why) = warning {
             return (ClusterState::Degraded, StateReason::Unaccounted(unaccounted(why)));
         }
-        let list: Vec<Amiss> = self
+        let list: Vec<Problem> = self
             .health()
             .unhealthy_nodes()
             .chain(self.health().undeclared_voters())
@@ -530,11 +535,10 @@ impl Assessor<'_> {
             .chain(self.health().plane_disk_warning())
             .chain(self.ranking().no_failover_now(&primary))
             .collect();
-        let mut warnings =
-            Vec::from_iter(self.health().warnings(&primary).into_iter().map(|one| one.text));
+        let warnings = self.health().warnings(&primary);
         if !warnings.is_empty() {
-            warnings.extend(list.iter().map(Amiss::to_string));
-            (ClusterState::Degraded, StateReason::Words(warnings.join("; ")))
+            let all = warnings.iter().map(|one| &one.problem).chain(&list);
+            (ClusterState::Degraded, StateReason::Words(all.map(Problem::message).collect()))
         } else if list.is_empty() && !self.evidence().database().durable_writes {
             (ClusterState::Healthy, StateReason::Words("all nodes are healthy".into()))
         } else if list.is_empty() {
@@ -627,17 +631,17 @@ impl Health<'_> {
     }
 
     /// Nodes that are not healthy.
-    pub(crate) fn unhealthy_nodes(self) -> impl Iterator<Item = Amiss> {
+    pub(crate) fn unhealthy_nodes(self) -> impl Iterator<Item = Problem> {
         let unhealthy = self.nodes.iter().filter(|(_, m)| m.verdict != Verdict::Healthy);
-        unhealthy.map(|(node, m)| Amiss::Node { node: node.clone(), verdict: m.verdict })
+        unhealthy.map(|(node, m)| Problem::Node { node: node.clone(), verdict: m.verdict })
     }
 
     /// Voters that were removed from the cluster file but are still in the voter set.
-    pub(crate) fn undeclared_voters(&self) -> Option<Amiss> {
+    pub(crate) fn undeclared_voters(&self) -> Option<Problem> {
         let holder = self.evidence().fresh_reports().find(|r| r.holding.is_some())?;
         let strange = |m: &&Member| self.cluster.node(&m.node).is_none();
         let nodes: Vec<NodeId> =
             holder.vote.members.iter().filter(strange).map(|m| m.node.clone()).collect();
-        (!nodes.is_empty()).then_some(Amiss::Undeclared { nodes })
+        (!nodes.is_empty()).then_some(Problem::Undeclared { nodes })
     }
 }

@@ -6,6 +6,7 @@ use crate::model::constraints::Promotion;
 use crate::model::finding::{Code, Concern};
 use crate::model::observation::NodeReport;
 use crate::model::readiness::Slot;
+use crate::model::reason::Problem;
 use crate::model::words::joined;
 use crate::model::{NodeId, Span};
 
@@ -13,101 +14,94 @@ use crate::model::{NodeId, Span};
 const SKEW_MAX: Span = Span::secs(60);
 
 impl Health<'_> {
-    /// All current warnings, each as one clause.
+    /// All current warnings.
     pub(crate) fn warnings(&self, primary: &NodeId) -> Vec<Concern> {
+        let ranking = self.ranking();
         let reports =
             || self.evidence().fresh_reports().map(|report| (&report.member.node, report));
-        let skewed = reports().filter_map(|(node, report)| {
-            Some(Code::ClockSkew.concern(node, self.clock_skew(report)?))
-        });
-        let mut all = Vec::from_iter(skewed);
-        all.extend(reports().find(|(_, report)| !report.resolver.is_empty()).map(
-            |(node, report)| {
-                let hint = "(hint: check the name servers in /etc/resolv.conf)";
-                Code::DnsFailing.concern(node, format!("{node}: {} {hint}", report.resolver))
-            },
-        ));
-        let watched = reports().find(|(_, report)| !report.resource.supervisor.is_empty());
-        all.extend(watched.map(|(node, report)| {
-            let text = format!(
-                "{} watches the server on {node}, so quorate makes no role change: the two would \
-                 promote different servers (hint: run SENTINEL REMOVE on every Sentinel)",
-                report.resource.supervisor
-            );
-            Code::OtherManager.concern(node, text)
-        }));
         let may_be_primary = |node: &NodeId| {
             node == primary || self.limits().promotion_rule(node) != Promotion::MustNot
         };
-        all.extend(reports().filter(|(node, _)| may_be_primary(node)).filter_map(
-            |(node, report)| {
-                Some(
-                    Code::SuccessorUnfit
-                        .concern(node, format!("{node}: {}", report.unfit().next()?)),
-                )
-            },
-        ));
+        let successors = || reports().filter(|(node, _)| may_be_primary(node));
+        let mut all = vec![];
+        let mut add = |code: Code, subject: &str, problem| all.push(code.concern(subject, problem));
+        for (node, report) in reports() {
+            if let Some(skew) = self.clock_skew(report) {
+                add(Code::ClockSkew, node.as_str(), skew);
+            }
+        }
+        if let Some((node, report)) = reports().find(|(_, report)| !report.resolver.is_empty()) {
+            let error = report.resolver.clone();
+            add(Code::DnsFailing, node.as_str(), Problem::Resolver { node: node.clone(), error });
+        }
+        if let Some((node, report)) = reports().find(|(_, it)| !it.resource.supervisor.is_empty()) {
+            let tool = report.resource.supervisor.clone();
+            add(
+                Code::OtherManager,
+                node.as_str(),
+                Problem::OtherManager { node: node.clone(), tool },
+            );
+        }
+        for (node, report) in successors() {
+            if let Some(why) = report.unfit().next() {
+                add(
+                    Code::SuccessorUnfit,
+                    node.as_str(),
+                    Problem::Reported(why.clone().about(node)),
+                );
+            }
+        }
         let voters =
             self.evidence().report(primary).into_iter().flat_map(|report| &report.vote.members);
-        let voter = voters.map(|voter| &voter.node).find(|node| self.cluster.is_non_voting(node));
-        all.extend(voter.map(|node| {
-            let hint = format!("(hint: quorate node remove {node})");
-            Code::VotersDiffer
-                .concern(node, format!("{node} has voting: false, but is still a voter {hint}"))
-        }));
-        all.extend(self.redis().redis_warnings(primary));
-        all.extend(
-            self.routing()
-                .route_warning(primary)
-                .map(|text| Code::RouteWarning.concern("cluster", text)),
-        );
-        let mut standbys = self
-            .cluster
-            .voting_data_nodes()
-            .map(|node| &node.node_id)
-            .filter(|node| may_be_primary(node) && self.evidence().has_fresh_report(node));
-        all.extend(standbys.find_map(|node| {
-            let missing = self.ranking().missing_copies(primary, node)?;
-            Some(Code::SlotNotCopied.concern(node, missing.to_string()))
-        }));
-        all.extend(reports().filter(|(node, _)| may_be_primary(node)).filter_map(|(node, _)| {
-            let text = format!("{} (hint: raise maxmemory there)", self.ranking().evictions(node)?);
-            Some(Code::SuccessorUnfit.concern(node, text))
-        }));
-        if !self.durable.lost_slots.is_empty() {
-            let text = format!(
-                "a role change lost the logical slot {}, whose consumer may have missed changes \
-                 (hint: set it up again, then run quorate reset-limits)",
-                joined(&self.durable.lost_slots, ", ")
-            );
-            all.push(Code::SlotLeftBehind.concern("cluster", text));
+        if let Some(node) = voters.map(|it| &it.node).find(|it| self.cluster.is_non_voting(it)) {
+            add(Code::VotersDiffer, node.as_str(), Problem::StillVoter { node: node.clone() });
         }
-        all.extend(self.slot_against_vacuum(primary));
+        for (code, node, problem) in self.redis().redis_warnings(primary) {
+            add(code, node.as_str(), problem);
+        }
+        if let Some(route) = self.routing().route_warning(primary) {
+            add(Code::RouteWarning, "cluster", Problem::Route(route));
+        }
+        let standbys = self.cluster.voting_data_nodes().map(|node| &node.node_id);
+        let uncopied = standbys
+            .filter(|node| may_be_primary(node) && self.evidence().has_fresh_report(node))
+            .find_map(|node| Some((node, ranking.missing_copies(primary, node)?)));
+        if let Some((node, loss)) = uncopied {
+            add(Code::SlotNotCopied, node.as_str(), Problem::Loss(loss));
+        }
+        for (node, _) in successors() {
+            if let Some(loss) = ranking.evictions(node) {
+                add(Code::SuccessorUnfit, node.as_str(), Problem::Loss(loss));
+            }
+        }
+        if !self.durable.lost_slots.is_empty() {
+            let slots = self.durable.lost_slots.iter().cloned().collect();
+            add(Code::SlotLeftBehind, "cluster", Problem::SlotsLeftBehind { slots });
+        }
+        if let Some((node, slot)) = self.slot_against_vacuum(primary) {
+            let problem =
+                Problem::SlotBlocksVacuum { node: node.clone(), slot, primary: primary.clone() };
+            add(Code::SlotBlocksVacuum, node.as_str(), problem);
+        }
         let mut servers =
             reports().filter_map(|(node, report)| Some((node, report.resource.serving.as_ref()?)));
-        all.extend(servers.find(|(_, server)| !server.missing_database.is_empty()).map(|(node, server)| {
-            let text = format!(
-                "database {:?} does not exist, so a role change cannot be verified (hint: create it \
-                 again, or set postgres.database in each agent.yaml)",
-                server.missing_database
-            );
-            Code::SuccessorUnfit.concern(node, text)
-        }));
-        let delayed = self.nodes.keys().any(|node| self.ranking().apply_delay(node).is_some());
-        let best = delayed.then(|| self.ranking().targets(primary, |_| false).into_iter().next());
-        all.extend(best.flatten().and_then(|best| {
-            let who = self.ranking().commits_would_wait(primary, &best.node)?;
-            let text = format!(
-                "if {primary}'s host failed, commits on the new primary would wait for {who}"
-            );
-            Some(Code::SuccessorUnfit.concern(best.node, text))
-        }));
+        if let Some((node, server)) = servers.find(|(_, it)| !it.missing_database.is_empty()) {
+            let database = server.missing_database.clone();
+            add(Code::SuccessorUnfit, node.as_str(), Problem::MissingDatabase { database });
+        }
+        if self.nodes.keys().any(|node| ranking.apply_delay(node).is_some())
+            && let Some(best) = ranking.targets(primary, |_| false).first()
+            && let Some(standbys) = ranking.commits_would_wait(primary, &best.node)
+        {
+            let problem = Problem::DelayedStandbys { primary: primary.clone(), standbys };
+            add(Code::SuccessorUnfit, best.node.as_str(), problem);
+        }
         all
     }
 
     /// An unused slot on a standby that holds back VACUUM on the primary. A copy of one of the primary's
     /// own slots holds back no more than that does.
-    fn slot_against_vacuum(&self, primary: &NodeId) -> Option<Concern> {
+    fn slot_against_vacuum(&self, primary: &NodeId) -> Option<(NodeId, String)> {
         fn slots(report: &NodeReport) -> impl Iterator<Item = &Slot> {
             report.resource.serving.iter().flat_map(|serving| &serving.slots)
         }
@@ -116,26 +110,17 @@ impl Health<'_> {
             slot.feeds_back && !slot.active && !slots(theirs).any(|other| other.name == slot.name)
         };
         self.evidence().fresh_reports().find_map(|report| {
-            let node = &report.member.node;
-            let name = &slots(report).find(is_left)?.name;
-            Some(Code::SlotBlocksVacuum.concern(node, format!(
-                "the inactive slot {name} on {node} keeps VACUUM on {primary} from removing rows \
-                 (hint: on {node}, SELECT pg_drop_replication_slot('{name}'))"
-            )))
+            Some((report.member.node.clone(), slots(report).find(is_left)?.name.clone()))
         })
     }
 
-    fn clock_skew(&self, report: &NodeReport) -> Option<String> {
+    fn clock_skew(&self, report: &NodeReport) -> Option<Problem> {
         let ahead_ms = report.sent.0.saturating_sub(self.wall.0);
-        // In whole minutes, so that the text does not change with every report.
-        let minutes = (ahead_ms.unsigned_abs() + 30_000) / 60_000;
-        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
-        (ahead_ms.unsigned_abs() > SKEW_MAX.as_millis()).then(|| {
-            format!(
-                "{}'s clock is {minutes} min {direction} the control plane's, so signed plans may \
-                 be refused as expired (hint: check NTP)",
-                report.member.node
-            )
+        (ahead_ms.unsigned_abs() > SKEW_MAX.as_millis()).then(|| Problem::ClockSkew {
+            node: report.member.node.clone(),
+            // Whole minutes do not change with every report.
+            minutes: (ahead_ms.unsigned_abs() + 30_000) / 60_000,
+            is_ahead: ahead_ms > 0,
         })
     }
 }

@@ -9,6 +9,7 @@ use crate::engine::{Run, rules};
 use crate::model::command::{Command, Order};
 use crate::model::freshness;
 use crate::model::link::{Diversion, PeerPooler};
+use crate::model::message::{Message, message};
 use crate::model::plan::{PlanKind, Step, StepKind};
 use crate::model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
 use crate::model::view::Verdict;
@@ -118,7 +119,7 @@ impl<'a> Routing<'a> {
         route: &Route,
         node: &NodeId,
         primary: Option<&NodeId>,
-    ) -> (RouteState, String) {
+    ) -> (RouteState, Message) {
         if self
             .nodes
             .get(node)
@@ -129,14 +130,14 @@ impl<'a> Routing<'a> {
         }
         let report = self.route_report(route, node);
         if report.is_none() && self.durable.run.is_none() {
-            let why = "its agent does not know this route (hint: copy cluster.yaml there, and restart it)";
-            return (RouteState::Failed, why.into());
+            let why = message!("its agent does not know this route");
+            return (RouteState::Failed, why.hint("copy cluster.yaml there, and restart it"));
         }
         if matches!(
             report.and_then(|r| r.pause.as_ref()),
             Some((_, Pause::Draining | Pause::Paused))
         ) {
-            return (RouteState::Paused, String::new());
+            return (RouteState::Paused, Message::default());
         }
         let diversion = self.followed_by(node);
         let report = report.filter(|report| report.diversion == diversion);
@@ -145,7 +146,7 @@ impl<'a> Routing<'a> {
         }
         // The agent has compared the test write with the peer's primary.
         match report.filter(|_| diversion.to.is_some()).and_then(|report| report.result.as_ref()) {
-            Some(Ok(_)) => return (RouteState::Routed, String::new()),
+            Some(Ok(_)) => return (RouteState::Routed, Message::default()),
             Some(Err(why)) => return (RouteState::Failed, why.clone()),
             None => {}
         }
@@ -155,7 +156,9 @@ impl<'a> Routing<'a> {
             primary.and_then(|primary| self.evidence().report(primary)),
         ) {
             (Some(Err(why)), _) => (RouteState::Failed, why.clone()),
-            (Some(Ok(_)), _) if self.evidence().is_service() => (RouteState::Routed, String::new()),
+            (Some(Ok(_)), _) if self.evidence().is_service() => {
+                (RouteState::Routed, Message::default())
+            }
             (Some(Ok(written)), Some(expected)) => {
                 let timeline = Some(expected.resource.position.timeline);
                 match differs(written.system, expected.data.system)
@@ -163,7 +166,7 @@ impl<'a> Routing<'a> {
                 {
                     true => (
                         RouteState::Failed,
-                        format!(
+                        message!(
                             "the test write reached a server other than {}",
                             expected.member.node
                         ),
@@ -174,7 +177,7 @@ impl<'a> Routing<'a> {
                     }
                 }
             }
-            _ => (RouteState::Updating, String::new()),
+            _ => (RouteState::Updating, Message::default()),
         }
     }
 
@@ -215,14 +218,12 @@ impl<'a> Routing<'a> {
     }
 
     /// The first route that has failed or has a warning. During a run, the first attempts may fail without harm.
-    pub(crate) fn route_warning(&self, primary: &NodeId) -> Option<String> {
+    pub(crate) fn route_warning(&self, primary: &NodeId) -> Option<RouteStatus> {
         let is_wrong =
             |route: &RouteStatus| route.state != RouteState::Unknown && !route.why.is_empty();
         let failed = self.routes(Some(primary)).into_iter().find(is_wrong);
         let is_overdue = |run: &Run| self.now.since(run.step_since) > MARGIN;
-        failed
-            .filter(|_| self.durable.run.as_ref().is_none_or(is_overdue))
-            .map(|route| format!("route {route}"))
+        failed.filter(|_| self.durable.run.as_ref().is_none_or(is_overdue))
     }
 
     pub(crate) fn route_step(&self, run: &Run) -> StepStatus {

@@ -121,9 +121,11 @@ impl Verifier<'_> {
             self.loss_part(report),
             self.test_write_part(report),
         ];
-        parts.extend(unrouted.map(|message| Proof::Unrouted { said: message }.part(false)));
+        parts.extend(
+            unrouted.map(|route| Proof::Unrouted { said: route.message().into() }.part(false)),
+        );
         let outage = self.redis().redis_outage(&report.member.node);
-        parts.extend(outage.map(|why| Proof::RedisReadOnly { why }.part(false)));
+        parts.extend(outage.map(|why| Proof::RedisReadOnly { why: why.into() }.part(false)));
         parts
     }
 
@@ -153,7 +155,7 @@ impl Verifier<'_> {
 
     fn loss_part(&self, report: &NodeReport) -> Part {
         if let Some(message) = report.holding.as_ref().and_then(|h| h.doubt.why.clone()) {
-            return Proof::Doubted { said: message }.part(false);
+            return Proof::Doubted { said: message.into() }.part(false);
         }
         let last = self.durable.last_run.as_ref();
         let Some((loss, plan)) = last.and_then(|r| Some((r.rpo.clone()?, r.plan.clone()))) else {

@@ -47,7 +47,7 @@ pub(crate) fn diversion_obstacle(
                 link.forbids_diversion.clone()
             }
             true if divert.skips_drain => None,
-            true if link.writer.is_some() => link.problem(),
+            true if link.writer.is_some() => link.problem().map(String::from),
             true => Some(format!(
                 "{}. To go on without it: quorate link divert{flag} --no-drain",
                 link.problem()?
@@ -151,7 +151,7 @@ fn lacks_third(link: &Link, links: &[LinkStatus]) -> Option<String> {
         LinkState::Streaming | LinkState::Degraded => found.lag_ms > Some(link.max_lag.as_millis()),
         LinkState::Copying | LinkState::Stopped | LinkState::Broken | LinkState::Missing => true,
     };
-    found.problem().filter(|_| is_behind)
+    found.problem().filter(|_| is_behind).map(String::from)
 }
 
 /// Why the peer lacks more than the last changes, or would not send the diverted writes back.
@@ -160,12 +160,12 @@ fn unseeded(link: &Link, views: &[&ClusterView]) -> Option<String> {
     let view = |id: &ClusterId| views.iter().copied().find(|view| view.cluster == *id);
     let theirs = match end(link, peer, view(peer), false) {
         Ok(report) => report,
-        Err(why) => return Some(why),
+        Err(why) => return Some(why.into()),
     };
     let last = last_report(link, views);
     let mut ends = last.into_iter().chain([theirs]);
     let is_whole = theirs.incoming.as_ref().is_some_and(|own| own.is_enabled && own.copying == 0)
         && ends.all(|end| end.outgoing.as_ref().is_some_and(|slot| !slot.is_lost));
     let why = || format!("link {name} with {peer} is missing, disabled, copying or broken");
-    (!is_whole).then(why).or(theirs.problem.clone())
+    (!is_whole).then(why).or(theirs.problem.clone().map(String::from))
 }

@@ -11,6 +11,7 @@ use crate::model::freshness;
 use crate::model::incident::{Incident, IncidentStatus};
 use crate::model::link::{Link, LinkReport, LinkState, LinkStatus};
 use crate::model::loss::LossAccount;
+use crate::model::message::{Message, message};
 use crate::model::observation::ResourceState;
 use crate::model::text::counted;
 use crate::model::topology::{Cluster, Policy, Role};
@@ -45,15 +46,17 @@ pub(crate) fn assess(
             };
             let retains = outgoing.filter(|slot| slot.retained_bytes > slot.limit_bytes / 2).map(|slot| {
                 let (used, limit) = (slot.retained_bytes >> 20, slot.limit_bytes >> 20);
-                format!("{from} retains {used} MiB of WAL for it, and drops a stopped slot at {limit} MiB")
+                message!("{from} retains {used} MiB of WAL for it, and drops a stopped slot at {limit} MiB")
             });
-            let mut reasons =
-                Vec::from_iter([why, forbidden.clone(), retains].into_iter().flatten());
+            let mut reasons = Vec::from_iter(
+                [why, forbidden.as_ref().map(Message::from), retains].into_iter().flatten(),
+            );
             let needs_verify = state == LinkState::Streaming
                 && reasons.is_empty()
                 && incoming.is_some_and(|own| own.verified <= lost.unwrap_or_default());
             reasons.extend(needs_verify.then(|| {
-                format!("the tables may differ (hint: quorate link verify {})", link.name)
+                message!("the tables may differ")
+                    .hint(format!("run quorate link verify {}", link.name))
             }));
             if state == LinkState::Streaming && !reasons.is_empty() {
                 state = LinkState::Degraded;
@@ -81,7 +84,7 @@ pub(crate) fn assess(
                     .position(|listed| Some(&**listed) == region),
                 third: link.third.clone(),
                 state,
-                why: reasons.join("; "),
+                why: reasons.into_iter().collect(),
                 needs_verify,
                 notices: sender.as_ref().map_or(vec![], |end| end.notices.clone()),
                 lag_bytes: outgoing.map(|slot| slot.lag_bytes),
@@ -109,10 +112,10 @@ fn end<'a>(
     id: &ClusterId,
     view: Option<&'a ClusterView>,
     sends: bool,
-) -> Result<&'a LinkReport, String> {
+) -> Result<&'a LinkReport, Message> {
     let view = view.ok_or_else(|| format!("this plane has no current status of cluster {id}"))?;
     if view.nodes.iter().all(|node| node.report.is_none()) {
-        return Err(format!("no agent of {id} has reported to this plane"));
+        return Err(message!("no agent of {id} has reported to this plane"));
     }
     let primary = view.nodes.iter().find(|node| Some(&node.node) == view.primary.as_ref());
     let fresh =
@@ -125,58 +128,61 @@ fn end<'a>(
     let report = report.ok_or_else(|| format!("{id} has no reachable primary{unsent}"))?;
     let own = report.logical.as_ref().and_then(|logical| logical.links.get(&link.key()));
     match own.filter(|own| own.at.until(report.sent) < freshness::LOGICAL) {
-        None => Err(format!(
-            "the primary of {id} does not report it (hint: each cluster must declare it)"
-        )),
-        Some(own) if own.terms != Some(link.terms()) => {
-            Err(format!("{id} declares another peer, direction, database, tables or conflicts"))
+        None => {
+            Err(message!("the primary of {id} does not report it")
+                .hint("declare it in each cluster"))
         }
-        Some(LinkReport { failure: Some(why), .. }) => Err(format!("{id}: {why}")),
+        Some(own) if own.terms != Some(link.terms()) => {
+            Err(message!("{id} declares another peer, direction, database, tables or conflicts"))
+        }
+        Some(LinkReport { failure: Some(why), .. }) => Err(message!("{id}: {why}")),
         Some(own) => Ok(own),
     }
 }
 
-fn judge(link: &Link, sender: &LinkReport, receiver: &LinkReport) -> (LinkState, Option<String>) {
+fn judge(link: &Link, sender: &LinkReport, receiver: &LinkReport) -> (LinkState, Option<Message>) {
     let name = &link.name;
-    let (state, why) = match (
-        sender.outgoing.as_ref().filter(|slot| !slot.is_lost),
-        &receiver.incoming,
-    ) {
-        (_, None) => (
-            LinkState::Missing,
-            format!("it has no subscription (hint: quorate link create {name})"),
-        ),
-        (None, _) => {
-            (LinkState::Broken, "its slot is gone, so the subscriber must be reseeded".into())
-        }
-        (_, Some(incoming)) if !incoming.is_enabled => {
-            (LinkState::Stopped, "the subscription is disabled".into())
-        }
-        (_, Some(incoming)) if let Some(error) = &incoming.error => {
-            (LinkState::Stopped, error.clone())
-        }
-        (Some(slot), _) if slot.sender.is_none() => {
-            (LinkState::Stopped, "the subscription is not connected".into())
-        }
-        (_, Some(incoming)) if incoming.copying > 0 => {
-            (LinkState::Copying, format!("{} left", counted(incoming.copying, "table")))
-        }
-        (Some(slot), _) => {
-            let hint = format!("(hint: quorate link verify {name})");
-            let faults = [
+    let (state, why) =
+        match (sender.outgoing.as_ref().filter(|slot| !slot.is_lost), &receiver.incoming) {
+            (_, None) => (
+                LinkState::Missing,
+                message!("it has no subscription").hint(format!("run quorate link create {name}")),
+            ),
+            (None, _) => {
+                (LinkState::Broken, "its slot is gone, so the subscriber must be reseeded".into())
+            }
+            (_, Some(incoming)) if !incoming.is_enabled => {
+                (LinkState::Stopped, "the subscription is disabled".into())
+            }
+            (_, Some(incoming)) if let Some(error) = &incoming.error => {
+                (LinkState::Stopped, error.into())
+            }
+            (Some(slot), _) if slot.sender.is_none() => {
+                (LinkState::Stopped, "the subscription is not connected".into())
+            }
+            (_, Some(incoming)) if incoming.copying > 0 => {
+                (LinkState::Copying, message!("{} left", counted(incoming.copying, "table")))
+            }
+            (Some(slot), _) => {
+                let faults = [
                     sender.problem.clone(),
                     receiver.problem.clone(),
-                    receiver.may_drop_rows.then(|| format!("the subscriber's older triggers can drop rows (hint: install quorate link sql {name} in each cluster)")),
-                    (sender.schema != receiver.schema)
-                        .then(|| format!("the tables' definitions differ {hint}")),
-                    slot.limit_in().map(cannot_keep_up),
+                    receiver.may_drop_rows.then(|| {
+                        message!("the subscriber's older triggers can drop rows")
+                            .hint(format!("install quorate link sql {name} in each cluster"))
+                    }),
+                    (sender.schema != receiver.schema).then(|| {
+                        message!("the tables' definitions differ")
+                            .hint(format!("run quorate link verify {name}"))
+                    }),
+                    slot.limit_in().map(|seconds| cannot_keep_up(seconds).into()),
                     slot.lag.is_none().then(|| "it has not caught up yet".into()),
                     (slot.lag > Some(link.max_lag))
-                        .then(|| format!("it lags by more than {}", link.max_lag)),
+                        .then(|| message!("it lags by more than {}", link.max_lag)),
                 ];
-            return (LinkState::Streaming, faults.into_iter().flatten().next());
-        }
-    };
+                return (LinkState::Streaming, faults.into_iter().flatten().next());
+            }
+        };
     (state, Some(why))
 }
 
@@ -303,7 +309,7 @@ mod tests {
             data_classes: classes.split_whitespace().map(Into::into).collect(),
             ..engine.cluster().clone()
         };
-        assess(&cluster, engine.policy(), &views.each_ref())[0].problem().unwrap_or_default()
+        assess(&cluster, engine.policy(), &views.each_ref())[0].problem().unwrap_or_default().into()
     }
 
     #[test]

@@ -342,12 +342,14 @@ impl Ranking<'_> {
             measured(refuses);
         }
         if runs && !resource.refuses.is_empty() {
-            measured(Finding::RefusesAgent { said: resource.refuses.clone() }.check(false));
+            measured(Finding::RefusesAgent { said: resource.refuses.to_string() }.check(false));
         }
         readiness::guard_and_certificate_checks(report).for_each(&mut measured);
         let stalled =
             resource.strain.worst_volume().filter(|fault| fault.state > VolumeState::Slow);
-        if let Some(message) = report.unfit().next().cloned().or(stalled.map(ToString::to_string)) {
+        if let Some(message) =
+            report.unfit().next().map(ToString::to_string).or(stalled.map(ToString::to_string))
+        {
             measured(Finding::Unfit { said: message }.check(false));
         }
         measured(disk_space::check(report, self.policy.constraints.disk_free_min));

@@ -6,10 +6,12 @@ use crate::engine::handlers::RedisChecks;
 use crate::engine::procedure::StepStatus;
 use crate::model::NodeId;
 use crate::model::database::{Companion, Losses};
-use crate::model::finding::{Code, Concern};
+use crate::model::finding::Code;
 use crate::model::loss::LossAccount;
+use crate::model::message::{Message, message};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Check, PlanKind};
+use crate::model::reason::Problem;
 use crate::model::words::{Basis, Finding, Part, Progress, Proof};
 
 /// Why this replica's Redis could not take over; `None` if it could.
@@ -135,39 +137,43 @@ impl<'a> RedisChecks<'a> {
     }
 
     /// Why the primary's Redis does not accept writes; `None` if it does, or is being promoted.
-    pub(crate) fn redis_outage(&self, primary: &NodeId) -> Option<String> {
+    pub(crate) fn redis_outage(&self, primary: &NodeId) -> Option<Message> {
         let redis = self.companion(primary)?;
         let why = match (&redis.facts.blocked, redis.withheld()) {
-            (Some(blocked), _) => return Some(format!("Redis on {primary}: {blocked}")),
-            _ if redis.facts.state == ResourceState::Hung => &redis.facts.trouble,
-            (None, withheld) => withheld?,
+            (Some(blocked), _) => {
+                return Some(message!("Redis on {primary}").because(blocked.message()));
+            }
+            _ if redis.facts.state == ResourceState::Hung => redis.facts.trouble.clone(),
+            (None, withheld) => withheld?.into(),
         };
-        Some(format!(
-            "{primary} serves PostgreSQL, but not Redis: {why} (hint: quorate switchover \
-             --accept-unknown-loss)"
-        ))
+        let outage = message!("{primary} serves PostgreSQL, but not Redis").because(why);
+        Some(match outage.advice() {
+            Some(_) => outage,
+            None => outage.hint("run quorate switchover --accept-unknown-loss"),
+        })
     }
 
     /// A warning for each Redis that rejects connections, or does not replicate from the primary.
-    pub(crate) fn redis_warnings(self, primary: &NodeId) -> impl Iterator<Item = Concern> {
+    pub(crate) fn redis_warnings(
+        self,
+        primary: &NodeId,
+    ) -> impl Iterator<Item = (Code, NodeId, Problem)> {
         self.evidence().fresh_reports().filter_map(move |report| {
-            let (node, redis) = (&report.member.node, report.resource.companion.as_ref()?);
-            if redis.facts.busy {
-                let text = format!("Redis on {node} is busy with {}", redis.facts.refuses);
-                return Some(Code::ServerBusy.concern(node, text));
-            }
-            if !redis.facts.refuses.is_empty() {
-                let text =
-                    format!("Redis on {node} rejects new connections: {}", redis.facts.refuses);
-                return Some(Code::ServerUnhealthy.concern(node, text));
-            }
-            (report.member.node != *primary).then_some(())?;
-            let detached =
-                redis.facts.receiving_from.is_none().then(|| "not replicating".to_owned());
-            let cause = Some(&redis.facts.trouble).filter(|cause| !cause.is_empty());
-            let cause = cause.map_or(String::new(), |cause| format!(": {cause}"));
-            let text = format!("Redis on {node} is {}{cause}", unfit(redis).or(detached)?);
-            Some(Code::ServerUnhealthy.concern(node, text))
+            let (id, redis) = (&report.member.node, report.resource.companion.as_ref()?);
+            let (node, why) = (id.clone(), redis.facts.refuses.clone());
+            let (code, problem) = if redis.facts.busy {
+                (Code::ServerBusy, Problem::RedisBusy { node, with: why })
+            } else if !why.is_empty() {
+                (Code::ServerUnhealthy, Problem::RedisRefuses { node, why })
+            } else if id == primary {
+                return None;
+            } else {
+                let detached =
+                    redis.facts.receiving_from.is_none().then(|| "not replicating".into());
+                let (state, cause) = (unfit(redis).or(detached)?, redis.facts.trouble.clone());
+                (Code::ServerUnhealthy, Problem::RedisDetached { node, state, cause })
+            };
+            Some((code, id.clone(), problem))
         })
     }
 }

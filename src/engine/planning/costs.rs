@@ -124,7 +124,13 @@ impl Case<'_> {
                 let from = self.plan.demoted().unwrap_or(node);
                 let ranking = self.planner.ranking();
                 let mut defects = match self.footprint.replaces_all() {
-                    true => self.planner.limits().successor_lacks(from, node),
+                    true => self
+                        .planner
+                        .limits()
+                        .successor_lacks(from, node)
+                        .iter()
+                        .map(ToString::to_string)
+                        .collect(),
                     false => ranking.known_defects(from, node),
                 };
                 defects.retain(|line| !self.plan.blast_radius.contains(line));

@@ -64,7 +64,7 @@ impl Ranking<'_> {
     pub(super) fn known_defects(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
         let mut lines = self.data_and_settings(from, to);
         lines.extend(self.collation_warning(to));
-        lines.extend(self.limits().successor_lacks(from, to));
+        lines.extend(self.limits().successor_lacks(from, to).iter().map(ToString::to_string));
         lines.extend(self.redis_warnings(to));
         lines
     }
@@ -111,7 +111,9 @@ impl Ranking<'_> {
             if node != to {
                 let differs = self.defects(Some(from), node).sorts_differently;
                 lines.extend(differs.then(|| format!("{node} has other collation versions")));
-                lines.extend(self.limits().successor_lacks(from, node));
+                lines.extend(
+                    self.limits().successor_lacks(from, node).iter().map(ToString::to_string),
+                );
             }
         }
         lines.extend(self.redis_warnings(to));

@@ -6,7 +6,7 @@ use crate::engine::handlers::Ranking;
 use crate::model::observation::{Blocked, Certificate, NodeReport, ResourceFacts};
 use crate::model::plan::{Candidate, Check};
 use crate::model::readiness::Serving;
-use crate::model::reason::Amiss;
+use crate::model::reason::Problem;
 use crate::model::topology::Role;
 use crate::model::words::{CheckName, Finding};
 use crate::model::{NodeId, Span, Timestamp};
@@ -78,7 +78,7 @@ impl Ranking<'_> {
     /// The warning that no standby could take over from `primary` because of a lasting problem that
     /// is not shown elsewhere. `None` if one could, or if the cause is transient or a promotion
     /// rule.
-    pub(crate) fn no_failover_now(&self, primary: &NodeId) -> Option<Amiss> {
+    pub(crate) fn no_failover_now(&self, primary: &NodeId) -> Option<Problem> {
         let table = self.candidates(Some(primary));
         if table.iter().any(|c| c.eligible) {
             return None;
@@ -92,7 +92,7 @@ impl Ranking<'_> {
             .filter(lasts)
             .filter_map(|c| Some((c.node.clone(), c.checks.iter().find(|k| !k.passed)?.clone())))
             .collect();
-        (!failing.is_empty()).then_some(Amiss::NoFailover { failing })
+        (!failing.is_empty()).then_some(Problem::NoFailover { failing })
     }
 
     /// Whether the other nodes could replicate from `node`, by their own test connections. `None`

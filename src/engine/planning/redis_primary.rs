@@ -3,6 +3,7 @@
 
 use crate::engine::handlers::RedisChecks;
 use crate::model::NodeId;
+use crate::model::message::Message;
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
 
 impl<'a> RedisChecks<'a> {
@@ -13,7 +14,7 @@ impl<'a> RedisChecks<'a> {
     }
 
     /// Why the primary's Redis has not responded for a lease; `None` if it has.
-    pub(crate) fn hung_redis(&self, primary: &NodeId) -> Option<&'a str> {
+    pub(crate) fn hung_redis(&self, primary: &NodeId) -> Option<&'a Message> {
         let report = self.holding_report(primary)?;
         let redis = report.resource.redis()?;
         let lasts = u64::try_from(report.sent.0 - redis.since.0).ok()?;

@@ -9,6 +9,7 @@ use crate::engine::handlers::Ranking;
 use crate::model::NodeId;
 use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::loss::LossAccount;
+use crate::model::message::message;
 use crate::model::plan::Plan;
 use crate::model::readiness::Slot;
 use crate::model::words::{Part, PartName, joined};
@@ -82,17 +83,17 @@ impl<'a> Ranking<'a> {
         let slots = self.uncopied(from, to);
         let report = self.evidence().report(to)?;
         let first = slots.first()?;
-        let why = match report.logical.as_ref().and_then(|own| own.copy_problem.as_deref()) {
+        let why = match report.logical.as_ref().and_then(|own| own.copy_problem.clone()) {
             Some(why) => why,
-            None if report.resource.version.as_str() < "17" => "the copy is not ready yet",
+            None if report.resource.version.as_str() < "17" => "the copy is not ready yet".into(),
             None if first.failover == Some(false) => {
-                "it was created without the failover option (hint: turn that option on in its \
-                 consumer)"
+                message!("it was created without the failover option")
+                    .hint("turn that option on in its consumer")
             }
-            None => "PostgreSQL copies it once its consumer has advanced",
+            None => "PostgreSQL copies it once its consumer has advanced".into(),
         };
         let names = slots.iter().map(|slot| slot.name.clone()).collect();
-        Some(AvoidableLoss::Slots { node: to.clone(), names, why: why.into() })
+        Some(AvoidableLoss::Slots { node: to.clone(), names, why })
     }
 
     pub(crate) fn slots_before(&self, plan: &Plan) -> Option<SlotsBefore> {

@@ -5,6 +5,7 @@ use crate::engine::Engine;
 use crate::engine::handlers::Limits;
 use crate::model::NodeId;
 use crate::model::drift::Difference;
+use crate::model::reason::Problem;
 use crate::model::route::{Method, Route};
 
 /// The most rules or users that are named.
@@ -22,37 +23,33 @@ impl Engine {
         &self.plane.differences
     }
 
-    pub(crate) fn missing_pooler(&self, node: &NodeId) -> Option<String> {
+    pub(crate) fn missing_pooler(&self, node: &NodeId) -> Option<Problem> {
         self.limits().missing_pooler(node)
     }
 
-    pub(crate) fn successor_lacks(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
+    pub(crate) fn successor_lacks(&self, from: &NodeId, to: &NodeId) -> Vec<Problem> {
         self.limits().successor_lacks(from, to)
     }
 }
 
 impl Limits<'_> {
-    /// One message for each kind of shortcoming of `to`.
-    pub(crate) fn successor_lacks(&self, from: &NodeId, to: &NodeId) -> Vec<String> {
+    /// One problem for each kind of shortcoming of `to`.
+    pub(crate) fn successor_lacks(&self, from: &NodeId, to: &NodeId) -> Vec<Problem> {
         let access = self.plane.differences.iter().find(|one| (&one.from, &one.to) == (from, to));
-        let access = access.map(|difference| {
-            format!(
-                "{to} lacks {}; clients of {from} would be locked out there (hint: add on {to} what {from} has)",
-                difference.named()
-            )
+        let access = access.map(|difference| Problem::LocksOut {
+            node: to.clone(),
+            from: from.clone(),
+            lacks: difference.named(),
         });
         let backup = self.nodes.get(to).and_then(|node| node.report.as_ref()?.backup.as_ref());
-        let archive = backup.and_then(|backup| backup.unwritable.as_ref()).map(|why| {
-            format!(
-                "{to} cannot write to the backup repository; as primary it would archive no WAL: {why} \
-                 (hint: give {to} write access to the repository)"
-            )
-        });
+        let archive = backup
+            .and_then(|backup| backup.unwritable.as_ref())
+            .map(|error| Problem::CannotArchive { node: to.clone(), error: error.clone() });
         access.into_iter().chain(archive).chain(self.missing_pooler(to)).collect()
     }
 
     /// Clients reach a pooler through an address that follows the primary, if most nodes have that pooler.
-    fn missing_pooler(&self, node: &NodeId) -> Option<String> {
+    fn missing_pooler(&self, node: &NodeId) -> Option<Problem> {
         let routes = || self.cluster.routes.iter();
         let address =
             routes().find(|route| matches!(route.method, Method::VirtualIp(_) | Method::Dns(_)))?;
@@ -62,10 +59,7 @@ impl Limits<'_> {
             route.pooler().is_some() && !route.nodes.contains(node) && 2 * having > candidates.len()
         };
         let pooler = routes().find(lacks).filter(|_| candidates.contains(&node))?;
-        Some(format!(
-            "{node} has no PgBouncer; as primary it gets route {}, and refuses the pooler's clients \
-             (hint: install PgBouncer there, and add {node} to the nodes of route {})",
-            address.name, pooler.name
-        ))
+        let (address, pooler) = (address.name.clone(), pooler.name.clone());
+        Some(Problem::NoPooler { node: node.clone(), address, pooler })
     }
 }

@@ -70,7 +70,7 @@ impl Requests<'_> {
         signatures: Vec<Approval>,
     ) {
         if let Err(refused) = self.admission().would_execute(plan, demoted) {
-            self.triggers.refusal = refused.why;
+            self.triggers.refusal = refused.why.into();
             return;
         }
         let Some((executor, approvals)) = signatures.split_first() else { return };

@@ -76,7 +76,7 @@ impl Requests<'_> {
         reason: &str,
     ) {
         if let Err(refused) = self.admission().would_dismiss(plan) {
-            self.triggers.refusal = refused.why;
+            self.triggers.refusal = refused.why.into();
             return;
         }
         // Once the primary was told to stop, the voters decide.

@@ -129,7 +129,7 @@ impl Requests<'_> {
         why: Option<String>,
     ) {
         if let Err(refused) = self.admission().would_drain(&node, why.is_some()) {
-            self.triggers.refusal = refused.why;
+            self.triggers.refusal = refused.why.into();
             return;
         }
         let (rule, what) = match &why {
@@ -170,7 +170,7 @@ impl Requests<'_> {
         reason: &str,
     ) {
         if let Err(refused) = self.admission().would_drain(&node, true) {
-            self.triggers.refusal = refused.why;
+            self.triggers.refusal = refused.why.into();
             return;
         }
         let text = format!("{who} requested a restart of the server on {node}: {reason}");

@@ -63,7 +63,7 @@ impl Requests<'_> {
         reason: &str,
     ) {
         if let Err(refused) = self.admission().would_hold(lasts) {
-            self.triggers.refusal = refused.why;
+            self.triggers.refusal = refused.why.into();
             return;
         }
         let (rule, text) = match lasts {

@@ -25,7 +25,7 @@ use crate::engine::evidence::node::NodeEvidence;
 use crate::engine::handlers::{Assessor, Evidence, Health, Planner, Sharing};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::outlook::{Gain, Then};
-use crate::model::reason::{Amiss, StateReason};
+use crate::model::reason::{Problem, StateReason};
 use crate::model::share::{Pattern, Shares};
 use crate::model::topology::Node;
 use crate::model::view::ClusterState;
@@ -189,7 +189,7 @@ impl Health<'_> {
     }
 
     /// `None` if no node with a share serves.
-    pub(super) fn sharing_problems(&self) -> Option<Vec<Amiss>> {
+    pub(super) fn sharing_problems(&self) -> Option<Vec<Problem>> {
         let shares = self.sharing().shares();
         let carried: u64 = shares
             .of
@@ -201,11 +201,11 @@ impl Health<'_> {
         if carried == 0 {
             return None;
         }
-        let mut list: Vec<Amiss> = vec![];
+        let mut list: Vec<Problem> = vec![];
         // A node that is given its first share reports that it serves only after its next check.
         let is_starting = self.durable.run.as_ref().is_some_and(|run| run.plan.directed);
         if carried < demand && !is_starting {
-            list.push(Amiss::Load { carried, wanted: demand });
+            list.push(Problem::Load { carried, wanted: demand });
         }
         let reported = self
             .nodes
@@ -213,18 +213,18 @@ impl Health<'_> {
             .filter(|m| m.age(self.now).is_some_and(|a| a < Span::secs(2)))
             .count();
         if reported < self.evidence().quorum() {
-            list.push(Amiss::FewHeard { heard: reported, agents: self.nodes.len() });
+            list.push(Problem::FewHeard { heard: reported, agents: self.nodes.len() });
         }
         list.extend(self.unhealthy_nodes());
         if self.shares_disagree() {
-            list.push(Amiss::SharesApart);
+            list.push(Problem::SharesApart);
         }
         let is_shifting = is_starting
             || self.durable.traffic.due.is_some()
                 && self.triggers.refusal.is_empty()
                 && self.durable.pending.is_none();
         if list.is_empty() && !self.sharing().is_as_declared() && !is_shifting {
-            list.push(Amiss::NotAsDeclared { epoch: shares.epoch });
+            list.push(Problem::NotAsDeclared { epoch: shares.epoch });
         }
         Some(list)
     }
@@ -234,8 +234,8 @@ impl Health<'_> {
             return (ClusterState::Critical, StateReason::NobodyCarries);
         };
         if let Some(failed) = self.sharing().failed_routes() {
-            let all = std::iter::once(failed).chain(list.iter().map(Amiss::to_string));
-            (ClusterState::Degraded, StateReason::Words(crate::model::words::joined(all, "; ")))
+            let all = std::iter::once(failed.into()).chain(list.iter().map(Problem::message));
+            (ClusterState::Degraded, StateReason::Words(all.collect()))
         } else if list.is_empty() {
             (ClusterState::Healthy, StateReason::WellShared { load: self.sharing().demand() })
         } else {

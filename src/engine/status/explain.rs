@@ -26,7 +26,7 @@ impl Engine {
             made: self.wall,
             answer: view.outlook.answer.clone(),
             state: view.state,
-            why: view.why.clone(),
+            why: view.why.to_string(),
             reason: view.reason.clone(),
             phase: view.phase.clone(),
             nodes: view.nodes.clone(),

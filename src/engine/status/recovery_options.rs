@@ -548,7 +548,7 @@ impl Recovery<'_> {
         let warning = holds.and_then(|r| r.holding.as_ref()).map(|h| &h.doubt);
         if let Some((warning, why)) = warning.and_then(|d| Some((d, d.why.clone()?))) {
             options.push(if warning.why == warning.inherited {
-                WayOut::new(Act::Wait, Ground::Confirmed { what: why })
+                WayOut::new(Act::Wait, Ground::Confirmed { what: why.into() })
             } else {
                 manual_fix(primary.as_ref(), problem_ground(why))
             });

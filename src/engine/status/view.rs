@@ -3,6 +3,7 @@
 use crate::engine::handlers::{Evidence, Planner, Status};
 use crate::engine::{Engine, sharing};
 use crate::model::database::Losses;
+use crate::model::message::Message;
 use crate::model::observation::ResourceState;
 use crate::model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
 use crate::model::plan::{Candidate, PlanKind};
@@ -30,7 +31,7 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
         source: Maker::Plane,
         made,
         state: ClusterState::Unknown,
-        why: String::new(),
+        why: Message::default(),
         reason: StateReason::default(),
         findings: vec![],
         assessment: None,
@@ -184,7 +185,7 @@ impl Status<'_> {
             place: format!("{}/{}", node.region, node.site),
             address: node.address_for(self.cluster.engine),
             verdict: evidence.verdict,
-            why: reason.to_string(),
+            why: reason.message(),
             reason,
             phi_milli: evidence.phi_milli(self.now),
             heartbeat_age: evidence.age(self.now),

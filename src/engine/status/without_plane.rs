@@ -1,6 +1,7 @@
 //! The view that an agent gives when no control plane is reachable: its own and its peers' reports
 //! with their ages, and no conclusions beyond what the lease grants prove.
 
+use crate::model::message::{Message, message};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::outlook::{Death, IfDied, Next, Outlook, Then};
 use crate::model::readiness::Serving;
@@ -81,7 +82,7 @@ pub(crate) fn from_agents(
                 place: format!("{}/{}", node.region, node.site),
                 address: node.address_for(cluster.engine),
                 verdict,
-                why: reason.to_string(),
+                why: reason.message(),
                 reason,
                 phi_milli: 0,
                 heartbeat_age: any.map(|h| h.age),
@@ -117,7 +118,7 @@ pub(crate) fn from_agents(
         simulated: reported.iter().any(|h| h.report.resource.is_simulated()),
         source: Maker::Agent(me.clone()),
         state,
-        why: reason.to_string(),
+        why: reason.message(),
         reason,
         phase: PhaseView {
             owner: Owner::NoPlane,
@@ -167,10 +168,12 @@ pub(crate) fn explain(view: &mut ClusterView, why: String) {
     let primary = view
         .primary
         .as_ref()
-        .map_or("no known primary".into(), |node| format!("{node} is primary"));
+        .map_or("no known primary".into(), |node| message!("{node} is primary"));
     view.say(
         view.state,
-        StateReason::Plane { trouble: format!("{primary}; failover is unavailable: {why}") },
+        StateReason::Plane {
+            trouble: primary.and(message!("failover is unavailable").because(&why)),
+        },
     );
     view.phase.ways_out.retain(|option| option.act != Act::StartPlane);
     view.failover_unavailable = Some(why);
@@ -227,7 +230,7 @@ pub(crate) fn own_word(report: &NodeReport) -> (Verdict, NodeReason) {
     }
     let (state, trouble) = (&resource.state, &resource.trouble);
     let with_cause = |reason: NodeReason| match &resource.setback {
-        Some(setback) => NodeReason::Words(format!("{reason}; {}", setback.what)),
+        Some(setback) => NodeReason::Words(reason.message().and(&setback.what)),
         None => reason,
     };
     match state {
@@ -241,9 +244,9 @@ pub(crate) fn own_word(report: &NodeReport) -> (Verdict, NodeReason) {
         ResourceState::Unknown if trouble.is_empty() => (Verdict::Unknown, NodeReason::NotLookedAt),
         ResourceState::Unknown => (Verdict::Unknown, NodeReason::Words(trouble.clone())),
         ResourceState::Starting | ResourceState::Rebuilding => {
-            let now = if trouble.is_empty() { state.word().to_owned() } else { trouble.clone() };
+            let now = if trouble.is_empty() { state.word().into() } else { trouble.clone() };
             let failed = resource.setback.as_ref().filter(|s| s.what != now);
-            let before = failed.map_or(String::new(), |s| s.what.clone());
+            let before = failed.map_or(Message::default(), |s| s.what.clone());
             (Verdict::Degraded, NodeReason::Comes { now, before })
         }
         ResourceState::Standby | ResourceState::Primary if report.shares.is_some() => {

@@ -104,7 +104,7 @@ impl Planner<'_> {
             ),
             false => {
                 let (state, why) = self.supervised_state(tool, Some(observation));
-                (matches!(state, ClusterState::Healthy | ClusterState::Degraded), why)
+                (matches!(state, ClusterState::Healthy | ClusterState::Degraded), why.into())
             }
         };
         vec![

@@ -5,6 +5,7 @@ use crate::engine::evidence::node::NodeEvidence;
 use crate::engine::handlers::{Assessor, Planner, Status};
 use crate::engine::{Engine, rules};
 use crate::model::event::EventFacts;
+use crate::model::message::{Message, message};
 use crate::model::outlook::{Answer, IfDied, Next, Outlook};
 use crate::model::reason::{NodeReason, StateReason};
 use crate::model::supervised::Slots;
@@ -105,12 +106,17 @@ impl Assessor<'_> {
             if verdict != evidence.verdict {
                 changes.push((node.clone(), evidence.verdict, verdict, why.clone()));
             }
-            let why = if why.is_empty() { NodeReason::Well } else { NodeReason::Words(why) };
+            let why = if why.is_empty() { NodeReason::Well } else { NodeReason::Words(why.into()) };
             (evidence.verdict, evidence.why) = (verdict, why);
         }
         for (node, from, to, why) in changes {
-            let facts =
-                EventFacts::NodeChanged { node: node.clone(), from, to, reason: why.clone() };
+            let facts = EventFacts::NodeChanged {
+                node: node.clone(),
+                from,
+                to,
+                reason: why.clone(),
+                gist: why.clone(),
+            };
             let [from, to] = [from, to].map(Verdict::word);
             let text =
                 format!("{node}: {from} → {to}{}{why}", if why.is_empty() { "" } else { ": " });
@@ -126,12 +132,12 @@ impl Planner<'_> {
         &self,
         tool: Tool,
         observation: Option<&Observation>,
-    ) -> (ClusterState, String) {
+    ) -> (ClusterState, Message) {
         let (name, title) = (tool.name(), tool.leader());
         let Some(observation) = observation else {
             return match self.supervision.trouble.as_str() {
-                "" => (ClusterState::Unknown, format!("waiting for {name}")),
-                trouble => (ClusterState::Unknown, trouble.to_owned()),
+                "" => (ClusterState::Unknown, message!("waiting for {name}")),
+                trouble => (ClusterState::Unknown, trouble.into()),
             };
         };
         let mut problems = observation.warnings.clone();
@@ -147,7 +153,7 @@ impl Planner<'_> {
                     false => ClusterState::Degraded,
                 };
                 problems.push(format!("{served} of {total} slots are served"));
-                return (state, problems.join("; "));
+                return (state, problems.iter().map(Message::from).collect());
             }
             None => (ClusterState::Critical, format!("{name} has no {title}")),
             Some(leader) if matches!(leader.verdict, Verdict::Healthy | Verdict::Degraded) => {
@@ -166,7 +172,7 @@ impl Planner<'_> {
         if problems.is_empty() && state == ClusterState::Healthy {
             problems.push("all members healthy".into());
         }
-        (state, std::iter::once(first).chain(problems).collect::<Vec<_>>().join("; "))
+        (state, std::iter::once(first).chain(problems).map(Message::from).collect())
     }
 }
 

@@ -9,6 +9,7 @@ use crate::health::answers::{Answers, Fresh, Missing};
 use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::link::{LinkState, LinkStatus};
+use crate::model::message::{Message, message};
 use crate::model::notification::Severity;
 use crate::model::pooler_access::Gap;
 use crate::model::probe::ProbeState;
@@ -52,11 +53,11 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
         let (subject, evidence) = match (broken, untested) {
             _ if !is_served => (None, Err(Missing::FromNode)),
             (None, Some(route)) => {
-                let found = Code::RouteUntested.about(name).detailed(format!("route {route}"));
+                let found = Code::RouteUntested.about(name).detailed(route.message());
                 let found = if route.why.is_empty() {
                     found.remedied("wait for the route's test write").by(Action::Wait)
                 } else {
-                    found.quoting(&format!("route {name} is not tested: {}", route.why))
+                    found.quoting(message!("route {name} is not tested").because(&route.why))
                 };
                 (None, Err(during_plan(case, found.writes(writes)).into()))
             }
@@ -66,8 +67,8 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
             let warning = same
                 .iter()
                 .find(|route| route.state == RouteState::Routed && !route.why.is_empty());
-            let warning = warning
-                .map(|route| Code::RouteWarning.about(name).detailed(format!("route {route}")));
+            let warning =
+                warning.map(|route| Code::RouteWarning.about(name).detailed(route.message()));
             let failed = broken.map(|route| Finding {
                 since: last_success(case, same),
                 ..failed_route(case, route, same, writes)
@@ -88,7 +89,7 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
         let found = Code::DiversionBlocked.about(&view.cluster);
         answers.add(
             Part::Routes,
-            found.quoting(&format!("the automatic diversion is blocked: {why}")),
+            found.quoting(message!("the automatic diversion is blocked").because(why)),
         );
     }
 }
@@ -118,14 +119,15 @@ fn poolers(case: &Case<'_>, answers: &mut Answers) {
                     hosts.push(node);
                     clients.extend(refused.iter().flatten());
                 }
-                Gap::Stale(why) => stale = Some((node, why.as_str())),
+                Gap::Stale(why) => stale = Some((node, why)),
             }
         }
         let found = match stale.filter(|_| hosts.is_empty()) {
-            Some((node, why)) => found
-                .because(why)
-                .remedied("remove the cause; the agents try again")
-                .detailed(format!("PgBouncer on {node} keeps its earlier access rules: {why}")),
+            Some((node, why)) => {
+                found.because(why).remedied("remove the cause; the agents try again").detailed(
+                    message!("PgBouncer on {node} keeps its earlier access rules").because(why),
+                )
+            }
             None => {
                 let hosts = joined(hosts, ", ");
                 let refused = (!clients.is_empty())
@@ -202,7 +204,7 @@ fn failed_route(
             node: node.clone(),
             route: name.to_string(),
         };
-        let found = Code::RoutePaused.about(name).detailed(format!("route {route}"));
+        let found = Code::RoutePaused.about(name).detailed(route.message());
         let found = found.by(route.node.as_ref().map_or(Action::Manual, resume));
         Finding { error: Some(error), ..found }
             .saying(format!("route {name} ({kind}) was paused on {node}"))
@@ -217,7 +219,7 @@ fn failed_route(
             .self_explained(!matches!(error.kind, ErrorKind::Other | ErrorKind::LimitReached))
             .with_error(error)
             .remedied(format!("{verb} {program} ({name})"))
-            .detailed(format!("route {route}"))
+            .detailed(route.message())
     };
     found.writes(writes).at(if writes == Writes::No {
         Severity::Critical
@@ -276,9 +278,9 @@ pub(super) fn jobs(case: &Case<'_>, answers: &mut Answers) {
         answers.judge((Part::Jobs, Some(&job.name)), case.current(job), |job| {
             let (run, name) = (job.problem()?, &job.name);
             let summary = format!("job {name}: {}", run.state.word());
-            let detail = format!("{summary}: {}", run.summary());
-            let found = Code::JobFailed.about(name).saying(summary).because(&run.details);
-            Some(Finding { detail, ..found }.by(Action::RunJob { job: name.clone() }))
+            let detail = Message::from(&summary).because(run.summary());
+            let found = Code::JobFailed.about(name).saying(summary).detailed(detail);
+            Some(found.because(&run.details).by(Action::RunJob { job: name.clone() }))
         });
     }
 }
@@ -447,7 +449,7 @@ mod tests {
                 kind: "pgbouncer".into(),
                 node: None,
                 state: *state,
-                why: String::new(),
+                why: Message::default(),
             };
             assert_eq!(
                 through(&states.iter().map(route).collect::<Vec<_>>()),

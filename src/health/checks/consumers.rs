@@ -50,9 +50,7 @@ fn readers(
     let found = has_lasted.then(|| Code::ReadsBlocked.about(node).saying(&summary))?;
     let primary = case.view.primary.as_ref().and_then(|primary| case.vitals(primary));
     Some(match primary.and_then(|trend| trend.now.subject(Vital::OldestTransaction)) {
-        Some(oldest) => {
-            found.detailed(format!("{summary}; the primary's oldest transaction is {oldest}"))
-        }
+        Some(oldest) => found.adding(format!("the primary's oldest transaction is {oldest}")),
         None => found,
     })
 }

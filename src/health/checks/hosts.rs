@@ -7,10 +7,11 @@ use crate::health::answers::{Answers, Evidence, Fresh, Missing};
 use crate::model::encryption::Encryption;
 use crate::model::error::ServerError;
 use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::message::{Message, message};
 use crate::model::observation::NodeReport;
 use crate::model::observation::{Certificate, ResourceFacts, ResourceState, Room};
 use crate::model::readiness::Serving;
-use crate::model::reason::{Amiss, Chore, NodeReason};
+use crate::model::reason::{Chore, NodeReason, Problem};
 use crate::model::text::shortened;
 use crate::model::view::{NodeView, Verdict};
 use crate::model::writes::Writes;
@@ -120,7 +121,7 @@ fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
         Chore::Forks { .. } => Code::DivergedWalKept.about(node),
         Chore::Preloads { .. } | Chore::Lacks { .. } | Chore::NoRebuild { .. } => return None,
     };
-    let finding = finding.detailed(format!("{node}: {chore}"));
+    let finding = finding.detailed(chore.message().about(node));
     Some(match chore {
         Chore::Slot(slot) if slot.may_be_dropped() => {
             super::resources::dropping(finding, node, slot)
@@ -150,9 +151,9 @@ fn encryption(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
     let has_plain_stream = senders.any(|sender| sender.is_plain_between(nodes()));
     let has_replica = report.resource.redis().is_some_and(|redis| !redis.standbys.is_empty());
     match report.encryption.as_ref()? {
-        Encryption::Blocked(why) => {
-            Some(Code::EncryptionBlocked.about(id).because(why).detailed(format!("{id}: {why}")))
-        }
+        Encryption::Blocked(why) => Some(
+            Code::EncryptionBlocked.about(id).because(why).detailed(Message::from(why).about(id)),
+        ),
         Encryption::Undecided { has_plain_redis } => (has_plain_stream
             || *has_plain_redis && has_replica)
             .then(|| Code::ReplicationPlain.about(id)),
@@ -175,7 +176,7 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             let line = report.resource.serving.as_ref().map(|serving| &serving.unreadable);
             let invalid = line.filter(|line| !line.is_empty()).map(|line| {
                 let why = NodeReason::Unreadable { line: line.clone() };
-                Code::ConfigurationInvalid.about(id).detailed(format!("{id}: {why}"))
+                Code::ConfigurationInvalid.about(id).detailed(why.message().about(id))
             });
             // It has tried to catch up with the cluster's settings, and could not.
             let own = report
@@ -185,13 +186,13 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             let lacking = own.and_then(|own| own.problem.as_ref()).map(|problem| {
                 Code::SettingsLacking
                     .about(id)
-                    .detailed(format!("{id} lacks the cluster's settings: {problem}"))
+                    .detailed(message!("{id} lacks the cluster's settings").because(problem))
             });
             let rules = report.hba_problem.as_ref().map(|why| {
-                Code::AccessRulesStale.about(id).because(why).detailed(format!("{id}: {why}"))
+                Code::AccessRulesStale.about(id).because(why).detailed(Message::from(why).about(id))
             });
             let password = report.secret_problems.first().map(|why| {
-                Code::PasswordStale.about(id).because(why).detailed(format!("{id}: {why}"))
+                Code::PasswordStale.about(id).because(why).detailed(Message::from(why).about(id))
             });
             let tls = encryption(case, report);
             [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules, password, tls]
@@ -233,8 +234,7 @@ pub(super) fn revisions(case: &Case<'_>, answers: &mut Answers) {
         answers.judge((Part::Revisions, Some(node.node.as_str())), case.report(node), |_| None);
     }
     for (host, text) in others {
-        let host = host.strip_prefix("the ").unwrap_or(&host);
-        answers.add(Part::Revisions, Code::RevisionBehind.about(host).quoting(&text));
+        answers.add(Part::Revisions, Code::RevisionBehind.about(host).quoting(text));
     }
 }
 
@@ -251,7 +251,7 @@ fn expiring<'a>(
         "own" if first.left == Span::ZERO => finding.detailed(ends),
         "own" => finding.detailed(ends).of_several(valid_until(first.until)),
         _ => finding.detailed(
-            Amiss::Certificate { whose: whose.into(), certificate: first.clone() }.to_string(),
+            Problem::Certificate { whose: whose.into(), certificate: first.clone() }.message(),
         ),
     })
 }
@@ -277,8 +277,9 @@ pub(super) fn certificates(case: &Case<'_>, answers: &mut Answers) {
 }
 
 fn low(subject: &str, whose: &str, free: u64, path: &str) -> Finding {
-    let detail = format!("{whose} is low on disk space: {} MiB free in {path}", free >> 20);
-    Code::DiskLow.about(subject).saying(format!("{whose} is low on disk space")).detailed(detail)
+    let detail = message!("{whose} is low on disk space");
+    let found = Code::DiskLow.about(subject).saying(detail.as_str());
+    found.detailed(detail.because(format!("{} MiB free in {path}", free >> 20)))
 }
 
 pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {

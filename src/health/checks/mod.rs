@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use self::nodes::role;
 pub(super) use self::queried::by_hand;
+pub(crate) use self::resources::NEARLY_FULL;
 pub(super) use self::strain::add_strain;
 pub(super) use self::writes::failing_since;
 use super::answers::{Answers, Evidence, Fresh, Missing};
@@ -87,7 +88,7 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
         Part::Credentials => plane::credentials,
     };
     check(case, answers);
-    for Concern { code, subject, text } in
+    for Concern { code, subject, problem } in
         case.concerns.iter().filter(|one| one.code.part() == part)
     {
         let finding = match code {
@@ -96,6 +97,7 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
         };
         let is_specific =
             matches!(code, Code::SuccessorUnfit | Code::SupervisorWarning | Code::ServerUnhealthy);
+        let text = problem.message();
         let finding = if is_specific { finding.quoting(text) } else { finding.detailed(text) };
         answers.add(part, finding.self_explained(*code == Code::ServerUnhealthy));
     }

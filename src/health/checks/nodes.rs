@@ -2,11 +2,13 @@
 
 use super::{Case, own_reason, upstream};
 use crate::health::answers::{Answers, Fresh, Missing};
+use crate::model::error::ServerError;
 use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::message::{Kind, Message, message};
 use crate::model::notification::Severity;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::reason::NodeReason;
-use crate::model::text::{counted, shortened};
+use crate::model::text::counted;
 use crate::model::topology::Role;
 use crate::model::view::{ClusterView, NodeView, Verdict};
 use crate::model::{Span, freshness};
@@ -114,13 +116,13 @@ pub(super) fn agents(case: &Case<'_>, answers: &mut Answers) {
     for (node, why) in case.plane.iter().flat_map(|facts| &facts.unreadable) {
         answers.add(
             Part::Agents,
-            Code::AgentUnreadable.about(node).detailed(format!("{node}: {why}")),
+            Code::AgentUnreadable.about(node).detailed(Message::from(why).about(node)),
         );
     }
 }
 
-fn detail(node: &NodeView) -> String {
-    format!("{}: {}", node.node, node.why)
+fn detail(node: &NodeView) -> Message {
+    node.why.clone().about(&node.node)
 }
 
 /// Whether an override has taken place, and the node is not a voter any more.
@@ -154,7 +156,8 @@ fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
         (is_first && !is_about(node.region())).then_some(())?;
         let there =
             Vec::from_iter(view.nodes.iter().filter(|other| other.region() == node.region()));
-        let detail = format!("{} is lost: {} down", node.region(), super::named_are(&there));
+        let detail = message!("{} is lost", node.region())
+            .because(format!("{} down", super::named_are(&there)));
         Code::RegionLost.about(node.region()).detailed(detail)
     } else if streams_without_agent(case, node) {
         Code::AgentSilent
@@ -284,7 +287,7 @@ fn defects(case: &Case<'_>, report: &NodeReport) -> impl Iterator<Item = Finding
     let differ = server.serving.as_ref().map(|serving| &serving.collations);
     let collations = differ.filter(|differ| !differ.is_empty()).map(|differ| {
         let found = Code::CollationDiffers.about(id);
-        let detail = format!("{}: {differ}", found.summary);
+        let detail = Message::from(&found.summary).because(differ);
         match is_primary {
             true => found.remedied("run REINDEX, then ALTER DATABASE … REFRESH COLLATION VERSION"),
             false => found,
@@ -302,13 +305,6 @@ fn was_just_demoted(case: &Case<'_>, node: &NodeView) -> bool {
     })
 }
 
-/// A failed start in short. PostgreSQL names a wrong line before the error that ends it.
-fn gist(error: &str) -> String {
-    let message = ["LOG:", "FATAL:", "PANIC:"].iter().find_map(|level| error.split_once(level));
-    let first_line = message.and_then(|(_, rest)| rest.split("; ").next());
-    shortened(first_line.unwrap_or(error).trim(), 160)
-}
-
 /// What the node's verdict says about its server. Other parts have the reasons that are left out.
 fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Finding> {
     let id = &node.node;
@@ -320,14 +316,16 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
     if let Some(setback) = server.setback.as_ref().filter(|_| !is_serving) {
         let summary =
             format!("{id} has failed to recover {}", counted(setback.times as usize, "time"));
-        let detail = format!("{summary}; the last error: {}", setback.what);
-        let found = Code::RecoveryFailing.about(id).detailed(detail);
+        let last = setback.what.clone().about("the last error");
+        let found = Code::RecoveryFailing.about(id).detailed(Message::from(&summary).and(last));
         let error = server.last_error()?;
         let of_peer = error.host.as_ref().and_then(|_| upstream::of_error(case, &found, &error));
         return Some(match (of_peer, error.gist()) {
             (Some(found), _) => found,
             (None, Some(_)) => found.saying(summary).with_error(error),
-            (None, None) => found.saying(format!("{id} cannot start: {}", gist(&setback.what))),
+            (None, None) => {
+                found.saying(format!("{id} cannot start: {}", ServerError::of_start(&setback.what)))
+            }
         });
     }
     let finding = match own_reason(node) {
@@ -337,7 +335,7 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         | NodeReason::WouldRefuse { .. }
         | NodeReason::Unreadable { .. } => return None,
         NodeReason::TurnsAway { said }
-            if (server.blocked.is_some() || said.contains("maxclients"))
+            if (server.blocked.is_some() || said.is(Kind::NoFreeConnection))
                 && report.holding.is_some()
                 || server.writes.as_ref().is_some_and(|writes| writes.refused.is_some()) =>
         {
@@ -384,7 +382,7 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         }
         NodeReason::CannotSave { said } => Code::CannotVote.about(id).because(said),
         reason => (Code::ServerUnhealthy.about(id))
-            .quoting(&format!("{}: {reason}", titled(case, node)))
+            .quoting(reason.message().about(titled(case, node)))
             .self_explained(!matches!(reason, NodeReason::TurnsAway { .. })),
     };
     Some(finding.detailed(detail(node)))

@@ -6,6 +6,7 @@ use crate::health::Budget;
 use crate::health::answers::{Answers, Missing};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::leader::PlaneRole;
+use crate::model::message::message;
 use crate::model::notification::ChannelState;
 use crate::model::view::Maker;
 
@@ -45,7 +46,7 @@ pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
             Some(
                 Code::StandbyPlaneUnready
                     .about(&plane.name)
-                    .detailed(format!("{} cannot take over: {why}", plane.name))
+                    .detailed(message!("{} cannot take over", plane.name).because(why))
                     .self_explained(plane.role != PlaneRole::Down),
             )
         });
@@ -106,7 +107,7 @@ pub(super) fn store(case: &Case<'_>, answers: &mut Answers) {
 pub(super) fn audit(case: &Case<'_>, answers: &mut Answers) {
     let chain = &case.view.chain;
     if chain.is_broken() {
-        let detail = format!("the audit log does not verify: {chain}");
+        let detail = message!("the audit log does not verify").because(chain.to_string());
         return answers.add(Part::Audit, Code::AuditBroken.about("plane").detailed(detail));
     }
     let Some(facts) = case.facts() else { return };
@@ -129,7 +130,7 @@ pub(super) fn channels(case: &Case<'_>, answers: &mut Answers) {
                 let error = channel.failures.last().map_or("", |failure| &failure.error);
                 let found = Code::ChannelFailing.about(name).because(error);
                 let found =
-                    Finding { detail: format!("channel {name} cannot deliver: {error}"), ..found };
+                    found.detailed(message!("channel {name} cannot deliver").because(error));
                 // No operator misses an alert because traces are lost.
                 Some(if channel.kind == "otlp" { found.into_advice() } else { found })
             }

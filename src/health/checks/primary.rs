@@ -180,9 +180,9 @@ fn suspect(case: &Case<'_>, primary: &NodeView, because: Option<&NodeReason>) ->
             return agent_only(primary).detailed(&case.view.why);
         }
         None => Code::PrimarySuspect.about(node).saying(format!("primary {node} is unreachable")),
-        Some(reason) => {
-            Code::PrimarySuspect.about(node).quoting(&format!("primary {node}: {reason}"))
-        }
+        Some(reason) => Code::PrimarySuspect
+            .about(node)
+            .quoting(reason.message().about(format!("primary {node}"))),
     };
     found.detailed(&case.view.why).by(if case.view.outlook.stuck {
         Action::Recover
@@ -210,22 +210,22 @@ fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
         return agent_only(primary).at(Severity::Critical);
     }
     let has_lost_agent = case.history.is_some_and(|history| history.has_lost_agent(node));
-    let summary = match (report.map(|report| &report.resource.state), own_reason(primary)) {
+    let (summary, end) = match (report.map(|report| &report.resource.state), own_reason(primary)) {
         (None, _) if has_lost_agent => {
-            format!("primary {node} is without its agent{}", fence(case))
+            (format!("primary {node} is without its agent"), fence(case))
         }
-        (None, _) => format!("primary {node} is down{}", fence(case)),
-        (Some(ResourceState::Hung), _) => format!("{server} on {node} does not respond"),
+        (None, _) => (format!("primary {node} is down"), fence(case)),
+        (Some(ResourceState::Hung), _) => (format!("{server} on {node} does not respond"), ""),
         _ if case.history.is_some_and(|history| history.hung.as_ref() == Some(node)) => {
-            format!("{server} on {node} hung, and lost the lease")
+            (format!("{server} on {node} hung"), ", and lost the lease")
         }
-        (Some(ResourceState::Stopped(_)), _) => format!("{server} on {node} stopped"),
-        (_, NodeReason::GaveBack { .. }) => format!("primary {node} has stepped down"),
-        _ => format!("{node} has no lease as primary{}", fence(case)),
+        (Some(ResourceState::Stopped(_)), _) => (format!("{server} on {node} stopped"), ""),
+        (_, NodeReason::GaveBack { .. }) => (format!("primary {node} has stepped down"), ""),
+        _ => (format!("{node} has no lease as primary"), fence(case)),
     };
     let stopped =
         report.filter(|report| matches!(report.resource.state, ResourceState::Stopped(_)));
-    let found = Code::PrimaryFailed.about(node).saying(summary);
+    let found = Code::PrimaryFailed.about(node).saying(summary).ending(end);
     match stopped {
         Some(report) => found.because(&report.resource.trouble),
         None if has_lost_agent => {

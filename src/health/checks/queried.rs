@@ -133,10 +133,6 @@ pub(in crate::health) fn by_hand(finding: Finding) -> Finding {
         Action::AllowWrites { database: Some(name), .. } => {
             format!("run ALTER DATABASE {} RESET {SETTING}", identifier(name))
         }
-        Action::AllowWrites { .. } => {
-            let detail = finding.detail.clone();
-            return finding.detailed(detail).by(Action::Manual);
-        }
         Action::RestartServer { node } => format!("read the server's log on {node}"),
         _ if finding.is(Code::LagUnknown) => {
             format!("check that {} follows the primary's timeline", finding.subject)

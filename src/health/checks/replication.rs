@@ -6,7 +6,7 @@ use crate::model::error::ErrorKind;
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
 use crate::model::protection::Domain;
-use crate::model::reason::{Chore, NodeReason, Unaccounted};
+use crate::model::reason::{Chore, NodeReason, Problem, Unaccounted};
 use crate::model::resilience::Hint;
 use crate::model::size::Size;
 use crate::model::topology::Role;
@@ -61,7 +61,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
     {
         let found = Code::DurabilityWarning
             .about(node)
-            .quoting(&Unaccounted { node: node.clone(), why }.to_string());
+            .quoting(Unaccounted { node: node.clone(), why }.message());
         let is_late_poll = case.primary().is_some_and(|own| own.get().resource.strain.late_poll);
         let found = match doubt.why == doubt.inherited {
             true => found.remedied("wait until the standbys have the earlier WAL").by(Action::Wait),
@@ -95,12 +95,12 @@ fn is_partitioned(case: &Case<'_>, node: &NodeView) -> bool {
 
 fn standby(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Option<Finding> {
     let id = &node.node;
-    let detail = || format!("{id}: {}", own_reason(node));
+    let detail = || own_reason(node).message().about(id);
     if let Some(held) = server.serving.as_ref().and_then(|serving| serving.held.as_ref()) {
         let found = Code::ReplayBlocked
             .about(id)
-            .quoting(&format!("replay on {id} is blocked by {}", held.by));
-        let found = found.detailed(format!("{id}: {}", NodeReason::HeldUp { held: held.clone() }));
+            .quoting(format!("replay on {id} is blocked by {}", held.by));
+        let found = found.detailed(NodeReason::HeldUp { held: held.clone() }.message().about(id));
         return Some(match held.is_paused {
             true => found
                 .saying(format!("replay on {id} was paused with pg_wal_replay_pause()"))
@@ -141,7 +141,7 @@ fn not_streaming(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Fi
         return found.saying(summary).of_several("{} are not streaming");
     };
     let message = server.setback.as_ref().map_or(&server.trouble, |setback| &setback.what);
-    let found = found.detailed(format!("{id}: {message}"));
+    let found = found.detailed(message.clone().about(id));
     let has_failed = server.setback.is_some();
     let of_upstream = upstream::of_error(case, &found, &error)
         .or_else(|| upstream::of_version(case, &found, server).filter(|_| has_failed));
@@ -207,8 +207,11 @@ fn locked_out(case: &Case<'_>) -> Option<Finding> {
 
 fn primary_without_pooler(case: &Case<'_>) -> Option<Finding> {
     let primary = case.view.primary.as_ref()?;
-    let text = case.engine?.missing_pooler(primary)?;
-    Some(Code::PrimaryDiffers.about(primary).quoting(&text).because(&text))
+    Some(
+        Code::PrimaryDiffers
+            .about(primary)
+            .quoting(case.engine?.missing_pooler(primary)?.message()),
+    )
 }
 
 /// Whether the loss of the primary's host would need an operator despite `accept_estimated_loss`.
@@ -226,8 +229,9 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
         answers.judge((Part::Successors, Some(id.as_str())), evidence, |report| {
             let blocked =
                 report.resource.blocked.clone().map(|blocked| NodeReason::WouldRefuse { blocked });
-            let unfit =
-                blocked.map(|why| Code::SuccessorUnfit.about(id).quoting(&format!("{id} {why}")));
+            let unfit = blocked.map(|why| {
+                Code::SuccessorUnfit.about(id).quoting(why.message().after(&format!("{id} ")))
+            });
             let chores =
                 if let NodeReason::Chores { list } = own_reason(node) { &list[..] } else { &[] };
             let differs = chores.iter().filter_map(move |chore| {
@@ -247,18 +251,19 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
                     Code::SuccessorDiffers
                         .about(id)
                         .saying(summary)
-                        .detailed(format!("{id}: {chore}"))
+                        .detailed(chore.message().about(id))
                         .self_explained(true),
                 )
             });
             let lacks = case.engine.zip(case.view.primary.as_ref());
             let lacks =
                 lacks.map_or(vec![], |(engine, primary)| engine.successor_lacks(primary, id));
-            let unwritable = report.backup.as_ref().and_then(|own| own.unwritable.as_ref());
-            let lacks = lacks.into_iter().map(move |text| {
-                let is_of_repository = unwritable.is_some_and(|error| text.contains(error));
-                let found = Code::SuccessorDiffers.about(id).quoting(&text).because(&text);
-                found.self_explained(!is_of_repository)
+            let lacks = lacks.into_iter().map(move |problem| {
+                let found = Code::SuccessorDiffers.about(id).quoting(problem.message());
+                match problem {
+                    Problem::CannotArchive { error, .. } => found.because(&error),
+                    _ => found.self_explained(true),
+                }
             });
             unfit.into_iter().chain(differs).chain(lacks)
         });

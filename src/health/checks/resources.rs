@@ -7,6 +7,7 @@ use crate::health::answers::{Answers, Fresh, Missing};
 use crate::health::trends::Trend;
 use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
+use crate::model::message::Message;
 use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
 use crate::model::readiness::Slot;
 use crate::model::size::Size;
@@ -16,7 +17,7 @@ use crate::model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, Vitals, can_evict, pe
 use crate::model::{NodeId, Span, freshness};
 
 /// A resource warns at this percentage, and from the lower one if it will run out soon.
-pub(super) const NEARLY_FULL: u64 = 90;
+pub(crate) const NEARLY_FULL: u64 = 90;
 const FILLING: u64 = 70;
 const SOON: Span = Span::secs(3_600);
 /// Freezing a large database takes days.
@@ -101,7 +102,9 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
     };
     let summary = format!("the disk of {node} is {how}");
     let free = Size(trend.now.of(Vital::FreeBytes, path)?);
-    let found = found.saying(&summary).detailed(format!("{summary}: {free} free in {path}"));
+    let found = found
+        .saying(&summary)
+        .detailed(Message::from(&summary).because(format!("{free} free in {path}")));
     let wal = report.rooms.iter().rfind(|room| ["data", "wal"].contains(&&*room.what));
     let is_large = |bytes: &u64| {
         wal.is_some_and(|room| room.path == path) && percent(*bytes, used) >= LARGE_PERCENT
@@ -185,8 +188,10 @@ fn ages(node: &NodeId, server: &ResourceFacts, trend: &Trend) -> Option<Finding>
         percent(age, limit).min(100),
         forecast(trend, vital, "", left)
     );
-    let detail = format!("{summary}; it refuses writes after {left} more");
-    let found = Code::WraparoundNear.about(node).saying(summary).detailed(detail);
+    let found = Code::WraparoundNear
+        .about(node)
+        .saying(summary)
+        .adding(format!("it refuses writes after {left} more"));
     Some(found.remedied(vacuum(trend, vital, OLD_TRANSACTION)))
 }
 
@@ -223,9 +228,7 @@ fn memory(node: &NodeId, server: &ResourceFacts, trend: &Trend) -> Option<Findin
     let found = with_buffers(node, &trend.now, found);
     Some(match policy {
         "noeviction" => found,
-        _ => {
-            found.detailed(format!("{summary}; {policy} can evict only {expiring} of {keys} keys"))
-        }
+        _ => found.adding(format!("{policy} can evict only {expiring} of {keys} keys")),
     })
 }
 

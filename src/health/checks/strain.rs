@@ -30,8 +30,10 @@ fn script(report: &NodeReport) -> Option<Finding> {
     error.filter(|error| error.kind == ErrorKind::BusyScript)?;
     let node = &report.member.node;
     let found = Code::ScriptBusy.about(node).by(Action::KillScript { node: node.clone() });
-    let detail = format!("{}; it cannot be killed once it has written", found.summary);
-    Some(Finding { error: error.cloned(), ..found.detailed(detail) })
+    Some(Finding {
+        error: error.cloned(),
+        ..found.adding("it cannot be killed once it has written")
+    })
 }
 
 fn storage(report: &NodeReport, is_primary: bool) -> Option<Finding> {

@@ -44,7 +44,7 @@ pub(super) fn leader(case: &Case<'_>, answers: &mut Answers) {
     let evidence = evidence.map_err(|found| match obstacle {
         _ if found.is(Code::SupervisorSilent) => found.into(),
         Some(obstacle) => {
-            let summary = format!("{}: {}", found.summary, obstacle.text);
+            let summary = format!("{}: {}", found.summary, obstacle.problem);
             found
                 .saying(summary)
                 .remedied(format!("remove that cause, so that {name} can act"))
@@ -93,8 +93,8 @@ fn unserved(Slots { total, served, unknown }: Slots, cause: Option<&Concern>) ->
         // By default, no shard serves while one is down.
         _ => Some(match cause {
             Some(cause) => found
-                .detailed(format!("{}; {served} of {total} slots are served", cause.text))
-                .saying(&cause.text),
+                .saying(cause.problem.message())
+                .adding(format!("{served} of {total} slots are served")),
             None => found,
         }),
     }
@@ -113,7 +113,7 @@ pub(super) fn members(case: &Case<'_>, answers: &mut Answers) {
             Verdict::Healthy => server.and_then(|server| source(case, node, server)),
             _ if let Some(found) = server.and_then(|own| exhausted(case, node, own)) => Some(found),
             Verdict::Degraded if has_own_finding(case, node) => None,
-            _ => Some(Code::MemberUnhealthy.about(id).quoting(&format!("{id}: {}", node.why))),
+            _ => Some(Code::MemberUnhealthy.about(id).quoting(node.why.clone().about(id))),
         });
     }
 }

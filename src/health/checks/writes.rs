@@ -3,6 +3,7 @@
 
 use super::{Case, resources};
 use crate::model::finding::{Action, Code, Finding};
+use crate::model::message::Kind;
 use crate::model::observation::{Blocked, LockWaits, ResourceFacts};
 use crate::model::reason::StateReason;
 use crate::model::text::{counted, shortened};
@@ -33,7 +34,7 @@ pub(super) fn check(case: &Case<'_>, node: &NodeId, server: &ResourceFacts) -> V
         }
     }
     // The test write has its connection already.
-    if let Some(full) = server.redis().filter(|redis| redis.refuses.contains("maxclients")) {
+    if let Some(full) = server.redis().filter(|redis| redis.refuses.is(Kind::NoFreeConnection)) {
         let summary = format!("Redis on {node} has reached maxclients; new clients are refused");
         let full = Code::ConnectionsFull.about(node).saying(summary).detailed(&full.refuses);
         found.push(full.self_explained(true));
@@ -108,7 +109,7 @@ fn overdue(node: &NodeId, server: &ResourceFacts, waiting: Span) -> Finding {
 
 /// What the server's own state says against writes.
 fn of_setting(case: &Case<'_>, node: &NodeId, blocked: &Blocked) -> Finding {
-    let detail = StateReason::Blocked { node: node.clone(), blocked: blocked.clone() };
+    let detail = StateReason::Blocked { node: node.clone(), blocked: blocked.clone() }.message();
     let allow = |found: Finding, database: Option<&String>| {
         let action = Action::AllowWrites { node: node.clone(), database: database.cloned() };
         found.remedied("reset default_transaction_read_only").by(action)
@@ -120,8 +121,8 @@ fn of_setting(case: &Case<'_>, node: &NodeId, blocked: &Blocked) -> Finding {
                 .saying(format!("{node} refuses writes: default_transaction_read_only is on"))
                 .detailed(detail);
             match source == Blocked::FOR_ALL_ROLES || source.contains("postgresql.auto.conf") {
+                _ if source == "command line" || case.view.supervisor.is_some() => found,
                 true => allow(found, None),
-                false if source == "command line" || case.view.supervisor.is_some() => found,
                 false => found.remedied(format!(
                     "turn it off in {source}, and run quorate node reload {node}"
                 )),

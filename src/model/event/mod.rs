@@ -29,12 +29,18 @@ pub(crate) enum EventFacts {
         from: Verdict,
         to: Verdict,
         reason: String,
+        /// The reason in the fewest words.
+        #[serde(default)]
+        gist: String,
     },
     /// The state that the engine decides by, which leaves out probes, links and vitals.
     ClusterChanged {
         from: ClusterState,
         to: ClusterState,
         reason: String,
+        /// The reason in the fewest words.
+        #[serde(default)]
+        gist: String,
         /// The problem that keeps the status degraded, although the engine's state is healthy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         remaining: Option<String>,
@@ -63,6 +69,8 @@ pub(crate) enum EventFacts {
     /// An agent found something unexpected, which `data.found` describes.
     Found {
         node: NodeId,
+        #[serde(default)]
+        gist: String,
     },
     Server {
         node: NodeId,
@@ -138,11 +146,12 @@ pub(crate) struct AlertFacts {
 impl EventFacts {
     /// The facts of a record. One of an earlier release has them only in its sentence.
     pub(crate) fn read(kind: &str, actor: &str, text: &str, data: &Value) -> Option<Self> {
-        match data.get(KEY) {
+        let facts = match data.get(KEY) {
             // A later release may know more kinds.
             Some(facts) => Self::deserialize(facts).ok(),
             None => old_records::parse(kind, actor, text, data),
-        }
+        };
+        facts.map(|facts| old_records::with_gist(facts, data))
     }
 
     /// `data`, which is an object or null, with these facts.

@@ -1,4 +1,4 @@
-//! Reads the facts of records before 0.16.0 from their sentences, which never change.
+//! Reads the facts that older records lack from their sentences, which never change. Before 0.16.0, that is all of them.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -18,11 +18,13 @@ pub(super) fn parse(kind: &str, actor: &str, text: &str, data: &Value) -> Option
             from: word(&data["from"])?,
             to: word(&data["to"])?,
             reason: reason(),
+            gist: String::new(),
         },
         "state" => EventFacts::ClusterChanged {
             from: word(&data["from"])?,
             to: word(&data["to"])?,
             reason: reason(),
+            gist: String::new(),
             remaining: None,
         },
         "role" => EventFacts::RoleTaken {
@@ -52,10 +54,38 @@ pub(super) fn parse(kind: &str, actor: &str, text: &str, data: &Value) -> Option
                 _ => RefusedKind::Other,
             },
         },
-        "found" => EventFacts::Found { node: text.split(": ").next()?.into() },
+        "found" => EventFacts::Found { node: text.split(": ").next()?.into(), gist: String::new() },
         "runbook" => EventFacts::Runbook { what: text.split_once(": ")?.1.to_owned() },
         _ => return None,
     })
+}
+
+/// Before 0.18.0, the facts had no gist. It is the first clause of their reason.
+pub(super) fn with_gist(mut facts: EventFacts, data: &Value) -> EventFacts {
+    use EventFacts::{ClusterChanged, Found, NodeChanged};
+    match &mut facts {
+        NodeChanged { reason, gist, .. } | ClusterChanged { reason, gist, .. }
+            if gist.is_empty() =>
+        {
+            *gist = first_clause(reason);
+        }
+        Found { gist, .. } if gist.is_empty() => {
+            *gist = first_clause(data["found"]["what"].as_str().unwrap_or_default());
+        }
+        _ => {}
+    }
+    facts
+}
+
+fn first_clause(reason: &str) -> String {
+    let first = |text: &str| {
+        let ends = [": ", "; ", " ("].iter().filter_map(|end| text.find(end));
+        text[..ends.min().unwrap_or(text.len())].to_owned()
+    };
+    match reason.split_once(": ") {
+        Some((name, rest)) if !name.contains(' ') => format!("{} ({name})", first(rest)),
+        _ => first(reason),
+    }
 }
 
 fn word<T: DeserializeOwned>(value: &Value) -> Option<T> {

@@ -341,7 +341,7 @@ codes! {
     EtcdSpace "etcd_space" Store =>
         warning("etcd is nearly full", "defragment etcd, or raise its quota").alerts_as(PlaneProblem, "etcd space").listed(),
     EtcdUncompacted "etcd_uncompacted" Store =>
-        warning("etcd cannot be compacted", "allow the plane to compact etcd").alerts_as(PlaneProblem, "etcd compaction").listed(),
+        warning("etcd cannot be compacted", "start etcd with --auto-compaction-retention, and set store.etcd.compact to false").alerts_as(PlaneProblem, "etcd compaction").listed(),
     RegionalFailoverUnhealthy "regional_failover_unhealthy" Objectives =>
         warning("applications fail after the failover between regions", "repair them, or switch back").alerts_as(RegionalFailoverUnhealthy, "cluster").listed(),
     ResilienceLost "resilience_lost" Objectives =>

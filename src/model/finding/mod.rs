@@ -18,6 +18,7 @@ pub(crate) use self::codes::{Code, Part};
 pub(crate) use self::rule::{Alert, Rule};
 use super::error::ServerError;
 use super::notification::Severity;
+use super::reason::Problem;
 use super::sessions::{Doing, Owner};
 use super::view::{ClusterState, ClusterView};
 use super::words::joined;
@@ -44,6 +45,9 @@ pub struct Finding {
     pub(crate) summary: String,
     /// The whole message, which does not need the summary.
     pub(crate) detail: String,
+    /// What the detail adds to the summary and the remedy; `None` if that is all of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) evidence: Option<String>,
     pub(crate) effect: Effect,
     pub(crate) action: Action,
     /// The action as an instruction.
@@ -67,6 +71,9 @@ pub struct Finding {
     /// The summary of this finding and of its equals on other nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) title: Option<String>,
+    /// The summary without what may change while the problem lasts.
+    #[serde(skip)]
+    pub(crate) stem: Option<String>,
     /// The summary for several nodes, whose names replace `{}`.
     #[serde(skip)]
     pub(crate) plural: Option<String>,
@@ -247,6 +254,12 @@ impl Finding {
         self.code == code.word()
     }
 
+    /// What the detail adds to the summary and the remedy; empty if nothing.
+    pub(crate) fn evidence(&self) -> &str {
+        let whole = if self.detail == self.summary { "" } else { &self.detail };
+        self.evidence.as_deref().unwrap_or(whole)
+    }
+
     /// Whether it makes the cluster's state worse than healthy.
     pub(crate) fn degrades(&self) -> bool {
         self.severity > Severity::Info
@@ -322,12 +335,12 @@ pub(crate) struct Silence {
 pub(crate) struct Concern {
     pub(crate) code: Code,
     pub(crate) subject: String,
-    pub(crate) text: String,
+    pub(crate) problem: Problem,
 }
 
 impl Code {
-    pub(crate) fn concern(self, subject: impl ToString, text: impl ToString) -> Concern {
-        Concern { code: self, subject: subject.to_string(), text: text.to_string() }
+    pub(crate) fn concern(self, subject: impl ToString, problem: Problem) -> Concern {
+        Concern { code: self, subject: subject.to_string(), problem }
     }
 }
 
@@ -354,7 +367,7 @@ impl ClusterView {
         let mut causes = Vec::from_iter(shown);
         causes.dedup();
         match causes.split_at_checked(CAUSES_MAX) {
-            _ if causes.is_empty() => self.why.clone(),
+            _ if causes.is_empty() => self.why.to_string(),
             Some((first, more @ [_, ..])) => {
                 format!("{}; and {} more", joined(first, "; "), more.len())
             }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Link, Versioning, sql};
 use crate::model::Digest;
+use crate::model::message::{Message, message};
 use crate::model::plan::digest_of;
 use crate::model::words::joined;
 
@@ -117,13 +118,15 @@ impl End {
     }
 
     /// The tables that this link cannot have.
-    pub(crate) fn unfit_tables(&self) -> Vec<String> {
+    pub(crate) fn unfit_tables(&self) -> Vec<Message> {
         let all = self.link.tables.iter();
-        all.filter_map(|name| Some(format!("{name} in {} {}", self.link.own, self.fault(name)?)))
-            .collect()
+        all.filter_map(|name| {
+            Some(self.fault(name)?.after(&format!("{name} in {} ", self.link.own)))
+        })
+        .collect()
     }
 
-    fn fault(&self, name: &str) -> Option<String> {
+    fn fault(&self, name: &str) -> Option<Message> {
         // A table with the triggers may have been in a link of three.
         let step_max = |table: &Table| {
             2 + i64::from(
@@ -133,12 +136,11 @@ impl End {
         match self.table(name) {
             None => Some("does not exist".into()),
             Some(table) if !table.is_ordinary => Some(
-                "is a view, unlogged, partitioned (hint: list the partitions), or was created \
-                 in single-user mode"
-                    .into(),
+                message!("is a view, unlogged, partitioned, or was created in single-user mode")
+                    .hint("list ordinary tables, or the partitions"),
             ),
             Some(table) if table.key.is_empty() => {
-                Some("has no replica identity (hint: add a primary key)".into())
+                Some(message!("has no replica identity").hint("add a primary key"))
             }
             // Applications may treat each of its values as a block of that size.
             Some(table)
@@ -155,37 +157,37 @@ impl End {
     }
 
     /// The triggers of a pair are unsafe with the subscriptions of three clusters, and the reverse.
-    pub(crate) fn leftover(&self) -> Option<String> {
+    pub(crate) fn leftover(&self) -> Option<Message> {
         let link @ Link { name, own, .. } = &self.link;
         self.objects.has_former_subscription.then(|| {
-            format!(
-                "{own} still has the subscription {} (hint: declare the link as it was, and run \
-                 quorate link remove {name} first)",
-                link.former_subscription()
+            message!("{own} still has the subscription {}", link.former_subscription()).hint(
+                format!("declare the link as it was, and run quorate link remove {name} first"),
             )
         })
     }
 
     /// What has to be fixed before the link is created.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    pub(crate) fn problems(&self) -> Vec<Message> {
         let link = &self.link;
         let mut found = self.unfit_tables();
         let Link { name, own, .. } = link;
         found.extend(self.leftover());
         if link.publishes && !self.objects.is_logical {
-            found.push(format!(
-                "wal_level in {own} is not logical (hint: quorate settings set wal_level=logical)"
-            ));
+            found.push(
+                message!("wal_level in {own} is not logical")
+                    .hint("run quorate settings set wal_level=logical"),
+            );
         }
-        let hint = format!("(hint: quorate link sql {name} --cluster {own})");
+        let hint = format!("run quorate link sql {name} --cluster {own}");
         let unguarded = self.without_triggers();
         found.extend(
-            unguarded.map(|table| format!("{} in {own} lacks its triggers {hint}", table.name)),
+            unguarded
+                .map(|table| message!("{} in {own} lacks its triggers", table.name).hint(&hint)),
         );
         let shared =
             self.sequences().filter(|own| link.is_active_active() && !own.is_interleaved(link));
         found.extend(shared.map(|sequence| {
-            format!("sequence {} in {own} is not interleaved {hint}", sequence.name)
+            message!("sequence {} in {own} is not interleaved", sequence.name).hint(&hint)
         }));
         found
     }
@@ -254,7 +256,7 @@ impl End {
     }
 
     /// How the link's objects differ from its declaration.
-    pub(crate) fn drift(&self) -> Option<String> {
+    pub(crate) fn drift(&self) -> Option<Message> {
         let Objects { publication, subscription, has_slot, .. } = self.objects;
         let is_published = publication == Some(true)
             && self.objects.publishes_all
@@ -267,15 +269,13 @@ impl End {
         let Some(what) = what else {
             let new = self.left_out.iter().filter(|table| has_slot && !table.is_known);
             return some_of(new.map(|table| &table.name)).map(|tables| {
-                format!(
-                    "the link lacks the partition {tables} in {own} (hint: add it to each \
-                     cluster.yaml, unless it is to stay out; then quorate link create {name})"
-                )
+                message!("the link lacks the partition {tables} in {own}").hint(format!("add it to each cluster.yaml, unless it is to stay out; then run quorate link create {name}"))
             });
         };
-        Some(format!(
-            "the {what} in {own} differs from cluster.yaml (hint: quorate link create {name})"
-        ))
+        Some(
+            message!("the {what} in {own} differs from cluster.yaml")
+                .hint(format!("run quorate link create {name}")),
+        )
     }
 
     /// How the tables of the two ends differ.
@@ -360,29 +360,29 @@ fn some_of<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
 }
 
 /// Why the rows of this table cannot be versioned.
-fn unversioned(table: &Table, versioning: &Versioning) -> Option<String> {
+fn unversioned(table: &Table, versioning: &Versioning) -> Option<Message> {
     if !table.has_sole_key {
         return Some(
             "needs exactly one unique key, of built-in types, to resolve conflicts".into(),
         );
     }
     if let Some(rule) = table.rules.first() {
-        return Some(format!(
-            "has the rule {rule}, which would stop the link (hint: use a trigger)"
-        ));
+        return Some(
+            message!("has the rule {rule}, which would stop the link").hint("use a trigger"),
+        );
     }
     for (column, kind) in versioning.columns() {
         if table.columns.get(column).is_none_or(|found| found != kind) || table.key.contains(column)
         {
-            return Some(format!("needs the column {column} {kind}, outside its key"));
+            return Some(message!("needs the column {column} {kind}, outside its key"));
         }
     }
     if let Some(column) = table.fixed_columns.iter().find(|column| !table.key.contains(column)) {
-        return Some(format!("needs GENERATED BY DEFAULT for {column}, which is outside its key"));
+        return Some(message!("needs GENERATED BY DEFAULT for {column}, which is outside its key"));
     }
     let last =
         table.triggers.keys().next_back().filter(|name| name.as_str() > sql::LAST_TRIGGER)?;
-    Some(format!("has the trigger {last}, which would run after the link's (hint: rename it)"))
+    Some(message!("has the trigger {last}, which would run after the link's").hint("rename it"))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::flows::Flow;
+use crate::model::message::{Message, message};
 use crate::model::{ClusterId, Digest, NodeId, Span, WallTime};
 
 /// One end of a link, as seen on a primary.
@@ -14,7 +15,7 @@ pub(crate) struct LinkReport {
     pub(crate) failure: Option<String>,
     pub(crate) schema: Option<Digest>,
     /// The first thing that is wrong with the tables or the link's objects.
-    pub(crate) problem: Option<String>,
+    pub(crate) problem: Option<Message>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) notices: Vec<String>,
     /// Whether it leaves out partitions of its tables.
@@ -112,7 +113,7 @@ pub struct LinkStatus {
     /// The region of the publisher's last primary.
     pub(crate) region: Option<String>,
     pub(crate) state: LinkState,
-    pub(crate) why: String,
+    pub(crate) why: Message,
     /// Whether it is degraded only because the tables may differ.
     pub(crate) needs_verify: bool,
     pub(crate) lag_bytes: Option<u64>,
@@ -171,8 +172,8 @@ impl LinkStatus {
         (self.from == *own).then_some(&self.to).or((self.to == *own).then_some(&self.from))
     }
 
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<Message> {
         (self.state != LinkState::Streaming)
-            .then(|| format!("link {} is {}: {}", self.label(), self.state.word(), self.why))
+            .then(|| message!("link {} is {}", self.label(), self.state.word()).because(&self.why))
     }
 }

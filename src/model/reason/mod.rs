@@ -2,18 +2,20 @@
 //!
 //! The engine (or an agent, when no control plane is reachable) puts a `NodeReason` for each node
 //! and a `StateReason` for the cluster into the cluster view. `Chore` lists the maintenance
-//! warnings of a healthy node, and `Amiss` the problems of a degraded cluster. The `words`
+//! warnings of a healthy node, and `Problem` the problems of a degraded cluster. The `words`
 //! submodule has the message for each.
 
+mod problem;
 mod words;
 
 use serde::{Deserialize, Serialize};
 
-use super::observation::{Blocked, Certificate, ResourceState, StopEvidence};
-use super::plan::Check;
+pub use self::problem::Problem;
+use super::message::Message;
+use super::observation::{Blocked, ResourceState, StopEvidence};
 use super::readiness::{ArchiveFails, Held, Slot};
-use super::view::{Drained, Verdict};
-use super::{DataFault, Epoch, NodeId, Span};
+use super::view::Drained;
+use super::{DataFault, NodeId, Span};
 
 /// The reason for a node's health verdict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -80,16 +82,16 @@ pub enum NodeReason {
     /// The server is not responding.
     Hangs {
         /// The last observation; may be empty.
-        said: String,
+        said: Message,
     },
     /// The agent has not checked the server yet.
     NotLookedAt,
     /// The server is starting or being rebuilt.
     Comes {
         /// The current activity.
-        now: String,
+        now: Message,
         /// The previous failure; may be empty.
-        before: String,
+        before: Message,
     },
     /// Servers are running on copies of the node's data directory.
     Copies {
@@ -119,7 +121,7 @@ pub enum NodeReason {
     /// The standby is not streaming from any node.
     FollowsNobody {
         /// The cause; empty if unknown.
-        said: String,
+        said: Message,
     },
     /// The server runs as a primary without a lease.
     NoLease,
@@ -136,7 +138,7 @@ pub enum NodeReason {
     /// The server rejects new connections.
     TurnsAway {
         /// The server's message.
-        said: String,
+        said: Message,
     },
     /// The node is healthy but needs maintenance.
     Chores {
@@ -153,7 +155,7 @@ pub enum NodeReason {
     /// Plain text: from an earlier release, or a reason that has no variant because format version 1
     /// readers reject variants they do not know.
     #[serde(untagged)]
-    Words(String),
+    Words(Message),
 }
 
 /// A maintenance warning on a healthy node: retained WAL will fill the disk, or something will fail
@@ -308,7 +310,7 @@ pub enum StateReason {
         /// The primary that rejects connections.
         node: NodeId,
         /// The server's message.
-        said: String,
+        said: Message,
     },
     /// A node won the election, but its server is not promoted yet.
     NotPromoted {
@@ -377,7 +379,7 @@ pub enum StateReason {
     /// The cluster works but is degraded.
     Unwell {
         /// The problems, unhealthy nodes first.
-        list: Vec<Amiss>,
+        list: Vec<Problem>,
     },
     /// No plane is reachable, so an agent built this view.
     NoPlane {
@@ -391,12 +393,12 @@ pub enum StateReason {
     /// The control plane itself cannot work.
     Plane {
         /// What prevents the plane from working, as text.
-        trouble: String,
+        trouble: Message,
     },
     /// Plain text: from an earlier release, or a reason that has no variant because format version 1
     /// readers reject variants they do not know.
     #[serde(untagged)]
-    Words(String),
+    Words(Message),
 }
 
 /// A durability warning: commits that the primary acknowledges may be missing from its standbys.
@@ -405,7 +407,7 @@ pub struct Unaccounted {
     /// The primary that the warning is about.
     pub(crate) node: NodeId,
     /// Why the commits may be missing, as text.
-    pub(crate) why: String,
+    pub(crate) why: Message,
 }
 
 /// What is known about the lease of an unreachable primary.
@@ -439,62 +441,4 @@ pub enum LastWrites {
     Over,
     /// Possibly, until its last lease expires.
     Until,
-}
-
-/// One problem of a degraded cluster.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Amiss {
-    /// A node is not healthy.
-    Node {
-        /// The unhealthy node.
-        node: NodeId,
-        /// The quorum's conclusion about its health.
-        verdict: Verdict,
-    },
-    /// A certificate is about to expire.
-    Certificate {
-        /// Its owner: a node, or the plane.
-        whose: String,
-        /// Which certificate it is, and its remaining validity.
-        certificate: Certificate,
-    },
-    /// Some voters are not in the plane's cluster file.
-    Undeclared {
-        /// The undeclared voters.
-        nodes: Vec<NodeId>,
-    },
-    /// The plane is running out of disk space for its records.
-    PlaneRoom {
-        /// The remaining disk space, in bytes.
-        free: u64,
-        /// The directory in which the plane keeps its records.
-        path: String,
-    },
-    /// No standby could be promoted and serve clients.
-    NoFailover {
-        /// The first failing check of each candidate.
-        failing: Vec<(NodeId, Check)>,
-    },
-    /// Part of the load is rejected.
-    Load {
-        /// Load units served.
-        carried: u64,
-        /// Total load units.
-        wanted: u64,
-    },
-    /// Too few agents are reachable to change the shares.
-    FewHeard {
-        /// Number of reachable agents.
-        heard: usize,
-        /// Total number of agents.
-        agents: usize,
-    },
-    /// The agents disagree on the shares.
-    SharesApart,
-    /// The shares differ from the configured ones.
-    NotAsDeclared {
-        /// The epoch in which they were set.
-        epoch: Epoch,
-    },
 }

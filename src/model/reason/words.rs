@@ -1,344 +1,294 @@
-//! The message for each reason. Clauses are separated by semicolons, and a narrow screen drops the
-//! last ones.
+//! The message for each reason.
 
 use std::fmt;
 
-use super::{Amiss, Chore, LastLease, LastWrites, NodeReason, StateReason, Unaccounted};
-use crate::model::NodeId;
+use super::{Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted};
+use crate::model::message::{Message, display_message, message};
 use crate::model::observation::{Blocked, ResourceState};
-use crate::model::plan::Check;
 use crate::model::readiness::Held;
 use crate::model::view::Drained;
+use crate::model::words::joined;
 
-fn clauses(f: &mut fmt::Formatter<'_>, parts: &[String], between: &str) -> fmt::Result {
-    f.write_str(&parts.join(between))
-}
+display_message!(NodeReason, Chore, StateReason, Unaccounted);
 
-fn or<'a>(message: &'a str, default: &'a str) -> &'a str {
-    if message.is_empty() { default } else { message }
-}
-
-impl fmt::Display for NodeReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl NodeReason {
+    pub(crate) fn message(&self) -> Message {
         match self {
-            Self::NotSaid | Self::Well => Ok(()),
-            Self::NeverHeard => f.write_str("never seen"),
+            Self::NotSaid | Self::Well => Message::default(),
+            Self::NeverHeard => "never seen".into(),
             Self::Old { age } => {
-                write!(f, "last seen {age} ago; health is unknown without a plane")
+                message!("last seen {age} ago").and("health is unknown without a plane")
             }
             Self::Silent { age, seeing, observers } => {
-                match age {
-                    Some(age) => write!(f, "last seen {age} ago")?,
-                    None => f.write_str("never seen")?,
-                }
+                let seen = age.map_or("never seen".into(), |age| message!("last seen {age} ago"));
                 let against = observers - seeing;
                 match observers {
-                    0 => f.write_str("; none of its observers is reachable"),
+                    0 => seen.and("none of its observers is reachable"),
                     of if against * 2 > *of => {
-                        write!(f, "; {against} of {of} observers cannot reach it")
+                        seen.and(format!("{against} of {of} observers cannot reach it"))
                     }
-                    of => write!(f, ", but {seeing} of {of} observers can reach it"),
+                    of => message!("{seen}, but {seeing} of {of} observers can reach it"),
                 }
             }
-            Self::GaveBack { database } => {
-                match database {
-                    Some(ResourceState::Stopped(evidence)) => f.write_str(&evidence.words())?,
-                    // The voters learn of the step-down before the node's next report.
-                    Some(ResourceState::Primary) => f.write_str("the server is down")?,
-                    Some(other) => write!(f, "the server is {}", other.word())?,
-                    None => f.write_str("the server's state is unknown")?,
-                }
-                f.write_str("; stepped down as primary")
+            Self::GaveBack { database } => match database {
+                Some(ResourceState::Stopped(evidence)) => evidence.message(),
+                // The voters learn of the step-down before the node's next report.
+                Some(ResourceState::Primary) => "the server is down".into(),
+                Some(other) => message!("the server is {}", other.word()),
+                None => "the server's state is unknown".into(),
             }
-            Self::TwoAgents => f.write_str(
-                "two agents report as this node: a clone of its host or volume is running; stop \
-                 the clone",
-            ),
+            .and("stepped down as primary"),
+            Self::TwoAgents => message!("two agents report as this node")
+                .because("a clone of its host or volume is running")
+                .and("stop the clone"),
             Self::Stuck { lasts } => {
-                write!(f, "the agent reports that no writes have been accepted for {lasts}")
+                message!("the agent reports that no writes have been accepted for {lasts}")
             }
             Self::Deaf { lasts, again } => {
-                let then = if *again { "retrying" } else { "commands are not getting through" };
-                write!(f, "reachable, but has not applied its new shares for {lasts}: {then}")
+                message!("reachable, but has not applied its new shares for {lasts}")
+                    .because(if *again { "retrying" } else { "commands are not getting through" })
             }
-            Self::NotOwned { role } => write!(f, "the server is not adopted yet ({role})"),
-            Self::Data { fault } => fault.fmt(f),
-            Self::Empty => f.write_str("no data yet"),
-            Self::Stopped { evidence } => f.write_str(&evidence.words()),
-            Self::Hangs { said: message } if message.is_empty() => {
-                f.write_str("the server is not responding")
-            }
-            Self::Hangs { said: message } => write!(f, "the server is not responding: {message}"),
-            Self::NotLookedAt => f.write_str("not checked yet"),
-            Self::Comes { now, before } if before.is_empty() => f.write_str(now),
-            Self::Comes { now, before } => write!(f, "{now}; previously: {before}"),
-            Self::Copies { found } => clauses(f, found, "; "),
-            Self::Unreadable { line } => write!(
-                f,
+            Self::NotOwned { role } => message!("the server is not adopted yet ({role})"),
+            Self::Data { fault } => fault.message(),
+            Self::Empty => "no data yet".into(),
+            Self::Stopped { evidence } => evidence.message(),
+            Self::Hangs { said } => message!("the server is not responding").because(said),
+            Self::NotLookedAt => "not checked yet".into(),
+            Self::Comes { now, before } if before.is_empty() => now.clone(),
+            Self::Comes { now, before } => now.clone().and(before.clone().about("previously")),
+            Self::Copies { found } => found.iter().map(Message::from).collect(),
+            Self::Unreadable { line } => message!(
                 "the server cannot reload its configuration, so it cannot be detached or pointed \
-                 at another upstream: {line}; fix that line, then reload"
-            ),
-            Self::HeldUp { held: Held { by, lasts, mend: hint, .. } } => {
-                write!(f, "WAL replay blocked for {lasts} by {by}; hint: {hint}")
+                 at another upstream"
+            )
+            .because(line)
+            .and("fix that line, then reload"),
+            Self::HeldUp { held: Held { by, lasts, mend, .. } } => {
+                message!("WAL replay blocked for {lasts} by {by}").hint(mend)
             }
             Self::WouldRefuse { blocked } => {
-                write!(f, "would reject writes if promoted: {blocked}")
+                message!("would reject writes if promoted").because(blocked.message())
             }
-            Self::Unguarded { said: message } => {
-                write!(f, "the guard cannot start, so this node could not stay primary: {message}")
+            Self::Unguarded { said } => {
+                message!("the guard cannot start, so this node could not stay primary")
+                    .because(said)
             }
-            Self::FollowsNobody { said: message } => f.write_str(or(message, "not streaming")),
-            Self::NoLease => f.write_str("primary without a confirmed lease"),
-            Self::Lapses { said: message } | Self::CannotSave { said: message } => {
-                f.write_str(message)
+            Self::FollowsNobody { said } if said.is_empty() => "not streaming".into(),
+            Self::FollowsNobody { said } | Self::Words(said) => said.clone(),
+            Self::NoLease => "primary without a confirmed lease".into(),
+            Self::Lapses { said } | Self::CannotSave { said } => said.into(),
+            Self::TurnsAway { said } => {
+                message!("the server rejects new connections").because(said)
             }
-            Self::TurnsAway { said: message } => {
-                write!(f, "the server rejects new connections: {message}")
-            }
-            Self::Chores { list } => {
-                let list: Vec<String> = list.iter().map(Chore::to_string).collect();
-                clauses(f, &list, "; ")
-            }
+            Self::Chores { list } => list.iter().map(Chore::message).collect(),
             Self::Drained { drained: Drained { by, at, reason }, besides } => {
-                write!(f, "drained by {by} since {}: {reason}", at.clock())?;
-                match besides.to_string() {
-                    besides if besides.is_empty() => Ok(()),
-                    besides => write!(f, "; {besides}"),
-                }
+                message!("drained by {by} since {}", at.clock())
+                    .because(reason)
+                    .and(besides.message())
             }
-            Self::Words(words) => f.write_str(words),
         }
     }
 }
 
-impl fmt::Display for Chore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Chore {
+    pub(crate) fn message(&self) -> Message {
+        const FILLS: &str = "WAL is accumulating and will fill the disk";
         match self {
-            Self::Archive(fails) if fails.hangs() => write!(
-                f,
-                "archive_command is hanging (on {} for {}): WAL is accumulating and will fill the \
-                 disk; kill the command and the server will retry it",
-                fails.file, fails.age
-            ),
+            Self::Archive(fails) if fails.hangs() => {
+                message!("archive_command is hanging (on {} for {})", fails.file, fails.age)
+                    .because(FILLS)
+                    .and("kill the command and the server will retry it")
+            }
             Self::Archive(fails) => {
                 let (file, age) = (&fails.file, fails.age);
                 let how = match fails.times {
                     0 => format!("archive_command not found or killed, on {file} for {age}"),
                     times => format!("{times} failures, the last {age} ago on {file}"),
                 };
-                write!(
-                    f,
-                    "WAL archiving is failing ({how}): WAL is accumulating and will fill the \
-                     disk; {}",
-                    or(&fails.said, "see the server log")
-                )
+                let error = if fails.said.is_empty() { "see the server log" } else { &fails.said };
+                message!("WAL archiving is failing ({how})").because(FILLS).and(error)
             }
-            Self::Slot(slot) if slot.lost => write!(
-                f,
+            Self::Slot(slot) if slot.lost => message!(
                 "slot {0} has lost required WAL, so its consumer cannot continue: reinitialise \
                  the consumer, and SELECT pg_drop_replication_slot('{0}')",
                 slot.name
             ),
-            Self::Slot(slot) => write!(
-                f,
+            Self::Slot(slot) => message!(
                 "inactive slot {0} retains {1} MiB of WAL; if it is no longer needed: SELECT \
                  pg_drop_replication_slot('{0}')",
                 slot.name,
                 slot.holds >> 20
             ),
-            Self::Replaced { runs, installed, node } => write!(
-                f,
-                "PostgreSQL {runs} is running but {installed} is installed: restart to apply it \
-                 (quorate node restart {node})"
-            ),
-            Self::Rule { line } => write!(
-                f,
-                "the old pg_hba.conf rules still apply, and the server would fail to restart: \
-                 {line}: fix that line, then reload"
-            ),
-            Self::Unread { files } => {
-                write!(f, "changed but not reloaded: {}; SELECT pg_reload_conf()", files.join(", "))
+            Self::Replaced { runs, installed, node } => {
+                message!("PostgreSQL {runs} is running but {installed} is installed")
+                    .because(format!("restart to apply it (quorate node restart {node})"))
             }
+            Self::Rule { line } => message!(
+                "the old pg_hba.conf rules still apply, and the server would fail to restart"
+            )
+            .because(format!("{line}: fix that line, then reload")),
+            Self::Unread { files } => message!("changed but not reloaded")
+                .because(files.join(", "))
+                .and("SELECT pg_reload_conf()"),
             Self::Restart { settings, node } => {
-                write!(f, "{}: pending restart (quorate node restart {node})", settings.join(", "))
+                message!("pending restart (quorate node restart {node})").about(settings.join(", "))
             }
-            Self::Gaps => f.write_str(
+            Self::Gaps => message!(
                 "the archive lacks history files for skipped timelines, so a restore to the \
-                 latest timeline would stop early: set restore_command on this node and the \
-                 agent will add them",
-            ),
-            Self::Libraries { missing } => write!(
-                f,
-                "database functions need libraries that are missing on this host: {missing}"
-            ),
-            Self::Preloads { less, node } => write!(
-                f,
+                 latest timeline would stop early"
+            )
+            .because("set restore_command on this node and the agent will add them"),
+            Self::Libraries { missing } => {
+                message!("database functions need libraries that are missing on this host")
+                    .because(missing)
+            }
+            Self::Preloads { less, node } => message!(
                 "preloaded on the primary but not here: {less} (set shared_preload_libraries, \
                  then quorate node restart {node})"
             ),
-            Self::Lacks { lines, node } => write!(
-                f,
+            Self::Lacks { lines, node } => message!(
                 "if promoted, this node would lack settings of the primary: {} (set them, then \
                  quorate node restart {node})",
                 lines.join("; ")
             ),
-            Self::Owes(owed) => {
-                write!(
-                    f,
-                    "a restore cannot get past this node's time as primary yet: {} of its WAL \
-                     files are not archived, starting at {}",
-                    owed.files, owed.first
-                )?;
-                match owed.said.as_str() {
-                    "" => f.write_str("; the agent is archiving them"),
-                    message => write!(
-                        f,
-                        "; {message}; fix archive_command on this node, or archive and remove them \
-                         manually"
-                    ),
-                }
-            }
-            Self::NoRebuild { from, said: message } => write!(
-                f,
-                "a rewind or clone from {from} would fail: {message}; allow that user to connect to \
-                 that database in its pg_hba.conf"
-            ),
-            Self::Forks { bytes } => write!(
-                f,
+            Self::Owes(owed) => message!(
+                "a restore cannot get past this node's time as primary yet: {} of its WAL files \
+                 are not archived, starting at {}",
+                owed.files,
+                owed.first
+            )
+            .and(&owed.said)
+            .and(match owed.said.is_empty() {
+                true => "the agent is archiving them",
+                false => "fix archive_command on this node, or archive and remove them manually",
+            }),
+            Self::NoRebuild { from, said } => message!("a rewind or clone from {from} would fail")
+                .because(said)
+                .and("allow that user to connect to that database in its pg_hba.conf"),
+            Self::Forks { bytes } => message!(
                 "{} MiB of diverged WAL saved on this node (quorate diverged-wal list, prune)",
                 bytes >> 20
             ),
-            Self::Stale { files } => write!(
-                f,
-                "changed, and not applied: {}; run `quorate reload`, which says what needs a \
-                 restart of the agent; that does not cause a failover",
-                files.join(", ")
-            ),
+            Self::Stale { files } => message!("changed, and not applied")
+                .because(files.join(", "))
+                .and("run `quorate reload`, which says what needs a restart of the agent")
+                .and("that does not cause a failover"),
         }
     }
 }
 
-impl fmt::Display for StateReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl StateReason {
+    pub(crate) fn message(&self) -> Message {
+        const UNKNOWN: &str = "unknown whether it accepts writes";
         match self {
-            Self::NotSaid => Ok(()),
-            Self::Well => {
-                f.write_str("all nodes are healthy and commits are acknowledged as configured")
-            }
+            Self::NotSaid => Message::default(),
+            Self::Well => "all nodes are healthy and commits are acknowledged as configured".into(),
             Self::WellShared { load } => {
-                write!(f, "all nodes are healthy and {load} of {load} load units are served")
+                message!("all nodes are healthy and {load} of {load} load units are served")
             }
-            Self::NobodyHeard => f.write_str("no agent has reported yet"),
-            Self::NotAllHeard => f.write_str("not all agents have reported yet"),
-            Self::NotOwned { node } => write!(
-                f,
-                "{node} is not adopted yet: its server accepts writes that quorate does not \
-                 protect; run `quorate adopt` there to see what is missing"
-            ),
-            Self::NoHolder => f.write_str("there is no primary"),
-            Self::SecondWriter { node, copy: Some(copy) } => write!(f, "{node}: {copy}"),
-            Self::SecondWriter { node, copy: None } => write!(
-                f,
-                "{node}: rogue primary accepts writes without a lease and is still running: stop \
-                 that server"
-            ),
-            Self::Unseen { node, age } => write!(
-                f,
-                "{node} was last seen {age} ago, and no reachable node can see it: unknown \
-                 whether any node accepts writes"
-            ),
+            Self::NobodyHeard => "no agent has reported yet".into(),
+            Self::NotAllHeard => "not all agents have reported yet".into(),
+            Self::NotOwned { node } => message!("{node} is not adopted yet")
+                .because("its server accepts writes that quorate does not protect")
+                .and("run `quorate adopt` there to see what is missing"),
+            Self::NoHolder => "there is no primary".into(),
+            Self::SecondWriter { node, copy: Some(copy) } => Message::from(copy).about(node),
+            Self::SecondWriter { node, copy: None } => {
+                message!("rogue primary accepts writes without a lease and is still running")
+                    .about(node)
+                    .because("stop that server")
+            }
+            Self::Unseen { node, age } => {
+                message!("{node} was last seen {age} ago, and no reachable node can see it")
+                    .because("unknown whether any node accepts writes")
+            }
             Self::Suspect { node, because: Some(reason) } => {
-                write!(f, "{node}: {reason}: unknown whether it accepts writes")
+                reason.message().about(node).because(UNKNOWN)
             }
             Self::Suspect { node, because: None } => {
-                write!(f, "{node} is unreachable: unknown whether it accepts writes")
+                message!("{node} is unreachable").because(UNKNOWN)
             }
-            Self::Failed { node, lease } => write!(f, "{node} failed: {lease}"),
-            Self::NoLease { node, writes, said: message } => {
-                write!(f, "{node} has no confirmed lease: {writes}")?;
-                if message.is_empty() {
-                    Ok(())
-                } else {
-                    write!(f, "; its agent reports: {message}")
-                }
+            Self::Failed { node, lease } => message!("{node} failed").because(lease.message()),
+            Self::NoLease { node, writes, said } => {
+                let report = (!said.is_empty()).then(|| format!("its agent reports: {said}"));
+                message!("{node} has no confirmed lease")
+                    .because(writes.to_string())
+                    .and(report.unwrap_or_default())
             }
-            Self::LetsNobodyIn { node, said: message } => {
-                write!(f, "{node} is primary, but its server rejects all connections: {message}")
+            Self::LetsNobodyIn { node, said } => {
+                message!("{node} is primary, but its server rejects all connections").because(said)
             }
             Self::NotPromoted { node } => {
-                write!(f, "{node} was elected primary, but its server is not promoted yet")
+                message!("{node} was elected primary, but its server is not promoted yet")
             }
             Self::CommitsWait { streaming, needed, stalled, coming, unaccounted } => {
-                let or_not = if unaccounted.is_some() { "some " } else { "" };
+                let some = if unaccounted.is_some() { "some " } else { "" };
                 let doing = if stalled.is_empty() { "streaming" } else { "acknowledging" };
-                write!(
-                    f,
-                    "{or_not}commits are blocked: {streaming} of {needed} synchronous standbys \
-                     {doing}"
-                )?;
-                if !stalled.is_empty() {
-                    let nodes = crate::model::words::joined(stalled, ", ");
-                    write!(f, "; replay or the disk has stalled on {nodes}")?;
-                }
-                if let Some((node, does)) = coming {
-                    write!(f, "; {node} is {does}")?;
-                }
-                unaccounted.as_ref().map_or(Ok(()), |warning| write!(f, "; {warning}"))
+                let first = message!("{some}commits are blocked")
+                    .because(format!("{streaming} of {needed} synchronous standbys {doing}"));
+                let stalled = (!stalled.is_empty()).then(|| {
+                    message!("replay or the disk has stalled on {}", joined(stalled, ", "))
+                });
+                let coming = coming.as_ref().map(|(node, does)| message!("{node} is {does}"));
+                let warning = unaccounted.as_ref().map(Unaccounted::message);
+                [Some(first), stalled, coming, warning].into_iter().flatten().collect()
             }
-            Self::FewerConfirm { needed, wanted, node } => write!(
-                f,
-                "commits wait for only {needed} of {wanted} standbys (synchronous_standbys): that \
-                 many must stream from {node}, and its agent must be started with that setting"
-            ),
+            Self::FewerConfirm { needed, wanted, node } => message!(
+                "commits wait for only {needed} of {wanted} standbys (synchronous_standbys)"
+            )
+            .because(format!(
+                "that many must stream from {node}, and its agent must be started with \
+                         that setting"
+            )),
             Self::Blocked {
                 node,
                 blocked: blocked @ (Blocked::ReadOnly { .. } | Blocked::Rejected { .. }),
-            } => {
-                write!(f, "{node}: {blocked}")
+            } => blocked.message().about(node),
+            Self::Blocked { node, blocked } => {
+                blocked.message().after(&format!("{node} accepts writes, but "))
             }
-            Self::Blocked { node, blocked } => write!(f, "{node} accepts writes, but {blocked}"),
             Self::Misplaced { node, found, allowed } => {
-                write!(f, "primary {node} violates data residency: {found} (allowed: {allowed})")
+                message!("primary {node} violates data residency")
+                    .because(format!("{found} (allowed: {allowed})"))
             }
-            Self::CannotSave { node, said: message } => write!(f, "{node}: {message}"),
+            Self::CannotSave { node, said } => Message::from(said).about(node),
             Self::ShortOfRoom { node, found, wanted } => {
-                write!(f, "{node} is low on disk space: {found} (needs {wanted})")
+                message!("{node} is low on disk space").because(format!("{found} (needs {wanted})"))
             }
-            Self::Unaccounted(warning) => warning.fmt(f),
-            Self::Unwell { list } => {
-                let list: Vec<String> = list.iter().map(Amiss::to_string).collect();
-                clauses(f, &list, ", ")
+            Self::Unaccounted(warning) => warning.message(),
+            // Nodes are only named, so they need no more than a comma.
+            Self::Unwell { list } if list.iter().all(|one| matches!(one, Problem::Node { .. })) => {
+                joined(list, ", ").into()
             }
+            Self::Unwell { list } => list.iter().map(Problem::message).collect(),
             Self::NoPlane { holder: Some(node), takes_writes } => {
                 let does = if *takes_writes { "accepts writes" } else { "holds the lease" };
-                write!(f, "{node} {does}; no plane is reachable, so there is no failover")
+                message!("{node} {does}").and("no plane is reachable, so there is no failover")
             }
-            Self::NoPlane { holder: None, .. } => f.write_str(
-                "no known primary: no reachable agent holds the lease, and no plane is reachable",
-            ),
-            Self::NobodyCarries => f.write_str("no node with a share is serving"),
-            Self::Plane { trouble } => f.write_str(trouble),
-            Self::Words(words) => f.write_str(words),
+            Self::NoPlane { holder: None, .. } => message!("no known primary")
+                .because("no reachable agent holds the lease, and no plane is reachable"),
+            Self::NobodyCarries => "no node with a share is serving".into(),
+            Self::Plane { trouble: message } | Self::Words(message) => message.clone(),
         }
     }
 }
 
-impl fmt::Display for Unaccounted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "durability warning on {}: {}", self.node, self.why)
+impl Unaccounted {
+    pub(crate) fn message(&self) -> Message {
+        message!("durability warning on {}", self.node).because(&self.why)
     }
 }
 
-impl fmt::Display for LastLease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl LastLease {
+    fn message(self) -> Message {
         match self {
-            Self::Over => f.write_str("fenced (lease expired)"),
-            Self::RunsOut => f.write_str("it may accept writes until its lease expires"),
-            Self::MayBeRenewed { silent, voters } => write!(
-                f,
-                "it may still be primary behind a partition: {silent} of {voters} voters are \
-                 unreachable; they may be renewing its lease"
-            ),
+            Self::Over => "fenced (lease expired)".into(),
+            Self::RunsOut => "it may accept writes until its lease expires".into(),
+            Self::MayBeRenewed { silent, voters } => {
+                message!("it may still be primary behind a partition")
+                    .because(format!("{silent} of {voters} voters are unreachable"))
+                    .and("they may be renewing its lease")
+            }
         }
     }
 }
@@ -352,57 +302,5 @@ impl fmt::Display for LastWrites {
             Self::Over => "its last lease has expired",
             Self::Until => "it may accept writes until its last lease expires",
         })
-    }
-}
-
-impl fmt::Display for Amiss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Node { node, verdict } => write!(f, "{node} {}", verdict.word()),
-            Self::Certificate { whose, certificate } => {
-                let ends = certificate.ends(whose);
-                match certificate.what.as_str() {
-                    "PostgreSQL" => {
-                        write!(f, "{ends}: replace the files, then SELECT pg_reload_conf()")
-                    }
-                    _ => {
-                        write!(f, "{ends}: replace the files, no restart is needed")
-                    }
-                }
-            }
-            Self::Undeclared { nodes } => {
-                let names = nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
-                write!(
-                    f,
-                    "{names}: in the voter set but not in the plane's cluster file: add the entry \
-                     back, or remove the voter (`quorate node remove {}`)",
-                    nodes.first().map_or("NODE", NodeId::as_str)
-                )
-            }
-            Self::PlaneRoom { free, path } => write!(
-                f,
-                "the plane has only {} MiB free in {path}: free up disk space, or it will stop \
-                 making decisions",
-                free >> 20
-            ),
-            Self::NoFailover { failing } => {
-                let fails = |(node, check): &(NodeId, Check)| {
-                    let Check { name, value, would_change, .. } = check;
-                    format!("{node}: {name}: {value} (until {would_change})")
-                };
-                f.write_str("failover is not possible, no standby is ready: ")?;
-                clauses(f, &failing.iter().map(fails).collect::<Vec<_>>(), "; ")
-            }
-            Self::Load { carried, wanted } => {
-                write!(f, "{carried} of {wanted} load units are served")
-            }
-            Self::FewHeard { heard: reported, agents } => {
-                write!(f, "{reported} of {agents} agents reachable: shares cannot change")
-            }
-            Self::SharesApart => f.write_str("agents disagree on the shares"),
-            Self::NotAsDeclared { epoch } => {
-                write!(f, "shares of epoch {epoch} differ from the configuration")
-            }
-        }
     }
 }

@@ -55,7 +55,7 @@ impl From<NotDone> for ApiError {
             "store" => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::CONFLICT,
         };
-        Self { status, check, error: why }
+        Self { status, check, error: why.into() }
     }
 }
 

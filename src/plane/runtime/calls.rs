@@ -68,7 +68,8 @@ impl Plane {
                 };
                 explanation.recent = self.audit_log.recent().filter(lately).cloned().collect();
                 let ClusterView { state, why, reason, nodes, .. } = self.assess();
-                let explanation = Explanation { state, why, reason, nodes, ..explanation };
+                let explanation =
+                    Explanation { state, why: why.into(), reason, nodes, ..explanation };
                 CallReply::Why(Box::new(explanation))
             }
             CallRequest::Configuration => CallReply::Configuration(Box::new(self.configuration())),

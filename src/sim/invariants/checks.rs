@@ -49,7 +49,7 @@ pub(crate) fn wrong_setting(db: &Database) -> Option<Suspicion> {
     ];
     let mut now = wrong.into_iter().filter(|(since, ..)| since.is_some()).peekable();
     let why = now.peek()?.1.to_owned();
-    Some(Suspicion { why, own_log: now.any(|(.., own)| own) })
+    Some(Suspicion { why: why.into(), own_log: now.any(|(.., own)| own) })
 }
 
 /// Updates the durability warning at a health check. It starts with an unsafe setting on a primary.

@@ -109,7 +109,7 @@ impl World {
         let Some(agent) = &mut self.hosts[host].agent else { return };
         let evidence = StopEvidence {
             at: wall,
-            how: how.to_owned(),
+            how: how.into(),
             killed,
             remaining: 0,
             final_position: end.map(|end| Position { lsn: Lsn(end.lsn.0 - record), ..end }),

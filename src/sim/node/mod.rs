@@ -22,6 +22,7 @@ use crate::agent::machine::{Effect, Found, Goal, LeaseState, Machine, Output, Re
 use crate::lease::{Ack, Grant};
 use crate::model::command::{Command, CommandReply};
 use crate::model::injected_bugs::{Bug, planted};
+use crate::model::message::Message;
 use crate::model::observation::{
     CheckTimes, NodeReport, PeerProbe, Pids, ResourceFacts, ResourceState, SIMULATED, STREAMING,
     StandbyFacts,
@@ -746,17 +747,18 @@ impl World {
             proof: agent.proof.clone(),
             unproved: None,
             checkpoint: agent.checkpoint.clone(),
-            trouble: agent.trouble.clone(),
+            trouble: agent.trouble.clone().into(),
             setback: agent.setback.clone(),
             error: None,
             events: vec![],
-            refuses: String::new(),
+            refuses: Message::default(),
             replays_first: None,
             lock_waits: None,
             serving: None,
             found: agent.found.clone(),
         };
         NodeReport {
+            message_parts: vec![],
             routes: Default::default(),
             resolver: String::new(),
             member: here.record.me.clone(),

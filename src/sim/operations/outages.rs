@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::engine::PersonOrder;
 use crate::incident::{Incidents, Observation};
 use crate::model::incident::Incident;
+use crate::model::message::Message;
 use crate::model::plan::{PlanKind, Proposal, StepKind};
 use crate::model::route::{RouteState, RouteStatus};
 use crate::model::view::{ClusterState, ClusterView, RunView};
@@ -28,7 +29,7 @@ fn observed(moments: &[(i64, ClusterState, RouteState)]) -> Option<Incident> {
     for (second, state, route) in moments {
         let (name, kind) = ("pooler".into(), "pgbouncer".into());
         view.routes =
-            vec![RouteStatus { name, kind, node: None, state: *route, why: String::new() }];
+            vec![RouteStatus { name, kind, node: None, state: *route, why: Message::default() }];
         (view.state, view.made) = (*state, WallTime(second * 1_000));
         view.run = Some(run.clone()).filter(|_| (*second, *route) == (25, RouteState::Failed));
         let now =

@@ -42,7 +42,12 @@ struct Pair {
 
 /// Why the tables cannot be compared.
 pub(crate) fn obstacles(ends: &[[End; 2]]) -> Vec<String> {
-    ends.iter().flatten().flat_map(End::unfit_tables).chain(differences(ends)).collect()
+    ends.iter()
+        .flatten()
+        .flat_map(End::unfit_tables)
+        .map(String::from)
+        .chain(differences(ends))
+        .collect()
 }
 
 pub(crate) async fn compare(

@@ -108,8 +108,9 @@ impl Ledger {
     pub fn listen(&mut self, view: &ClusterView, open: usize) {
         let denied = (open == 1 && is_denied(view)).then(|| view.why.clone());
         let mut book = self.book.lock().unwrap();
-        book.denied = denied
-            .map(|why| (book.denied.as_ref().map_or_else(Instant::now, |(since, _)| *since), why));
+        book.denied = denied.map(|why| {
+            (book.denied.as_ref().map_or_else(Instant::now, |(since, _)| *since), why.into())
+        });
         drop(book);
         if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_some())
             && let Some(assessment) = &run.rpo

@@ -13,7 +13,7 @@ use crate::harness::{Cluster, NODES};
 
 pub fn durability_warning(view: &ClusterView) -> Option<String> {
     let holding = view.nodes.iter().filter_map(|n| n.report.as_ref()?.holding.as_ref());
-    holding.filter_map(|h| h.doubt.why.clone()).next()
+    holding.filter_map(|h| h.doubt.why.clone()).next().map(String::from)
 }
 
 impl Cluster {

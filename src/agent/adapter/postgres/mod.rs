@@ -75,6 +75,7 @@ use crate::agent::adapter::write_log::WriteLog;
 use crate::agent::fencing::managed_server::ManagedServer;
 use crate::agent::machine::{Goal, Manner};
 use crate::config::agent::{PostgresConfig, Route};
+use crate::model::message::Message;
 use crate::model::observation::{Blocked, ResourceState, Setback};
 use crate::model::record::shape;
 use crate::model::topology::Unsynchronised;
@@ -130,11 +131,17 @@ pub(crate) struct Setup {
 
 /// Why a goal could not be reached.
 #[derive(Debug)]
-pub(crate) struct Failed(String);
+pub(crate) struct Failed(Message);
+
+impl Failed {
+    fn new(why: impl Into<Message>) -> Self {
+        Self(why.into())
+    }
+}
 
 impl<E: std::error::Error> From<E> for Failed {
     fn from(error: E) -> Self {
-        Failed(error.to_string())
+        Failed::new(error.to_string())
     }
 }
 type Done = Result<(), Failed>;
@@ -146,7 +153,7 @@ enum Reached {
     Rebuilt,
 }
 
-fn failed<T>(why: impl Into<String>) -> Result<T, Failed> {
+fn failed<T>(why: impl Into<Message>) -> Result<T, Failed> {
     Err(Failed(why.into()))
 }
 
@@ -397,10 +404,10 @@ impl Driver {
     }
 
     /// Reports why the goal is not reached, and waits longer after each setback.
-    async fn wait_to_retry(&mut self, goal: &Goal, why: String) {
+    async fn wait_to_retry(&mut self, goal: &Goal, why: Message) {
         self.report.facts.trouble.clone_from(&why);
         let pauses = self.report.facts.setback.as_ref().map_or(1, Setback::pauses);
-        self.report.resource.failure = why;
+        self.report.resource.failure = why.into();
         self.checks.poll_quickly();
         self.poll_while_failing(goal).await;
         // Never retry a promotion automatically: its outcome must be assessed first.

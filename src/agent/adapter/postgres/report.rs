@@ -4,6 +4,7 @@ use super::monitor::commit_waits::WAIT_MAX;
 use super::{Setup, files};
 use crate::agent::machine::Resource;
 use crate::model::event::{ServerChange, ServerEvent};
+use crate::model::message::{Message, message};
 use crate::model::observation::{Blocked, Found, ResourceFacts};
 use crate::model::{NodeId, Span, Timestamp, WallTime};
 use crate::os;
@@ -11,7 +12,6 @@ use crate::os;
 /// How long a notice, such as one about a reverted setting, stays on the screen.
 const NOTED_MAX: Span = Span::secs(12);
 /// The prefix of a finding's action when the server could not be stopped.
-const NOT_STOPPED: &str = "NOT stopped";
 /// How long a repeated finding counts as a duplicate, in milliseconds.
 const DUPLICATE_WINDOW_MS: i64 = 3_600_000;
 /// The maximum number of findings in a report.
@@ -22,7 +22,8 @@ pub(crate) struct Report {
     pub(crate) resource: Resource,
     pub(crate) facts: ResourceFacts,
     /// The last notice, and when it was given.
-    notice: (String, Timestamp),
+    notice: (Message, Timestamp),
+    has_failed_to_stop: bool,
 }
 
 impl Report {
@@ -35,7 +36,8 @@ impl Report {
         Self { facts, ..Self::default() }
     }
 
-    pub(crate) fn note(&mut self, words: String) {
+    pub(crate) fn note(&mut self, words: impl Into<Message>) {
+        let words = words.into();
         if self.facts.trouble.is_empty() || self.facts.trouble == self.notice.0 {
             self.facts.trouble.clone_from(&words);
         }
@@ -53,8 +55,8 @@ impl Report {
     }
 
     /// Adds a finding and the action taken to the report, from which they reach the audit log.
-    pub(crate) fn note_found(&mut self, what: String, done: String) {
-        let at = os::wall();
+    pub(crate) fn note_found(&mut self, what: impl Into<Message>, done: String) {
+        let (at, what) = (os::wall(), what.into());
         self.facts.found.push(Found { at, what, done, diverged: None, saved_in: None });
         let surplus = self.facts.found.len().saturating_sub(FOUND_MAX);
         self.facts.found.drain(..surplus);
@@ -80,18 +82,20 @@ impl Report {
     /// that cannot be stopped is found again at every poll, but recorded only once.
     pub(crate) fn note_running(&mut self, setup: &Setup, why: &str) {
         let timeline = files::newest_timeline(&setup.config.data_dir).unwrap_or_default();
-        let what = format!("{why}; timeline {timeline}");
-        let known = |f: &Found| f.what == what && f.done.starts_with(NOT_STOPPED);
+        let what = message!("{why}").and(format!("timeline {timeline}"));
+        let known = |f: &Found| f.what == what && self.has_failed_to_stop;
         if !self.facts.found.last().is_some_and(known) {
+            self.has_failed_to_stop = false;
             self.note_found(what, "stopping the server".into());
         }
     }
 
     /// Updates the last finding with the result of the stop.
-    pub(crate) fn note_ended(&mut self, failure: Option<&String>) {
+    pub(crate) fn note_ended(&mut self, failure: Option<&str>) {
+        self.has_failed_to_stop = failure.is_some();
         let done = match failure {
             None => "stopped immediately; diverged WAL is saved when the node is rebuilt".into(),
-            Some(failure) => format!("{NOT_STOPPED}: {failure}"),
+            Some(failure) => format!("NOT stopped: {failure}"),
         };
         if let Some(found) = self.facts.found.last_mut().filter(|f| f.done != done) {
             (found.at, found.done) = (os::wall(), done);

@@ -31,7 +31,7 @@ impl Driver {
         let failed = |why: String| {
             format!("cannot save data that {node} may lack, so it is not replaced: {why}")
         };
-        let snapshot = self.snapshot().await.map_err(failed)?;
+        let snapshot = self.snapshot().await.map_err(|why| failed(why.into()))?;
         // Redis replaces its snapshot by a rename, so a link keeps this one.
         std::fs::create_dir_all(&directory)
             .and_then(|()| std::fs::hard_link(self.setup.config.data_dir.join(snapshot), &file))

@@ -2,6 +2,7 @@
 
 use super::Driver;
 use crate::model::Span;
+use crate::model::message::{Message, message};
 use crate::os;
 use crate::wire::redis::{Connection, Error, Info};
 
@@ -82,7 +83,7 @@ fn evicts_above(info: &Info, primary: Option<MemoryLimit>) -> Option<u64> {
 pub(super) struct Fitness {
     /// The run of the server that was checked, and when.
     checked: Option<(String, crate::model::Timestamp)>,
-    problems: Vec<String>,
+    problems: Vec<Message>,
     stops_on_failed_save: bool,
     /// The limit that the primary last had, and when it was last asked.
     primary_limit: Option<MemoryLimit>,
@@ -109,7 +110,9 @@ impl Driver {
         }
         self.facts.evicts_above = evicts_above(info, self.fitness.primary_limit);
         self.facts.unfit.clone_from(&self.fitness.problems);
-        self.facts.unfit.extend(problems_in(info, self.fitness.stops_on_failed_save));
+        self.facts.unfit.extend(
+            problems_in(info, self.fitness.stops_on_failed_save).into_iter().map(Message::from),
+        );
     }
 
     async fn read_primary_limit(&mut self) {
@@ -131,7 +134,7 @@ impl Driver {
         Some(value)
     }
 
-    async fn configuration_problems(&mut self) -> Vec<String> {
+    async fn configuration_problems(&mut self) -> Vec<Message> {
         let user = self.setup.login.user.clone().unwrap_or_else(|| "default".into());
         let mut problems = vec![];
         for words in NEEDED {
@@ -140,15 +143,21 @@ impl Driver {
             let is_unknown = matches!(self.call::<()>(&[command]).await,
                 Err(Error::Refused(error)) if error.contains("unknown command"));
             if is_unknown {
-                problems.push(format!(
-                    "Redis has no command {command}, which a role change needs (hint: remove \
-                     rename-command {command} from redis.config_file, and restrict it with an ACL)"
-                ));
+                problems.push(
+                    message!("Redis has no command {command}, which a role change needs").hint(
+                        format!(
+                            "remove \
+                     rename-command {command} from redis.config_file, and restrict it with an ACL"
+                        ),
+                    ),
+                );
             } else if self.call::<String>(&dry_run).await.is_ok_and(|reply| reply != "OK") {
-                problems.push(format!(
-                    "the Redis user {user} may not run {command}, which a role change needs \
-                     (hint: give it +@all)"
-                ));
+                problems.push(
+                    message!(
+                        "the Redis user {user} may not run {command}, which a role change needs"
+                    )
+                    .hint("give it +@all"),
+                );
             }
         }
         problems.dedup();
@@ -156,10 +165,10 @@ impl Driver {
         let left = self.setup.peers.len().saturating_sub(1);
         let wanted = self.setting("min-replicas-to-write").await.and_then(|n| n.parse().ok());
         problems.extend(wanted.filter(|wanted: &usize| *wanted > left).map(|wanted| {
-            format!(
-                "min-replicas-to-write is {wanted}, so Redis would refuse writes after a failover \
-                 (hint: set it to at most {left})"
+            message!(
+                "min-replicas-to-write is {wanted}, so Redis would refuse writes after a failover"
             )
+            .hint(format!("set it to at most {left}"))
         }));
         problems
     }

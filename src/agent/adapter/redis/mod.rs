@@ -44,6 +44,8 @@ use crate::config::AgentConfig;
 use crate::config::redis::RedisConfig;
 use crate::config::secret::Secret;
 use crate::lease::Terms;
+use crate::model::message::Message;
+use crate::model::message::message;
 use crate::model::observation::{Found, ResourceFacts, ResourceState, Setback, StopEvidence};
 use crate::model::topology::Node;
 use crate::model::{DatabaseKind, NodeId, Span, Timestamp};
@@ -201,7 +203,7 @@ enum Progress {
     Waiting,
 }
 
-type Done<T = Progress> = Result<T, String>;
+type Done<T = Progress> = Result<T, Message>;
 
 /// The connections to the local server, opened when needed.
 #[derive(Default)]
@@ -331,7 +333,7 @@ impl Driver {
         match done {
             Ok(progress) => {
                 self.resource.failure.clear();
-                (self.facts.trouble, self.facts.setback) = (String::new(), None);
+                (self.facts.trouble, self.facts.setback) = (Message::default(), None);
                 if progress == Progress::Reached {
                     self.resource.settled = id;
                 }
@@ -348,7 +350,7 @@ impl Driver {
                 let pauses = if self.resource.writable { 1 } else { setback.pauses() };
                 self.facts.setback = Some(setback);
                 self.facts.trouble.clone_from(&why);
-                self.resource.failure = why;
+                self.resource.failure = why.into();
                 POLL_INTERVAL * pauses
             }
         }
@@ -389,7 +391,7 @@ impl Driver {
             return Ok(());
         }
         if let Some(volume) = self.setup.managed.missing_volume() {
-            return Err(format!("{} is not mounted, so Redis is not started", volume.display()));
+            return Err(message!("{} is not mounted, so Redis is not started", volume.display()));
         }
         // A child that was saving a snapshot outlives a killed server.
         self.kill("found dead")?;
@@ -423,7 +425,7 @@ impl Driver {
         self.kill("found dead")?;
         let output = os::end_of(&log, logged);
         let lines: Vec<&str> = output.lines().filter(|line| !line.is_empty()).collect();
-        Err(format!(
+        Err(message!(
             "Redis exited at startup: {}",
             lines[lines.len().saturating_sub(3)..].join("; ")
         ))
@@ -496,7 +498,13 @@ impl Driver {
 
     fn found(&mut self, what: String, done: String) {
         tracing::warn!("{what}: {done}");
-        self.facts.found.push(Found { at: os::wall(), what, done, diverged: None, saved_in: None });
+        self.facts.found.push(Found {
+            at: os::wall(),
+            what: what.into(),
+            done,
+            diverged: None,
+            saved_in: None,
+        });
         self.facts.found.drain(..self.facts.found.len().saturating_sub(FOUND_MAX));
     }
 
@@ -511,7 +519,7 @@ impl Driver {
             self.busy.cause(os::now()).filter(|_| self.facts.state == ResourceState::Primary);
         self.facts.busy = cause.is_some();
         if let Some(cause) = cause {
-            self.facts.refuses = cause;
+            self.facts.refuses = cause.into();
         }
         (self.facts.disk_free, self.facts.disk_total) = os::disk(&self.setup.config.data_dir);
         let pid = self.process.as_ref().map(|(pid, _)| *pid);

@@ -4,6 +4,7 @@ use super::{Done, Driver, Setup, call_on, is_detached};
 use crate::agent::adapter::catch_up::followers;
 use crate::model::error::ServerError;
 use crate::model::event::{ServerChange, ServerEvent};
+use crate::model::message::{Kind, Message, message};
 use crate::model::observation::{Blocked, CheckTimes, ResourceState, STREAMING, StandbyFacts};
 use crate::model::{DataFound, Lsn, Span, Timestamp, WallTime};
 use crate::os;
@@ -12,7 +13,9 @@ use crate::wire::redis::{Connection, Error, Info};
 /// Every Sentinel subscribes to this channel on each server that it monitors.
 pub(super) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 
-const MAXCLIENTS_HINT: &str = "Hint: close idle clients, or raise maxclients";
+fn at_maxclients(message: Message) -> Message {
+    message.of_kind(Kind::NoFreeConnection).hint("close idle clients, or raise maxclients")
+}
 
 /// Writes the marker key, reads it back, and returns how long that took.
 pub(super) async fn prove(setup: Setup, timeline: u32) -> Result<Span, String> {
@@ -54,8 +57,8 @@ impl Driver {
         let connections = ["connected_clients", "connected_slaves"].map(|name| info.number(name));
         let is_reached = |limit: &u64| connections.iter().flatten().sum::<u64>() >= *limit;
         let limit = info.number("maxclients").filter(is_reached);
-        self.facts.refuses = limit.map_or(String::new(), |limit| {
-            format!("all {limit} connections are in use. {MAXCLIENTS_HINT}")
+        self.facts.refuses = limit.map_or(Message::default(), |limit| {
+            at_maxclients(message!("all {limit} connections are in use"))
         });
         let (refused, has_accepted) = self.client_writes.see(&info);
         self.setup.writes.note_clients(os::now(), refused, has_accepted);
@@ -91,7 +94,7 @@ impl Driver {
         });
         let took = is_alive.then(|| os::now().since(began));
         self.facts.check = CheckTimes { live: took, ready: took, deep: None };
-        self.facts.refuses = if is_alive { explain(error) } else { String::new() };
+        self.facts.refuses = if is_alive { explain(error) } else { Message::default() };
     }
 
     /// Whether a primary has not replied because it is running other commands.
@@ -241,22 +244,23 @@ fn is_full(error: &Error) -> bool {
     matches!(error, Error::Refused(text) if text.contains("max number of clients"))
 }
 
-pub(super) fn explain(error: &Error) -> String {
+pub(super) fn explain(error: &Error) -> Message {
     if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| error.is(code)) {
-        return format!(
-            "Redis refuses the agent: {error}. Hint: check redis.user and redis.password_file or redis_from in \
+        return message!("Redis refuses the agent: {error}").hint(
+            "check redis.user and redis.password_file or redis_from in \
              agent.yaml; the user needs +@all ~* &*, and `user` or `requirepass` in \
-             redis.config_file overrides the password"
+             redis.config_file overrides the password",
         );
     }
     if error.is("BUSY") {
-        return "Redis is BUSY running a script. Hint: SCRIPT KILL or FUNCTION KILL stops one that \
-                has not written; otherwise wait, or run quorate switchover --accept-unknown-loss"
-            .into();
+        return message!("Redis is BUSY running a script").hint(
+            "SCRIPT KILL or FUNCTION KILL stops one that has not written; otherwise wait, or run \
+                quorate switchover --accept-unknown-loss",
+        );
     }
     match error {
-        _ if is_full(error) => format!("{error}. {MAXCLIENTS_HINT}"),
-        Error::Refused(_) => format!("Redis refuses the agent: {error}"),
-        Error::Unreachable(_) => format!("Redis does not answer: {error}"),
+        _ if is_full(error) => at_maxclients(message!("{error}")),
+        Error::Refused(_) => message!("Redis refuses the agent: {error}"),
+        Error::Unreachable(_) => message!("Redis does not answer").because(error.to_string()),
     }
 }

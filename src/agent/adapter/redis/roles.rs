@@ -11,6 +11,7 @@ use crate::agent::fencing::demotion;
 use crate::agent::machine::Upstream;
 use crate::lease::Terms;
 use crate::model::database::ReplicationId;
+use crate::model::message::message;
 use crate::model::{Epoch, NodeId, Span};
 use crate::os;
 use crate::wire::redis::{Connection, Error, Info, host_and_port};
@@ -160,9 +161,8 @@ impl Driver {
     fn refuse_if_supervised(&self) -> Done<()> {
         match self.facts.supervisor.as_str() {
             "" => Ok(()),
-            tool => Err(format!(
-                "{tool} monitors this server. Hint: run SENTINEL REMOVE on every Sentinel"
-            )),
+            tool => Err(message!("{tool} monitors this server")
+                .hint("run SENTINEL REMOVE on every Sentinel")),
         }
     }
 
@@ -207,15 +207,14 @@ impl Driver {
             info = self.detach().await?;
         }
         if let Some(wait) = self.full_syncs.wait(upstream, os::now()) {
-            return Err(format!(
-                "the full synchronisation from {node} has failed (retrying in {wait})"
-            ));
+            return Err(message!("the full synchronisation from {node} has failed")
+                .and(format!("retrying in {wait}")));
         }
         let id = self.ask(upstream).await?;
         if let Some(own) =
             self.resource.data.system.filter(|own| *own != id.system && upstream.system.is_some())
         {
-            return Err(format!(
+            return Err(message!(
                 "the local data belongs to another cluster (identifier {own}, expected {})",
                 id.system
             ));
@@ -223,7 +222,7 @@ impl Driver {
         // An unreachable or empty primary must not cost this node its data.
         let primary = self.peer(&peer).await?.info().await?;
         if !primary.is_primary() {
-            return Err(format!("the server at {route} is not a primary"));
+            return Err(message!("the server at {route} is not a primary"));
         }
         // After an adoption the data has no position yet.
         let is_new = !self.resource.has_data && !super::diverged::continues(&id, &info);
@@ -287,16 +286,16 @@ impl Driver {
         match encryption::offer(&mut server, (&self.setup.node, &self.setup.state_dir), false).await
         {
             Err(_) if !self.requires_tls() => Ok(None),
-            offered => offered.map(Some),
+            offered => Ok(Some(offered?)),
         }
     }
 
     async fn peer(&mut self, Peer { route, node, .. }: &Peer) -> Done<Connection> {
         if let Some(tls) = self.required_tls().await? {
-            return tls.connect((node, route), &self.setup.login).await;
+            return Ok(tls.connect((node, route), &self.setup.login).await?);
         }
         let connection = Connection::tcp(route, &self.setup.login).await;
-        connection.map_err(|error| format!("cannot connect to Redis at {route}: {error}"))
+        connection.map_err(|error| message!("cannot connect to Redis at {route}: {error}"))
     }
 
     /// Asks the upstream's agent for the replication ID of the primary that it promoted.
@@ -323,7 +322,7 @@ impl Driver {
             }
         };
         let id = tokio::time::timeout(ASK_MAX, asking).await;
-        id.map_err(|_| format!("the agent of {node} does not report a Redis primary"))
+        id.map_err(|_| message!("the agent of {node} does not report a Redis primary"))
     }
 
     /// Pauses writes until the successor has all of them, and then demotes the server.
@@ -333,7 +332,7 @@ impl Driver {
         }
         let info = match self.poll().await {
             Err(why) if self.facts.refuses.is_empty() && self.acceptance.borrow().kills => {
-                self.found(why, "killed the server, as the plan allows".into());
+                self.found(why.into(), "killed the server, as the plan allows".into());
                 return self.kill("kill");
             }
             polled => polled?,
@@ -355,7 +354,7 @@ impl Driver {
             Err(_) => format!("it is still behind after {} s", DRAIN_MAX.as_secs()),
         };
         self.resume_clients().await;
-        Err(format!("Redis on {successor} did not reach offset {}: {why}", end.offset()))
+        Err(message!("Redis on {successor} did not reach offset {}: {why}", end.offset()))
     }
 
     /// Makes the primary a detached replica, and gives the successor, or else all its replicas, time
@@ -407,7 +406,7 @@ impl Driver {
         if self.process.is_some() {
             // The server closes the connection without a reply.
             if let Err(Error::Refused(why)) = self.call::<()>(&["SHUTDOWN", "NOW"]).await {
-                return Err(format!("Redis does not shut down: {why}"));
+                return Err(message!("Redis does not shut down: {why}"));
             }
             exited(self.process.as_ref()).await;
         }

@@ -23,6 +23,7 @@ use super::stalls::{Stalls, streaming};
 use super::{Asked, ONE_WRITER, Port, Seen};
 use crate::agent::machine::{Goal, Manner, Resource, Upstream};
 use crate::config::agent::{PostgresConfig, Route};
+use crate::model::message::message;
 use crate::model::observation::{
     CheckTimes, Checkpoint, Found, ResourceFacts, ResourceState, SIMULATED, STREAMING, Setback,
     StandbyFacts, StopEvidence,
@@ -131,12 +132,11 @@ impl Driver {
                 match self.reach(goal).await {
                     Ok(()) => {
                         self.resource.settled = id;
-                        (self.resource.failure, self.facts.trouble) =
-                            (String::new(), String::new());
+                        (self.resource.failure, self.facts.trouble) = Default::default();
                         self.facts.setback = None;
                     }
                     Err(why) => {
-                        self.facts.trouble.clone_from(&why);
+                        self.facts.trouble = why.as_str().into();
                         let before = self.facts.setback.take();
                         self.facts.setback = Some(Setback::after(before, &why, os::wall()));
                         self.resource.failure = why;
@@ -244,7 +244,7 @@ impl Driver {
             self.facts.found.push(Found {
                 diverged: None,
                 at: os::wall(),
-                what: format!("local WAL had diverged from {}", upstream.node),
+                what: message!("local WAL had diverged from {}", upstream.node),
                 done: format!("discarded {rows} local writes and now follows that node"),
                 saved_in: None,
             });
@@ -363,7 +363,7 @@ impl Driver {
             match self.order(&Request::Status).await {
                 Ok(status) => self.note(&status, began),
                 Err(why) => {
-                    self.facts.trouble = why;
+                    self.facts.trouble = why.into();
                     self.state(ResourceState::Hung);
                 }
             }

@@ -12,6 +12,7 @@ use crate::model::command::Order;
 use crate::model::link::Diversion;
 use crate::model::logical::LogicalReport;
 use crate::model::loss::LossAccount;
+use crate::model::message::message;
 use crate::model::plan::{Plan, StepKind};
 use crate::os;
 
@@ -25,9 +26,9 @@ pub(super) fn load(state_dir: &Path) -> LogicalReport {
             LogicalReport { diversion: stored.unwrap_or_default(), ..LogicalReport::default() }
         }
         Err(problem) => {
-            let why = format!(
-                "it is unknown whether clients are diverted: {problem}. Hint: copy the file from \
-                 another node, or remove it if they are not; then restart the agent"
+            let why = message!("it is unknown whether clients are diverted: {problem}").hint(
+                "copy the file from \
+                 another node, or remove it if they are not; then restart the agent",
             );
             tracing::error!("{why}");
             LogicalReport { diversion_problem: Some(why), ..LogicalReport::default() }

@@ -49,7 +49,13 @@ impl Context {
     fn record(&self, what: String, done: String) {
         tracing::info!("{what}: {done}");
         self.report.send_modify(|LogicalReport { changes, .. }| {
-            changes.push(Found { at: os::wall(), what, done, diverged: None, saved_in: None });
+            changes.push(Found {
+                at: os::wall(),
+                what: what.into(),
+                done,
+                diverged: None,
+                saved_in: None,
+            });
             changes.drain(..changes.len().saturating_sub(CHANGES_MAX));
         });
     }

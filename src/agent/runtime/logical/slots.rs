@@ -9,6 +9,7 @@ use crate::agent::runtime::inputs::restart_standby;
 use crate::config::AgentConfig;
 use crate::model::backoff::{Attempts, Backoff};
 use crate::model::freshness;
+use crate::model::message::{Message, message};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::readiness::Slot;
 use crate::model::{NodeId, Span, Timestamp};
@@ -36,7 +37,7 @@ struct Keeper {
 pub(super) async fn run(mut context: Context) {
     let mut keeper = Keeper::default();
     while let Some(config) = context.next(|config| config.cluster.keeps_slots()).await {
-        let problem = keeper.poll(&context, &config).await.err().map(|error| error.to_string());
+        let problem = keeper.poll(&context, &config).await.err().map(Message::from);
         context.report.send_if_modified(|report| {
             std::mem::replace(&mut report.copy_problem, problem.clone()) != problem
         });
@@ -159,8 +160,8 @@ impl Keeper {
         }
         if is_needed && !standby.config.cluster.asks_for_slot_copies() {
             self.waits_since = None;
-            return Err("a copy needs a restart, during which commits would wait (hint: \
-                        logical_slots: required allows that)"
+            return Err(message!("a copy needs a restart, during which commits would wait")
+                .hint("set logical_slots: required to allow that")
                 .into());
         }
         // Standbys restart in the order of their names, so that one always acknowledges commits.

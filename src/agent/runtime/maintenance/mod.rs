@@ -18,6 +18,7 @@ use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::model::command::Order;
 use crate::model::maintenance::{Changes, ClusterSettings, MaintenanceReport, NodeSettings, Stage};
+use crate::model::message::{Message, message};
 use crate::model::plan::Plan;
 use crate::model::{Digest, NotDone, WallTime};
 use crate::wire::tls::Credentials;
@@ -47,11 +48,11 @@ struct Trial {
 }
 
 impl Saved {
-    fn load(state_dir: &Path) -> Result<Self, String> {
+    fn load(state_dir: &Path) -> Result<Self, Message> {
         let saved = crate::config::read_state(&state_dir.join(FILE)).map_err(|problem| {
-            format!(
-                "{problem}. Hint: the agent fetches them from a peer; without one, remove the file \
-                 and restart the agent"
+            message!("{problem}").hint(
+                "the agent fetches them from a peer; without one, remove the file \
+                 and restart the agent",
             )
         });
         saved.map(Option::unwrap_or_default)
@@ -146,7 +147,7 @@ pub(super) async fn describe(
 ) -> Result<NodeSettings, NotDone> {
     let refused = |why| NotDone::new("settings", why);
     let postgres = postgres(config).map_err(refused)?;
-    let cluster = Saved::load(&config.state_dir).map_err(refused)?.committed;
+    let cluster = Saved::load(&config.state_dir).map_err(|why| refused(why.into()))?.committed;
     let running = cluster_wide::running(postgres, &cluster.values, names).await;
     Ok(NodeSettings { cluster, running })
 }

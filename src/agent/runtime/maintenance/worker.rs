@@ -7,7 +7,6 @@ use tokio::sync::{mpsc, watch};
 
 use super::{FILE, Job, Saved, Trial, postgres, validate};
 use crate::agent::adapter::postgres::lifecycle::lowering;
-use crate::agent::adapter::postgres::lifecycle::start::NOT_STARTED;
 use crate::agent::adapter::postgres::settings::{cluster_wide, needed};
 use crate::agent::adapter::postgres::{prepared, rebuild, remedies};
 use crate::agent::runtime::inputs::restart_standby;
@@ -17,6 +16,7 @@ use crate::config::AgentConfig;
 use crate::model::maintenance::{
     Changes, ClusterSettings, MaintenanceReport, Repair, RepairError, STANDBY_LIMITS, Stage, Task,
 };
+use crate::model::message::{Kind, Message};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::Plan;
 use crate::model::{Digest, Span, Timestamp};
@@ -43,7 +43,7 @@ struct Worker {
     config: Arc<AgentConfig>,
     saved: Saved,
     /// Why the stored settings are unknown. They are not overwritten until a peer has supplied its own.
-    unreadable: Option<String>,
+    unreadable: Option<Message>,
     problem: Option<String>,
     catch_up_at: Timestamp,
     /// The repair of the last plan that was checked. It is not stored, so a restarted agent never repeats it.
@@ -107,7 +107,7 @@ impl Worker {
         let report = Some(MaintenanceReport {
             version: self.saved.committed.version,
             plan,
-            problem: self.problem.clone().or(self.unreadable.clone()),
+            problem: self.problem.as_ref().map(Message::from).or(self.unreadable.clone()),
             is_unreadable: self.unreadable.is_some(),
             is_unrepaired: self.is_unrepaired,
         });
@@ -146,7 +146,7 @@ impl Worker {
         let saved = Saved { committed: committed.clone(), trial: Some(trial) };
         let path = self.config.state_dir.join(FILE);
         if let Some(why) = &self.unreadable {
-            return Err(why.clone());
+            return Err(why.to_string());
         }
         let text = serde_json::to_string(&saved).map_err(|error| error.to_string())?;
         os::write_durably(&path, text)
@@ -333,10 +333,10 @@ impl Worker {
         let setback =
             self.agent.shown.borrow().report.as_ref().and_then(|own| own.resource.setback.clone());
         if let Some(setback) = setback
-            .filter(|found| found.last > trial.written && found.what.starts_with(NOT_STARTED))
+            .filter(|found| found.last > trial.written && found.what.is(Kind::NotStarted))
             .filter(|_| !trial.is_repair)
         {
-            return Err(setback.what);
+            return Err(setback.what.into());
         }
         let Some(own) = self.serving() else { return Ok(()) };
         let (is_primary, streams) = (own.holding.is_some(), own.resource.receiving_from.is_some());

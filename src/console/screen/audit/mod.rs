@@ -161,17 +161,13 @@ impl Component for AuditScreen {
             let span = number::span(crate::model::Span::millis(
                 u64::try_from(new.record.wall.0 - old.record.wall.0).unwrap_or(0),
             ));
-            let sentence = Said::text(
-                format!(
-                    "{} {} {} {} · {span}",
-                    model.clock(old.record.wall),
-                    spread(model, &all),
-                    model.clock(new.record.wall),
-                    model.glyphs.dot()
-                )
-                .replace(" · · ", " · ")
-                .replace(" - · ", " - "),
-            );
+            let sentence = Said::text(format!(
+                "{} {} {} {} {span}",
+                model.clock(old.record.wall),
+                spread(model, &all),
+                model.clock(new.record.wall),
+                model.glyphs.dot()
+            ));
             lines.push(headline::Line::quiet("period", sentence));
         }
         lines

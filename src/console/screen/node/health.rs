@@ -128,8 +128,9 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
 fn with_problem<'a>(view: &ClusterView, node: &'a NodeView) -> Cow<'a, NodeView> {
     match view.problems().find(|one| one.subject == node.node.as_str() && one.degrades()) {
         Some(problem) if node.verdict == Verdict::Healthy => {
-            let why = if node.why.is_empty() { &problem.summary } else { &node.why }.clone();
-            Cow::Owned(NodeView { verdict: Verdict::Degraded, why, ..node.clone() })
+            let why =
+                if node.why.is_empty() { problem.summary.clone() } else { node.why.to_string() };
+            Cow::Owned(NodeView { verdict: Verdict::Degraded, why: why.into(), ..node.clone() })
         }
         _ => Cow::Borrowed(node),
     }

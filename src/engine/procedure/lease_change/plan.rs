@@ -260,7 +260,7 @@ fn blast_radius(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, to: &NodeI
             if followers.len() == 1 { "follows" } else { "follow" }
         ));
     }
-    words.extend(planner.limits().successor_lacks(from, to));
+    words.extend(planner.limits().successor_lacks(from, to).iter().map(ToString::to_string));
     words.extend(replay_warning(planner, to));
     words.extend(planner.ranking().slot_warnings(from, to));
     words.extend(planner.ranking().collation_warning(to));

@@ -194,7 +194,7 @@ fn checkpoint_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
         }
         Some(_) => StepStatus::Running(Progress::WritesPages),
         None if planner.now.since(run.step_since) >= CHECKPOINT_START_MAX => {
-            let trouble = evidence.report.as_ref().map(|r| r.resource.trouble.clone());
+            let trouble = evidence.report.as_ref().map(|r| r.resource.trouble.to_string());
             let message = trouble.filter(|trouble| !trouble.is_empty());
             StepStatus::Failed(Progress::CheckpointNotStarted { node: from.clone(), said: message })
         }

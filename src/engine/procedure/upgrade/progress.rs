@@ -178,7 +178,7 @@ fn clones(planner: &Planner<'_>, primary: &NodeReport) -> StepStatus {
     let doing = standbys().filter(|node| **node != primary.member.node).find_map(|node| {
         let report = planner.evidence().report(node)?;
         let text =
-            [&report.activity, &report.resource.trouble].into_iter().find(|it| !it.is_empty());
+            [&*report.activity, &report.resource.trouble].into_iter().find(|it| !it.is_empty());
         Some(format!("{node}: {}", text?))
     });
     Running(say(doing.unwrap_or_else(|| "waiting for the first clone".into())))

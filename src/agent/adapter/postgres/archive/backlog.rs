@@ -185,7 +185,7 @@ impl Driver {
         if let Err(why) = self.set_backlog_aside(history).await {
             self.report.note_found_once(
                 "could not save unarchived WAL: take a new base backup".into(),
-                why.0,
+                why.0.into(),
             );
         }
     }

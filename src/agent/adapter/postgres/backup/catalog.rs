@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use crate::agent::adapter::postgres::files;
+use crate::model::backup::TAKE_ONE;
 use crate::model::backup::{Backup, RepoReport, Repository};
+use crate::model::message::{Message, message};
 use crate::model::text::visible;
 use crate::model::{Lsn, Position, TimelineHistory, WallTime};
 
@@ -114,12 +116,11 @@ impl Entry {
         WallTime((self.timestamp.stop + 1) * 1_000)
     }
 
-    pub(super) fn damage(&self) -> Option<String> {
+    pub(super) fn damage(&self) -> Option<Message> {
         let label = visible(&self.label);
         (self.error == Some(true)).then(|| {
-            format!(
-                "backup {label} has pages with checksum errors. Hint: pgbackrest info --set={label}"
-            )
+            message!("backup {label} has pages with checksum errors")
+                .hint(format!("run pgbackrest info --set={label}"))
         })
     }
 }
@@ -354,13 +355,15 @@ impl Catalog {
     }
 
     /// Describes the first segment that a recovery from `backup` lacks.
-    pub(super) fn gap(&self, backup: &Entry) -> Option<String> {
-        Some(format!(
-            "the archive lacks WAL segment {}, so a recovery from backup {} ends there. Hint: quorate \
-             backup run",
-            self.missing(backup).next()?,
-            visible(&backup.label)
-        ))
+    pub(super) fn gap(&self, backup: &Entry) -> Option<Message> {
+        Some(
+            message!(
+                "the archive lacks WAL segment {}, so a recovery from backup {} ends there",
+                self.missing(backup).next()?,
+                visible(&backup.label)
+            )
+            .hint(TAKE_ONE),
+        )
     }
 
     /// The report. `archived` has the primary's last archived segment and those that wait, each with
@@ -401,7 +404,8 @@ impl Catalog {
             }
         };
         let skipped = self.skipped().next().map(|(repo, name)| {
-            format!("repo{repo} lacks WAL segment {name}, so a recovery from it alone ends there. Hint: quorate backup run")
+            message!("repo{repo} lacks WAL segment {name}, so a recovery from it alone ends there")
+                .hint(TAKE_ONE)
         });
         Repository {
             repos: self.stanza.repo.iter().map(repo).collect(),
@@ -417,7 +421,10 @@ impl Catalog {
                 .find(|entry| self.stanza.is_current(entry.database))
                 .map(Entry::usable_from),
             has_gap: gap.is_some(),
-            fault: gap.or(newest.and_then(Entry::damage)).or(self.stanza.unreadable()).or(skipped),
+            fault: gap
+                .or(newest.and_then(Entry::damage))
+                .or(self.stanza.unreadable().map(Message::from))
+                .or(skipped),
         }
     }
 }
@@ -459,7 +466,7 @@ mod tests {
     fn report(catalog: &Catalog) -> (Option<(i64, i64)>, String) {
         let report = catalog.report(Some((segment(3, 260), WallTime(300_000))));
         let range = report.recoverable.map(|(from, until)| (from.0 / 1_000, until.0 / 1_000));
-        (range, report.fault.unwrap_or_default())
+        (range, report.fault.unwrap_or_default().into())
     }
 
     #[test]

@@ -106,7 +106,11 @@ async fn start(
     )
     .await?;
     let mut server = Server::recover(tool, places, "").await.map_err(|why| {
-        let cause = catalog.gap(backup).or(archived.err()).filter(|_| why.contains(ENDED_EARLY));
+        let cause = catalog
+            .gap(backup)
+            .map(String::from)
+            .or(archived.err())
+            .filter(|_| why.contains(ENDED_EARLY));
         cause.map_or(why, |cause| format!("the archive ends before that time: {cause}"))
     })?;
     let reached = server.reached();

@@ -19,6 +19,7 @@ use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, without_secr
 use crate::agent::machine::Upstream;
 use crate::model::Span;
 use crate::model::backup::BackupSettings;
+use crate::model::message::message;
 use crate::model::observation::ResourceState;
 use crate::os;
 
@@ -43,7 +44,7 @@ impl Driver {
         self.rebuilds.has_tried_repository = true;
         match &restored {
             Ok(()) => self.report.note_found(
-                "this node needed new data".into(),
+                "this node needed new data",
                 "restored from the backup repository".into(),
             ),
             Err(Failed(why)) => {
@@ -89,7 +90,7 @@ impl Driver {
         let (tool, label) =
             nearest_backup(&tool, &setup.region, &self.source(upstream).mark_wal().await?.1)
                 .await
-                .map_err(Failed)?;
+                .map_err(Failed::new)?;
         if control_file(data_dir) != found {
             return failed("the local data was replaced meanwhile");
         }
@@ -101,7 +102,7 @@ impl Driver {
         stage_old_data(data_dir, places, setup.programs.major)?;
         self.data.identify(&self.setup, &mut self.report);
         let next = data_dir.join(NEXT);
-        let (program, mut arguments) = tool.invocation("detail").map_err(Failed)?;
+        let (program, mut arguments) = tool.invocation("detail").map_err(Failed::new)?;
         let is_needed =
             |reset: &String| places.spaces.is_empty() || !reset.ends_with("tablespace-map");
         arguments.extend(recovery::resets().into_iter().filter(is_needed));
@@ -125,7 +126,7 @@ impl Driver {
         .await?;
 
         if let Some(wal) = &places.wal {
-            private_directory(&wal.join(NEXT).join("archive_status")).map_err(Failed)?;
+            private_directory(&wal.join(NEXT).join("archive_status")).map_err(Failed::new)?;
             std::fs::remove_dir_all(next.join("pg_wal"))?;
             std::os::unix::fs::symlink(wal.join(NEXT), next.join("pg_wal"))?;
         }
@@ -156,7 +157,7 @@ impl Driver {
         );
         let writable = Vec::from_iter(staged.iter().map(PathBuf::as_path));
         let mut server =
-            Server::start(tool, (&staged[0], &writable), &target).await.map_err(Failed)?;
+            Server::start(tool, (&staged[0], &writable), &target).await.map_err(Failed::new)?;
         let mut reached = String::new();
         let mut since = os::now();
         let has_arrived =
@@ -166,7 +167,7 @@ impl Driver {
                 if status?.success() && has_arrived(&server) {
                     return Ok(server.remove_own_files()?);
                 }
-                server.resume(tool, (&staged[0], &writable), &target).await.map_err(Failed)?;
+                server.resume(tool, (&staged[0], &writable), &target).await.map_err(Failed::new)?;
             }
             if let Some(segment) =
                 Server::last_segment(&server.log).filter(|segment| *segment != reached)
@@ -179,7 +180,7 @@ impl Driver {
                 ));
             }
             self.report.facts.trouble =
-                format!("replaying archived WAL: at {reached}, up to {last}");
+                message!("replaying archived WAL: at {reached}, up to {last}");
             self.tell().await;
         }
     }
@@ -199,7 +200,10 @@ async fn nearest_backup<'a>(
     for tool in tools {
         let label = tool.catalog_with(segment).await.and_then(|catalog| {
             let backup = catalog.backups().next_back().ok_or("there is no backup")?;
-            catalog.gap(backup).or(backup.damage()).map_or(Ok(backup.label.clone()), Err)
+            catalog
+                .gap(backup)
+                .or(backup.damage())
+                .map_or(Ok(backup.label.clone()), |why| Err(why.into()))
         });
         match label {
             Ok(label) => return Ok((tool, label)),
@@ -213,7 +217,7 @@ async fn nearest_backup<'a>(
 /// that what remains after a crash does not count as a database.
 fn stage_old_data(data_dir: &Path, places: &Destinations, major: u32) -> Done {
     let next = data_dir.join(NEXT);
-    private_directory(&next).map_err(Failed)?;
+    private_directory(&next).map_err(Failed::new)?;
     std::fs::write(next.join("PG_VERSION"), format!("{major}\n"))?;
     for name in ["global", "base"].into_iter().filter(|name| data_dir.join(name).exists()) {
         std::fs::rename(data_dir.join(name), next.join(name))?;
@@ -221,7 +225,7 @@ fn stage_old_data(data_dir: &Path, places: &Destinations, major: u32) -> Done {
     }
     for (oid, home) in &places.spaces {
         let to = home.copy(data_dir, oid);
-        private_directory(&to).map_err(Failed)?;
+        private_directory(&to).map_err(Failed::new)?;
         for entry in std::fs::read_dir(&home.own).into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(&format!("PG_{major}_")) {
                 std::fs::rename(entry.path(), to.join(entry.file_name()))?;

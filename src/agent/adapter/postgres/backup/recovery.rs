@@ -140,7 +140,7 @@ async fn verify(tool: &PgBackRest<'_>) -> Result<(String, WallTime), String> {
     let catalog = tool.catalog(None).await?;
     let backup = catalog.backups().next_back().ok_or("there is no backup")?;
     if let Some(fault) = catalog.gap(backup).or(backup.damage()) {
-        return Err(fault);
+        return Err(fault.into());
     }
     restore(tool, places, (&catalog, backup), vec!["--type=default".into()]).await?;
     let mut server = Server::recover(tool, places, "").await?;
@@ -205,7 +205,7 @@ pub(super) async fn recover(tool: &PgBackRest<'_>, marker: &Marker) -> Result<Ma
         Err(why) if why.contains(ENDED_EARLY) && wanted.accepts_end => {
             let before_gap = catalog.before_gap(backup).filter(|_| wanted.accepts_gap);
             if let Some(why) = Server::ended_before(&tool.log(), before_gap.or(catalog.last())) {
-                return Err(catalog.gap(backup).unwrap_or(why));
+                return Err(catalog.gap(backup).map_or(why, String::from));
             }
             let kept = settings.lines().filter(|line| !line.starts_with("recovery_target_time "));
             std::fs::write(&auto, kept.flat_map(|line| [line, "\n"]).collect::<String>())

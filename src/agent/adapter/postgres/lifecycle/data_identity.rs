@@ -15,6 +15,7 @@ use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::sql::StandbyLook;
 use crate::agent::adapter::postgres::{Done, Driver, Setup, failed, files};
 use crate::agent::machine::{Goal, Upstream};
+use crate::model::message::message;
 use crate::model::observation::{ResourceState, StopEvidence};
 use crate::model::{DataFound, Lsn, Position, TimelineHistory};
 use crate::os;
@@ -301,9 +302,9 @@ impl Driver {
         let failure = self.kill(&format!("stopped at once: {why}")).await.err();
         if let Some(failure) = &failure {
             self.report.facts.trouble =
-                format!("{why}, and the server cannot be stopped: {}", failure.0);
+                message!("{why}, and the server cannot be stopped: {}", failure.0);
         }
-        self.report.note_ended(failure.as_ref().map(|f| &f.0));
+        self.report.note_ended(failure.as_ref().map(|f| f.0.as_str()));
         self.data.identify(&self.setup, &mut self.report);
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::start::{NOT_STARTED, Queries};
+use super::start::{Queries, not_started};
 use super::stop;
 use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::parts::ServerProcess;
@@ -41,7 +41,7 @@ fn is_guarded(state_dir: &Path) -> bool {
 impl ServerProcess {
     async fn pause_while_running(&mut self, setup: &Setup, until: Timestamp) -> Done {
         if tokio::time::timeout(Duration::from_millis(5), self.exited()).await.is_ok() {
-            return failed(format!("{NOT_STARTED}: {}", self.last_words(setup,).await));
+            return not_started(self.last_words(setup).await);
         }
         if os::now() > until {
             return failed(format!(

@@ -13,6 +13,7 @@ use crate::agent::adapter::postgres::{
     Done, Driver, Failed, POLL_INTERVAL, PROMOTE_MAX, failed, files, settings, sql,
 };
 use crate::model::event::ServerChange;
+use crate::model::message::message;
 use crate::model::{Epoch, Lsn, NodeId, Position, Span, SyncSet, TimelineHistory};
 use crate::os;
 
@@ -272,8 +273,9 @@ impl Driver {
                     // The write is still waiting for a standby; keep waiting for it.
                     Err(sql::LookError::Silent) => write = None,
                     Err(error) => {
-                        self.report.facts.trouble =
-                            format!("test write under the changed synchronous set failed: {error}");
+                        self.report.facts.trouble = message!(
+                            "test write under the changed synchronous set failed: {error}"
+                        );
                         write = None;
                     }
                 },

@@ -195,7 +195,7 @@ impl Driver {
             self.data.require_same_files(&data_dir)?;
             return Err(match self.start(None).await {
                 Ok(()) => why,
-                Err(also) => Failed(format!("{}; {}", why.0, also.0)),
+                Err(also) => Failed::new(format!("{}; {}", why.0, also.0)),
             });
         }
         self.start(upstream.filter(|u| u.history.is_some())).await

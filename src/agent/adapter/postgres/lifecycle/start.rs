@@ -20,18 +20,21 @@ use crate::agent::adapter::postgres::{
 };
 use crate::agent::machine::Upstream;
 use crate::config::agent::PostgresConfig;
+use crate::model::message::{Kind, message};
 use crate::model::observation::ResourceState;
 use crate::model::{Lsn, Span};
 use crate::os;
 use crate::os::stillness::Stillness;
 
-/// How the report of a failed start begins.
-pub(in crate::agent) const NOT_STARTED: &str = "the server did not start";
 /// A start that replays nothing for this long is considered stalled.
 const STALL_TIMEOUT: Span = Span::secs(30);
 /// Bytes that the startup process must read to count as replaying. While waiting for WAL it reads
 /// less: one page per retry (`wal_retrieve_retry_interval`).
 const REPLAY_MIN_BYTES: u64 = 256 * 1024;
+
+pub(super) fn not_started<T>(log: String) -> Result<T, Failed> {
+    failed(message!("the server did not start").because(log).of_kind(Kind::NotStarted))
+}
 
 /// Tracks the progress of a server that is starting.
 #[derive(Debug, Default)]
@@ -100,7 +103,7 @@ impl Driver {
                 () = self.server.exited() => {
                     self.server.exit = None;
                     let last = self.server.last_words(&self.setup).await;
-                    return failed(format!("{NOT_STARTED}: {last}"));
+                    return not_started(last);
                 }
                 () = tokio::time::sleep(Duration::from_millis(10)) => {
                     let enters = self.connection.session().await.is_ok();
@@ -118,7 +121,7 @@ impl Driver {
     /// Changes to the programs of the major version that new data has.
     pub(crate) fn use_version(&mut self, major: u32) -> Done {
         if major != self.setup.programs.major {
-            let found = Programs::of_version(&self.setup.config, major).map_err(Failed)?;
+            let found = Programs::of_version(&self.setup.config, major).map_err(Failed::new)?;
             self.setup.programs = found.of_agent(&self.setup.state_dir);
             self.upstream.probes = PeerProbes::start(&self.setup);
             self.checks.installed = readiness::watch_installed(&self.setup.programs);
@@ -146,7 +149,7 @@ impl Driver {
         // Check again: the directory may have changed, for example through a clone.
         data_identity::require_tablespaces(&self.setup)?;
         self.kill_previous_server().await?;
-        self.setup.programs.end_leftovers().await.map_err(Failed)?;
+        self.setup.programs.end_leftovers().await.map_err(Failed::new)?;
         debian::follow(&config, self.setup.programs.major);
         // The agent reports a failure once the server runs.
         let _ = crate::agent::encryption::postgres::offer(&config).await;
@@ -179,8 +182,8 @@ impl Driver {
         let log = server_log::path(&self.setup.config, &self.setup.state_dir);
         // Mode 0600: the log contains statements and their data.
         let file = std::fs::OpenOptions::new().create(true).append(true).mode(0o600).open(&log);
-        let log =
-            file.map_err(|e| Failed(format!("cannot open server log {}: {e}", log.display())))?;
+        let log = file
+            .map_err(|e| Failed::new(format!("cannot open server log {}: {e}", log.display())))?;
         // Ignore the log output of earlier starts.
         self.server.starting.log = server_log::ends(&self.setup);
         let mut command = os::child::without_secrets(self.setup.programs.path("postgres"));
@@ -202,10 +205,7 @@ impl Driver {
         let pid = child.id();
         std::thread::spawn(move || child.wait());
         if !self.watch(pid) {
-            return failed(format!(
-                "{NOT_STARTED}: {}",
-                self.server.last_words(&self.setup,).await
-            ));
+            return not_started(self.server.last_words(&self.setup).await);
         }
         self.settings.managed.without_upstream = upstream.is_none().then_some(pid);
         Ok(pid)

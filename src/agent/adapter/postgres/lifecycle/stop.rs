@@ -20,6 +20,8 @@ use crate::agent::fencing::managed_server::Stopped;
 use crate::agent::machine::Goal;
 use crate::config::agent::PostgresConfig;
 use crate::config::real;
+use crate::model::message::Message;
+use crate::model::message::message;
 use crate::model::observation::{CheckTimes, ResourceState, StopEvidence};
 use crate::model::{Position, Span};
 use crate::os;
@@ -134,7 +136,7 @@ impl Driver {
         if self.kill("its data directory was moved or removed").await.is_err() {
             self.state(ResourceState::Hung);
         }
-        self.report.facts.trouble = format!(
+        self.report.facts.trouble = message!(
             "{data_dir} was renamed, replaced or removed while the server was running; the server \
              was killed"
         );
@@ -148,10 +150,10 @@ impl Driver {
         let running = os::postmaster(&self.setup.config.data_dir);
         let foreign = running.filter(|pid| !server.is_recorded(*pid));
         let ended = tokio::task::spawn_blocking(move || server.kill(until)).await?;
-        ended.map_err(Failed)?;
+        ended.map_err(Failed::new)?;
         if foreign.is_some() {
             self.report.note_found(
-                STARTED_BY_OTHERS.into(),
+                STARTED_BY_OTHERS,
                 "killed before the agent started its own server".into(),
             );
         }
@@ -173,12 +175,12 @@ impl Driver {
         self.report_exit().await;
         let why = self.server.crash_cause(&self.setup);
         let how = match goal {
-            Goal::Stopped(_) => "stopped".to_owned(),
+            Goal::Stopped(_) => "stopped".into(),
             Goal::Standby { .. }
             | Goal::Primary { .. }
             | Goal::Sharing { .. }
             | Goal::HandOver { .. } => {
-                why.map_or("found dead".to_owned(), |why| format!("found dead: {why}"))
+                Message::from(StopEvidence::FOUND_DEAD).because(why.unwrap_or_default())
             }
         };
         if is_shut_down(&self.setup.config.data_dir) {
@@ -244,9 +246,9 @@ impl Driver {
         let ended = tokio::task::spawn_blocking(move || server.kill(until)).await?;
         self.forget_server();
         if started {
-            self.report.note_ended(ended.as_ref().err());
+            self.report.note_ended(ended.as_ref().err().map(String::as_str));
         }
-        self.stopped(how, ended.map_err(Failed)?, None);
+        self.stopped(how, ended.map_err(Failed::new)?, None);
         Ok(())
     }
 
@@ -257,7 +259,7 @@ impl Driver {
         let final_position = final_position.filter(|_| self.downstream.sync.k > 0 || latched());
         let evidence = StopEvidence {
             at: os::wall(),
-            how: how.to_owned(),
+            how: how.into(),
             killed: found.killed,
             remaining: 0,
             final_position,
@@ -371,7 +373,7 @@ impl Driver {
 /// Saves the record of the running server to disk, which a promotion requires.
 pub(crate) fn record_server(setup: &Setup) -> Done {
     setup.ours.save().map_err(|error| {
-        Failed(format!(
+        Failed::new(format!(
             "cannot record the server process in the state directory ({error}), so the server \
              is not promoted: free disk space there, or repair the disk"
         ))

@@ -23,7 +23,9 @@ impl Driver {
         }
         let control = control.clone();
         let saved = spawn_blocking(move || keep::save(&data_dir, &control)).await?;
-        match saved.map_err(|error| Failed(format!("cannot save the unlogged tables: {error}")))? {
+        match saved
+            .map_err(|error| Failed::new(format!("cannot save the unlogged tables: {error}")))?
+        {
             Saved::Nothing => {}
             Saved::Unsupported(init_fork) => {
                 let what = format!("the access method of {} is not built in", init_fork.display());
@@ -41,10 +43,8 @@ impl Driver {
     /// Records the tables that this node had as primary. The plane may not have known of them.
     pub(super) async fn give_up_unlogged(&mut self) -> Done {
         if let Some(names) = self.checks.unlogged.tables() {
-            self.report.note_found(
-                "another node has become primary".into(),
-                format!("{EMPTIED}: {names}"),
-            );
+            self.report
+                .note_found("another node has become primary", format!("{EMPTIED}: {names}"));
         }
         self.discard_unlogged().await
     }
@@ -66,7 +66,7 @@ impl Driver {
         let emptied = tables.as_ref().map_or(EMPTIED.into(), |names| format!("{EMPTIED}: {names}"));
         if !keep::exists(&data_dir) {
             if tables.is_some() {
-                self.report.note_found("the server resumes after recovery".into(), emptied);
+                self.report.note_found("the server resumes after recovery", emptied);
             }
             return Ok(());
         }

@@ -18,6 +18,7 @@ use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::{self, LookError};
 use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
+use crate::model::message::message;
 use crate::model::{Lsn, NodeId, Span};
 use crate::os;
 
@@ -132,10 +133,8 @@ impl Standby<'_> {
                 .find(|slot| slot.name == copy.name && slot.options == copy.options);
             let is_owners = [COPY, ORIGINAL].iter().all(|marker| !files.join(marker).exists());
             if original.is_some() && is_owners && !self.config.cluster.asks_for_slot_copies() {
-                let why = format!(
-                    "it has a slot {} that quorate did not create (hint: drop it there)",
-                    copy.name
-                );
+                let why = message!("it has a slot {} that quorate did not create", copy.name)
+                    .hint("drop it there");
                 failure = failure.or(Some(why.into()));
                 continue;
             }
@@ -157,8 +156,8 @@ impl Standby<'_> {
                     mark(&files, USABLE, is_usable)?;
                     failure = failure.or(reached.err());
                     if through.concat().is_empty() {
-                        let why = "the primary keeps no catalog rows for the copy yet (hint: its \
-                                   agent needs 0.17.0 or later)";
+                        let why = message!("the primary keeps no catalog rows for the copy yet")
+                            .hint("upgrade its agent to 0.17.0 or later");
                         failure = failure.or(Some(why.into()));
                     }
                 }

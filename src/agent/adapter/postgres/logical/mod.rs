@@ -17,6 +17,7 @@ use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
 use crate::model::link::Link;
 use crate::model::link::sql::literal;
+use crate::model::message::message;
 use crate::model::words::joined;
 
 pub(in crate::agent) type Result<T = ()> =
@@ -52,9 +53,9 @@ pub(in crate::agent) async fn configure(
 ) -> Result<Vec<String>> {
     // Early releases of 17 shut down if they are told to synchronise slots without it.
     if !is_true(session, "current_setting('wal_level') = 'logical'").await? {
-        return Err(
-            "wal_level is not logical (hint: quorate settings set wal_level=logical)".into()
-        );
+        return Err(message!("wal_level is not logical")
+            .hint("run quorate settings set wal_level=logical")
+            .into());
     }
     let wanted = needed::of(config)
         .into_iter()

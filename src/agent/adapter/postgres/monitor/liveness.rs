@@ -29,6 +29,7 @@ use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql;
 use crate::agent::adapter::postgres::sql::{LookError, QUERY_TIMEOUT};
 use crate::config::agent::PostgresConfig;
+use crate::model::words::joined;
 use crate::model::{Span, Timestamp};
 use crate::os;
 use crate::wire::resolver;
@@ -84,8 +85,8 @@ pub(crate) struct Liveness {
     pub(crate) broken: bool,
     /// The errors that a new client gets; empty if there are none.
     pub(crate) refuses: String,
-    /// The part of `refuses` that concerns the Unix socket.
-    by_socket: String,
+    /// The same without the Unix socket's.
+    refuses_elsewhere: String,
     /// When the endpoints were last probed.
     asked: Option<Timestamp>,
 }
@@ -161,11 +162,10 @@ impl Liveness {
             Write::Refused(why) | Write::Failed(why) => Some(format!("write check: {why}")),
             Write::Done(_) | Write::NotTried => None,
         };
-        let by_socket = words("Unix socket", socket);
-        self.by_socket = by_socket.clone().unwrap_or_default();
-        let found: Vec<String> =
-            [by_socket, words("TCP port", tcp), write_words].into_iter().flatten().collect();
-        self.refuses = found.join("; ");
+        let elsewhere = [words("TCP port", tcp), write_words];
+        let all = [words("Unix socket", socket)].into_iter().chain(elsewhere.clone());
+        self.refuses = joined(all.flatten(), "; ");
+        self.refuses_elsewhere = joined(elsewhere.into_iter().flatten(), "; ");
         if asked {
             self.asked = Some(began);
         }
@@ -181,10 +181,8 @@ impl Liveness {
     /// Drops the socket's refusal if a later connection, begun at `let_in`, succeeded. A starting
     /// server refuses clients only until it is ready.
     fn since(mut self, let_in: Option<Timestamp>) -> Self {
-        if let_in > self.asked
-            && let Some(rest) = self.refuses.strip_prefix(&self.by_socket)
-        {
-            self.refuses = rest.trim_start_matches("; ").to_owned();
+        if let_in > self.asked {
+            self.refuses.clone_from(&self.refuses_elsewhere);
         }
         self
     }

@@ -8,6 +8,7 @@ use crate::agent::adapter::postgres::sql::{
     CANNOT_CONNECT_NOW, Look, LookError, PrimaryLook, StandbyLook,
 };
 use crate::agent::adapter::postgres::{Driver, sql};
+use crate::model::message::message;
 use crate::model::observation::{CheckTimes, ResourceState};
 use crate::model::{Lsn, Position, Span};
 use crate::os;
@@ -123,7 +124,7 @@ impl Driver {
     /// connections fail.
     fn apply_liveness(&mut self) {
         let signs = self.checks.liveness.signs();
-        self.report.facts.refuses = signs.refuses;
+        self.report.facts.refuses = signs.refuses.into();
         if signs.silent_since.is_some() {
             self.report.facts.check = CheckTimes::default();
             self.report.note(format!("new connections fail: {}", self.report.facts.refuses));
@@ -248,7 +249,7 @@ impl Driver {
                 );
                 self.apply_liveness();
                 if self.report.facts.refuses.is_empty() {
-                    self.report.facts.refuses = format!("poll: {}", LookError::Silent);
+                    self.report.facts.refuses = message!("poll: {}", LookError::Silent);
                 }
                 self.tell().await;
             }

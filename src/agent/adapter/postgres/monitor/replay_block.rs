@@ -84,7 +84,7 @@ impl ReplayBlock {
         }
         let by = format!("recovery_min_apply_delay = {}", poll.delay);
         let hint = format!(
-            "ALTER SYSTEM SET recovery_min_apply_delay = 0; SELECT pg_reload_conf() on {me}"
+            "run ALTER SYSTEM SET recovery_min_apply_delay = 0; SELECT pg_reload_conf() on {me}"
         );
         Ok((by, hint, false))
     }
@@ -127,7 +127,7 @@ impl ReplayBlock {
         if self.paused && !self.fatal {
             sql::resume_replay(connection.session().await?).await?;
             tracing::warn!("replay was paused: resumed because {why}");
-            report.note_found("replay was paused".into(), format!("resumed because {why}"));
+            report.note_found("replay was paused", format!("resumed because {why}"));
         }
         terminate_blockers(connection, report, why).await
     }
@@ -136,7 +136,7 @@ impl ReplayBlock {
 /// What blocks replay on a standby that was paused, and how to fix it.
 pub(crate) fn manual_pause(node: &NodeId) -> (String, String) {
     let hint =
-        format!("SELECT pg_wal_replay_resume() on {node}, once the pause is no longer needed");
+        format!("run SELECT pg_wal_replay_resume() on {node}, once the pause is no longer needed");
     ("a manual pause (pg_wal_replay_pause)".into(), hint)
 }
 
@@ -153,8 +153,8 @@ pub(crate) fn held_by_sessions(
     let who: Vec<&str> = holders.iter().take(3).map(|h| h.who.as_str()).collect();
     let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
     let hint = match pids[..] {
-        [pid] => format!("SELECT pg_terminate_backend({pid}) on {node}"),
-        _ => format!("SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {node}"),
+        [pid] => format!("run SELECT pg_terminate_backend({pid}) on {node}"),
+        _ => format!("run SELECT pg_terminate_backend(unnest(ARRAY{pids:?})) on {node}"),
     };
     (format!("{} ({})", counted(holders.len(), "session"), who.join("; ")), hint)
 }

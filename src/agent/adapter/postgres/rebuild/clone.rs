@@ -21,6 +21,7 @@ use crate::agent::adapter::postgres::parts::DataState;
 use crate::agent::adapter::postgres::{Done, Driver, Failed, Setup, failed, files, rebuild};
 use crate::agent::machine::Upstream;
 use crate::model::Span;
+use crate::model::message::message;
 use crate::model::observation::ResourceState;
 use crate::os;
 use crate::os::FolderId;
@@ -126,11 +127,11 @@ impl Driver {
     /// Clones `upstream`. Any incomplete clone is discarded, and the old data is removed only once
     /// the new clone is complete.
     pub(crate) async fn clone_from(&mut self, upstream: &Upstream) -> Done {
-        self.rebuilds.rule.check().map_err(Failed)?;
+        self.rebuilds.rule.check().map_err(Failed::new)?;
         self.state(ResourceState::Rebuilding);
-        self.report.facts.trouble = format!("cloning from {}", upstream.node);
+        self.report.facts.trouble = message!("cloning from {}", upstream.node);
         self.tell().await;
-        self.setup.programs.end_leftovers().await.map_err(Failed)?;
+        self.setup.programs.end_leftovers().await.map_err(Failed::new)?;
         let data_dir = self.setup.config.data_dir.clone();
         let replaced = control_file(&data_dir);
         make_private(&data_dir)?;
@@ -148,7 +149,7 @@ impl Driver {
         let message = message?;
         let (major, theirs) = (message.trim_start().split_once('\n'))
             .and_then(|(major, rest)| major.parse().ok().zip(spaces(rest)))
-            .ok_or_else(|| Failed(format!("{} answered {message:?}", upstream.node)))?;
+            .ok_or_else(|| Failed::new(format!("{} answered {message:?}", upstream.node)))?;
         self.use_version(major)?;
         let volumes = Volumes::load(&self.setup)?;
         volumes.check_mounts(&self.setup)?;
@@ -163,7 +164,7 @@ impl Driver {
         // A restore uses the old data up, whether or not it succeeds.
         let replaced = replaced.filter(|_| !data_dir.join(NEXT).exists());
         if !is_restored {
-            self.setup.programs.end_leftovers().await.map_err(Failed)?;
+            self.setup.programs.end_leftovers().await.map_err(Failed::new)?;
             sweep(&directories)?;
             has_space(&data_dir, &places, &theirs)?;
             self.stage_base_backup(upstream, &data_dir, &places).await?;
@@ -281,9 +282,9 @@ impl Driver {
                     let line = lines.borrow_and_update().clone();
                     let passed = os::now().since(began);
                     self.report.facts.trouble = match progress(&line, passed) {
-                        Some(progress) => format!("{doing}: {progress}"),
-                        None if line.is_empty() => doing.to_owned(),
-                        None => format!("{doing}: {line}"),
+                        Some(progress) => message!("{doing}: {progress}"),
+                        None if line.is_empty() => doing.into(),
+                        None => message!("{doing}: {line}"),
                     };
                     self.tell().await;
                 }
@@ -381,7 +382,7 @@ fn nothing_mounted(directories: &[PathBuf]) -> Done {
 
 /// Creates the data directory with permissions that the server accepts at startup.
 fn make_private(data_dir: &Path) -> Done {
-    let words = |e: std::io::Error| Failed(format!("{}: {e}", data_dir.display()));
+    let words = |e: std::io::Error| Failed::new(format!("{}: {e}", data_dir.display()));
     std::fs::create_dir_all(data_dir).map_err(words)?;
     let mode = std::fs::metadata(data_dir).map_err(words)?.mode();
     if mode & 0o027 == 0 {
@@ -423,7 +424,7 @@ impl Disks {
     fn flush(&self) -> Done {
         for (directory, file) in &self.0 {
             crate::os::sys::sync_file_system(file).map_err(|error| {
-                Failed(format!(
+                Failed::new(format!(
                     "could not flush the clone to {} ({error}): the old data is kept; check that \
                      disk",
                     directory.display()

@@ -111,7 +111,10 @@ pub(crate) fn places(
         let home = home(data_dir, &space.oid, there, volumes)?;
         if home.inside.is_none() {
             std::fs::create_dir_all(&home.own).map_err(|e| {
-                Failed(format!("could not create tablespace directory {}: {e}", home.own.display()))
+                Failed::new(format!(
+                    "could not create tablespace directory {}: {e}",
+                    home.own.display()
+                ))
             })?;
         }
         places.spaces.insert(space.oid.clone(), home);
@@ -125,7 +128,7 @@ fn wal_elsewhere(data_dir: &Path) -> Result<Option<PathBuf>, Failed> {
     if let Ok(target) = std::fs::read_link(&wal) {
         let directory = data_dir.join(target);
         std::fs::create_dir_all(&directory).map_err(|e| {
-            Failed(format!("could not create WAL directory {}: {e}", directory.display()))
+            Failed::new(format!("could not create WAL directory {}: {e}", directory.display()))
         })?;
         return Ok(Some(directory));
     }

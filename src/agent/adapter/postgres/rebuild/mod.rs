@@ -24,6 +24,7 @@ use super::files::{self, Control};
 use super::lifecycle::choice::{Comparison, Rejoin, Stopped};
 use super::{Done, Driver, Failed, Setup};
 use crate::agent::machine::Upstream;
+use crate::model::message::message;
 use crate::model::observation::ResourceState;
 use crate::model::{Position, TimelineHistory};
 use crate::os;
@@ -117,10 +118,10 @@ impl Driver {
         control: &Control,
     ) -> Done {
         self.source(upstream).same_system(control).await?;
-        self.setup.programs.end_leftovers().await.map_err(Failed)?;
+        self.setup.programs.end_leftovers().await.map_err(Failed::new)?;
         self.source(upstream).checkpoint_at().await?;
         self.state(ResourceState::Rebuilding);
-        self.report.facts.trouble = format!("rewinding to follow {}", upstream.node);
+        self.report.facts.trouble = message!("rewinding to follow {}", upstream.node);
         self.report.resource.stopped = None;
         self.tell().await;
         self.data.identify(&self.setup, &mut self.report);
@@ -155,9 +156,9 @@ impl Driver {
         tracing::warn!("pg_rewind failed: {}; cloning instead", why.0);
         self.report
             .note_found_once(format!("pg_rewind failed: {}", why.0), "cloning instead".into());
-        self.clone_from(upstream)
-            .await
-            .map_err(|also| Failed(format!("{}; cloning {}: {}", why.0, upstream.node, also.0)))
+        self.clone_from(upstream).await.map_err(|also| {
+            Failed::new(format!("{}; cloning {}: {}", why.0, upstream.node, also.0))
+        })
     }
 
     async fn try_rewind(&mut self, upstream: &Upstream) -> Done {
@@ -194,7 +195,7 @@ impl Driver {
             && self.data.expected.borrow().line.is_some()
         {
             let data_dir = self.setup.config.data_dir.display();
-            *why = format!(
+            *why = message!(
                 "{data_dir} no longer contains a database (is its volume mounted?), and cloning \
                  failed: {why}"
             );

@@ -219,7 +219,7 @@ async fn move_aside(
         );
         for path in paths {
             move_file(&from.join(&path), &into.join(&path)).map_err(|error| {
-                Failed(format!(
+                Failed::new(format!(
                     "cannot save {} in {} before the rebuild: {error}. Move it elsewhere",
                     from.join(&path).display(),
                     into.display()

@@ -35,7 +35,7 @@ impl Rebuilds {
     async fn give_up_rewind(&mut self, setup: &Setup) -> Done {
         let Some(rewinding) = self.rewinding.take() else { return Ok(()) };
         rewinding.task.abort();
-        setup.programs.end_leftovers().await.map_err(Failed)?;
+        setup.programs.end_leftovers().await.map_err(Failed::new)?;
         failed(format!("the rewind from {} made no progress for {STALL_TIMEOUT}", rewinding.from))
     }
 }
@@ -82,7 +82,7 @@ impl Driver {
                     let line = clone::progress(&line, passed).unwrap_or(line);
                     let doing = format!("rewinding to follow {}", rewinding.from);
                     let message = if line.is_empty() { doing } else { format!("{doing}: {line}") };
-                    self.report.facts.trouble = message;
+                    self.report.facts.trouble = message.into();
                     self.tell().await;
                     let running = self.setup.programs.running();
                     if still.look(&running, 1, os::now()) > STALL_TIMEOUT {

@@ -5,6 +5,7 @@ use crate::agent::adapter::postgres::{Done, failed};
 use crate::agent::machine::Upstream;
 use crate::model::backoff::{Attempts, Backoff};
 use crate::model::error::ServerError;
+use crate::model::message::Message;
 use crate::model::{Epoch, NodeId, Span, Timestamp};
 
 const BACKOFF: Backoff = Backoff::steep(Span::secs(1), Span::secs(60));
@@ -29,7 +30,7 @@ pub(crate) struct Rebuilds {
 
 struct LastAttempt {
     source: (NodeId, Epoch),
-    why: String,
+    why: Message,
 }
 
 impl Rebuilds {
@@ -40,7 +41,7 @@ impl Rebuilds {
             self.reset_backoff();
         }
         match self.last.as_ref().zip(self.attempts.wait(now)) {
-            Some((last, wait)) => failed(format!("{} (retrying in {wait})", last.why)),
+            Some((last, wait)) => failed(last.why.clone().and(format!("retrying in {wait}"))),
             None => Ok(()),
         }
     }

@@ -44,7 +44,7 @@ impl Volumes {
             }
             read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         };
-        read.map_err(|error| Failed(format!("cannot read {}: {error}", path.display())))
+        read.map_err(|error| Failed::new(format!("cannot read {}: {error}", path.display())))
     }
 
     /// Stores the links of the running server, if they have changed.

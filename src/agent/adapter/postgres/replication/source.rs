@@ -68,7 +68,7 @@ impl Source<'_> {
         let question = segment_query(&history, needs, segment_bytes);
         let message = self.psql(ANSWER_MAX, &["IDENTIFY_SYSTEM", &question]).await?;
         Answer::parse(&message)
-            .ok_or_else(|| Failed(format!("{} answered {message:?}", self.upstream.node)))
+            .ok_or_else(|| Failed::new(format!("{} answered {message:?}", self.upstream.node)))
     }
 
     /// Whether the source has removed the WAL that this standby needs next.
@@ -77,7 +77,7 @@ impl Source<'_> {
         let control = Control::read(&self.setup.programs, &data_dir).await?;
         let answer = self.ask(needs, control.segment_bytes).await?;
         if answer.system != control.system {
-            return Err(Failed(format!(
+            return Err(Failed::new(format!(
                 "the upstream belongs to another cluster (system identifier {}, local {})",
                 answer.system, control.system
             )));

@@ -13,6 +13,7 @@ use crate::agent::adapter::postgres::{
 use crate::agent::machine::{Goal, Upstream};
 use crate::config::agent::{PostgresConfig, Route};
 use crate::model::error::{ErrorKind, ServerError};
+use crate::model::message::{Message, message};
 use crate::model::{Lsn, NodeId, Position, Span, TimelineHistory, Timestamp};
 use crate::os;
 
@@ -257,7 +258,9 @@ impl Driver {
             Ok(false) => {
                 let message = match foreign_history(&self.setup, upstream) {
                     Some(cause) => cause,
-                    None => server_log::receiver_error(&self.setup, &self.upstream.stall.log).await,
+                    None => server_log::receiver_error(&self.setup, &self.upstream.stall.log)
+                        .await
+                        .into(),
                 };
                 self.note_not_streaming(upstream, &message);
                 // It learnt of a timeline whose promotion was cut short. A running server follows only
@@ -329,16 +332,16 @@ impl Driver {
 }
 
 /// A history file for a later timeline than the primary's makes the standby wait for that one.
-fn foreign_history(setup: &Setup, upstream: &Upstream) -> Option<String> {
+fn foreign_history(setup: &Setup, upstream: &Upstream) -> Option<Message> {
     let here =
         crate::agent::adapter::postgres::files::newest_history(&setup.config.data_dir)?.timeline;
     let theirs = upstream.history.as_ref()?.timeline;
     (here > theirs).then(|| {
-        format!(
+        message!(
             "pg_wal/{here:08X}.history here is for timeline {here}, but the primary is on \
-             timeline {theirs}; hint: remove that file, then quorate node restart {}",
-            setup.me
+             timeline {theirs}"
         )
+        .hint(format!("remove that file, then run quorate node restart {}", setup.me))
     })
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::model::loss::Suspicion;
+use crate::model::message::{Message, message};
 use crate::model::{Epoch, Lsn, Span};
 
 /// What can keep using an unsafe value after it is corrected.
@@ -28,7 +29,7 @@ pub(crate) type RoleAndDatabase = (u32, u32);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wrong {
     /// The message: setting, value, source and hint.
-    pub what: String,
+    pub what: Message,
     /// What keeps using the value after it is corrected.
     pub scope: Scope,
     /// The affected sessions, for `Scope::Sessions`.
@@ -49,7 +50,7 @@ pub(crate) struct Sample {
     /// Start of the oldest session that is not the agent's.
     pub oldest_session: Option<i64>,
     /// A description of that session, for an operator who may have to terminate it; may be empty.
-    pub oldest_is: String,
+    pub oldest_is: Message,
     /// Start of the oldest transaction.
     pub oldest_transaction: Option<i64>,
     /// The latest start of any session or transaction. Later than `now` if the clock was set back.
@@ -91,10 +92,10 @@ pub(crate) struct Doubt {
     /// The sessions that may have started with the unsafe value. Empty if saved by an older agent.
     #[serde(default)]
     whose: BTreeSet<RoleAndDatabase>,
-    what: Vec<String>,
+    what: Vec<Message>,
     /// A description of the session that keeps the warning active.
     #[serde(skip)]
-    oldest_is: String,
+    oldest_is: Message,
 }
 
 impl Doubt {
@@ -104,8 +105,8 @@ impl Doubt {
     }
 
     /// The text of the warning; `None` if there is no warning.
-    pub(crate) fn why(&self) -> Option<String> {
-        let what = self.what.join("; ");
+    pub(crate) fn why(&self) -> Option<Message> {
+        let what = Message::from_iter(self.what.iter().cloned());
         Some(match self.state {
             State::None => return None,
             State::Wrong => what,
@@ -114,17 +115,13 @@ impl Doubt {
                     Some(Scope::Sessions) => "sessions",
                     Some(Scope::Transactions) | None => "transactions",
                 };
-                let which = match &*self.oldest_is {
-                    "" => String::new(),
-                    which => format!(" ({which})"),
-                };
-                format!("corrected, but older {left} are still running{which}; was: {what}")
+                message!("corrected, but older {left} are still running")
+                    .because(&self.oldest_is)
+                    .and(format!("was: {what}"))
             }
             State::Flushing { end } => {
-                format!(
-                    "corrected, but WAL up to {end} has not reached enough standbys yet; was: \
-                     {what}"
-                )
+                message!("corrected, but WAL up to {end} has not reached enough standbys yet")
+                    .and(format!("was: {what}"))
             }
         })
     }
@@ -214,8 +211,10 @@ impl Doubt {
             }
             self.state = State::Wrong;
             for wrong in &sight.wrong {
-                if !self.what.contains(&wrong.what) {
-                    self.what.push(wrong.what.clone());
+                match self.what.iter_mut().find(|known| **known == wrong.what) {
+                    // A saved message has lost its parts.
+                    Some(known) => known.clone_from(&wrong.what),
+                    None => self.what.push(wrong.what.clone()),
                 }
                 if wrong.scope == Scope::Sessions {
                     if self.scope == Some(Scope::Sessions) && self.whose.is_empty() {
@@ -350,10 +349,10 @@ mod tests {
         warning.see(&Sample { wrong: wrong(Scope::Sessions), ..at(2) });
         assert_eq!(warning.waits_for(), None, "it is wrong now");
         let which = "pid 17".to_owned();
-        let old = Sample { oldest_session: Some(SECOND), oldest_is: which, ..at(3) };
+        let old = Sample { oldest_session: Some(SECOND), oldest_is: which.into(), ..at(3) };
         warning.see(&old);
         assert_eq!(warning.waits_for(), Some(vec![(7, 0)]));
-        assert!(warning.why().unwrap().contains("still running (pid 17)"), "{warning:?}");
+        assert!(warning.why().unwrap().contains("still running: pid 17"), "{warning:?}");
         let mut older: Doubt = serde_json::from_str(
             r#"{"epoch":3,"state":{"Leaving":{"corrected":5}},"scope":"Sessions","what":[]}"#,
         )

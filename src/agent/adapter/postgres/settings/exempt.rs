@@ -22,7 +22,7 @@ impl ExemptRoles {
         }
         for (name, warning) in &mut self.0 {
             let now = listed.contains(name).then(|| Wrong {
-                what: name.clone(),
+                what: name.clone().into(),
                 scope: Scope::Sessions,
                 own_log: true,
                 ..Wrong::default()

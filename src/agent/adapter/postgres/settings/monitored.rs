@@ -7,6 +7,7 @@ use super::{FLUSHING, WAITING};
 use crate::agent::adapter::catch_up::nth;
 use crate::agent::adapter::postgres::replication::receivers::{Connection, is_name};
 use crate::agent::adapter::postgres::sql::PrimaryLook;
+use crate::model::message::message;
 use crate::model::observation::StandbyFacts;
 use crate::model::topology::Unsynchronised;
 use crate::model::{Lsn, SyncSet};
@@ -22,11 +23,15 @@ pub(crate) fn confirmed(sync: &SyncSet, standbys: &[StandbyFacts], own: Lsn) -> 
 
 /// The problem to report for an unverified connection that uses a member's name.
 pub(crate) fn strange(connection: &Connection) -> Wrong {
-    let what = format!(
+    let what = message!(
         "a replication connection from {} uses application_name {}, but that node's agent has not \
-         verified it: it may have acknowledged commits; hint: if that agent is down, start it; \
+         verified it: it may have acknowledged commits",
+        connection.place,
+        connection.name
+    )
+    .hint(
+        "if that agent is down, start it; \
          otherwise terminate the connection or give it another application_name",
-        connection.place, connection.name
     );
     Wrong { what, scope: Scope::Transactions, own_log: false, ..Wrong::default() }
 }
@@ -57,13 +62,9 @@ pub(crate) fn own_settings(
         // A subscription's worker applies a new value between transactions, and acknowledges to the
         // publisher only what is flushed locally.
         let by_session = own.subscription.is_none();
-        let what = format!(
-            "synchronous_commit = {} for {} (hint: {}): its commits are acknowledged before a \
-             standby has them",
-            own.value,
-            own.whose(),
-            own.mend()
-        );
+        let what = message!("synchronous_commit = {} for {}", own.value, own.whose())
+            .because("its commits are acknowledged before a standby has them")
+            .hint(format!("run {}", own.mend()));
         wrong.push(Wrong {
             what,
             scope: if by_session { Scope::Sessions } else { Scope::Transactions },
@@ -91,10 +92,9 @@ pub(crate) fn guarded(
     let [fsync, pages, commits] = &poll.guarded.server;
     for (name, value) in [("fsync", fsync), ("full_page_writes", pages)] {
         if value != "on" {
-            let what = format!(
-                "{name} = {value} is in effect: the server was not started by its agent; hint: \
-                 switch over, then restart the server through the agent"
-            );
+            let what =
+                message!("{name} = {value} is in effect: the server was not started by its agent")
+                    .hint("switch over, then restart the server through the agent");
             wrong.push(Wrong {
                 what,
                 scope: Scope::Transactions,
@@ -109,10 +109,13 @@ pub(crate) fn guarded(
             && own.database.as_ref().is_none_or(|d| *d == agent.1)
     };
     if !fine(commits) && !poll.guarded.own.iter().any(mine) {
-        let what = format!(
+        let what = message!(
             "synchronous_commit = {commits} is in effect for the server: commits are acknowledged \
-             before a standby has them; hint: run ALTER SYSTEM RESET synchronous_commit, remove \
-             it from the configuration files, and reload"
+             before a standby has them"
+        )
+        .hint(
+            "run ALTER SYSTEM RESET synchronous_commit, remove \
+             it from the configuration files, and reload",
         );
         let own_log = !FLUSHING.contains(&commits.as_str());
         wrong.push(Wrong { what, scope: Scope::Transactions, own_log, ..Wrong::default() });
@@ -126,10 +129,13 @@ pub(crate) fn guarded(
         .iter()
         .filter(|n| sync.members.iter().any(|m| is_name(m.node.as_str(), n)))
     {
-        let what = format!(
+        let what = message!(
             "two replication connections use application_name {name}: one is not that standby and \
-             may have acknowledged commits; hint: terminate it and give it another \
-             application_name"
+             may have acknowledged commits"
+        )
+        .hint(
+            "terminate it and give it another \
+             application_name",
         );
         wrong.push(Wrong { what, scope: Scope::Transactions, own_log: false, ..Wrong::default() });
     }

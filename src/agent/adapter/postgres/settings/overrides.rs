@@ -5,6 +5,7 @@ use super::durability::RoleAndDatabase;
 use crate::agent::adapter::postgres::session::{Row, Session};
 use crate::agent::adapter::postgres::sql::{LookError, canonical};
 use crate::model::link::sql::identifier;
+use crate::model::message::{Message, message};
 use crate::model::topology::Unsynchronised;
 
 /// Reads the overrides from the shared catalogs, which cover all databases.
@@ -116,7 +117,7 @@ fn oid(row: &Row, column: &str) -> u32 {
 pub(crate) async fn oldest_of(
     client: &Session,
     whose: &[RoleAndDatabase],
-) -> Result<Option<(i64, String)>, LookError> {
+) -> Result<Option<(i64, Message)>, LookError> {
     let sql = "SELECT (extract(epoch FROM backend_start) * 1000000)::bigint AS since, pid, \
         coalesce(usename::text, backend_type) AS who, datname::text AS database \
         FROM pg_stat_activity WHERE datid IS NOT NULL \
@@ -132,7 +133,8 @@ pub(crate) async fn oldest_of(
         let (pid, who, database): (i32, String, Option<String>) =
             (row.get("pid"), row.get("who"), row.get("database"));
         let on = database.map_or(String::new(), |database| format!(" on {database}"));
-        let which = format!("oldest: {who}{on}; hint: SELECT pg_terminate_backend({pid})");
+        let which =
+            message!("oldest: {who}{on}").hint(format!("run SELECT pg_terminate_backend({pid})"));
         (row.get("since"), which)
     }))
 }

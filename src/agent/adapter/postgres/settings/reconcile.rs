@@ -8,6 +8,7 @@ use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::sql::{PrimaryLook, StandbyLook};
 use crate::agent::adapter::postgres::{Done, Driver, archive};
 use crate::agent::machine::{Goal, Upstream};
+use crate::model::message::message;
 use crate::model::observation::Blocked;
 use crate::model::{Span, Timestamp};
 use crate::os;
@@ -47,8 +48,7 @@ impl Driver {
         if !poll.syncs {
             self.report.note(
                 "fsync is off: the flush position of this server cannot be trusted; restart it \
-                 through the agent"
-                    .into(),
+                 through the agent",
             );
         }
         self.report.forget_note();
@@ -66,7 +66,7 @@ impl Driver {
         wrong.extend(self.unverified_connections(poll).await);
         if let Some(ordered) = ordered.filter(|o| *o != poll.moving.sync) {
             wrong.push(Wrong {
-                what: format!(
+                what: message!(
                     "synchronous_standby_names was {:?} instead of {ordered:?}: reverted, but \
                      commits acknowledged in the meantime may exist only on this node",
                     poll.moving.sync

@@ -6,6 +6,7 @@
 
 use super::durability::{Doubt, Sample, Scope, Wrong};
 use crate::agent::adapter::postgres::sql::{CANNOT_CONNECT_NOW, LookError, PrimaryLook};
+use crate::model::message::Message;
 use crate::model::{Span, Timestamp};
 
 /// How long polls of a live primary may fail before its settings count as unknown.
@@ -15,8 +16,7 @@ const CRASH_SHUTDOWN: &str = "57P02";
 
 const LATE: &str = "the server is too busy to answer the agent: its settings are unknown";
 const LOCKED_OUT: &str = "the agent cannot query this server, although it is serving clients: its \
-    settings are unknown; hint: restore access for the agent's user (pg_hba.conf, connection limits, \
-    LOGIN)";
+    settings are unknown";
 const RELOADED: &str = "its configuration was reloaded while they were unknown";
 
 /// A poll's times on the server's clock.
@@ -36,7 +36,7 @@ pub(super) struct Unmonitored {
     checked: Option<Checked>,
 }
 
-fn unknown(what: &str) -> Wrong {
+fn unknown(what: impl Into<Message>) -> Wrong {
     // Role overrides, which affect whole sessions, are checked at the next successful poll.
     Wrong { what: what.into(), scope: Scope::Transactions, own_log: true, ..Wrong::default() }
 }
@@ -64,7 +64,10 @@ impl Unmonitored {
             }
         }
         if self.refused_since.is_some_and(|refused| alive.since(refused) >= UNSEEN_MAX) {
-            return warning.see(&Sample { wrong: vec![unknown(LOCKED_OUT)], ..Sample::default() });
+            let hint =
+                "restore access for the agent's user (pg_hba.conf, connection limits, LOGIN)";
+            let wrong = vec![unknown(Message::from(LOCKED_OUT).hint(hint))];
+            return warning.see(&Sample { wrong, ..Sample::default() });
         }
         // A refusal may still turn out to be a crash.
         matches!(error, LookError::Silent)

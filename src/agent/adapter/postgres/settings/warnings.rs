@@ -27,6 +27,7 @@ use crate::agent::adapter::postgres::sql::{LookError, PrimaryLook, StandbyLook};
 use crate::agent::adapter::postgres::{Setup, sql};
 use crate::agent::adapter::stalls::Stalls;
 use crate::model::loss::Suspicion;
+use crate::model::message::{Message, message};
 use crate::model::observation::{Blocked, StandbyFacts};
 use crate::model::topology::Unsynchronised;
 use crate::model::{Epoch, Lsn, Span, SyncSet, Timestamp};
@@ -167,7 +168,7 @@ impl SettingsMonitor {
     ) {
         let found = match (self.doubt.suspicion(), self.unconfirmed.warning()) {
             (Some(one), Some(other)) => {
-                Some(Suspicion { why: format!("{}; {}", other.why, one.why), ..one })
+                Some(Suspicion { why: message!("{}; {}", other.why, one.why), ..one })
             }
             (one, other) => one.or(other),
         };
@@ -312,7 +313,7 @@ impl SettingsMonitor {
                 known[1]
             );
             let wrong = vec![Wrong {
-                what,
+                what: what.into(),
                 scope: Scope::Transactions,
                 own_log: false,
                 ..Wrong::default()
@@ -397,7 +398,7 @@ impl SettingsMonitor {
             wrong,
             open,
             oldest_session: poll.oldest.0,
-            oldest_is: String::new(),
+            oldest_is: Message::default(),
             oldest_transaction: poll.oldest.1,
             newest: poll.newest,
             end: poll.end,
@@ -499,7 +500,12 @@ fn load<T: Default + DeserializeOwned>(setup: &Setup, name: &str, lost: &mut Vec
             "durability warnings from before the agent started are unknown: {}: {why}",
             path.display()
         );
-        lost.push(Wrong { what, scope: Scope::Sessions, own_log: true, ..Wrong::default() });
+        lost.push(Wrong {
+            what: what.into(),
+            scope: Scope::Sessions,
+            own_log: true,
+            ..Wrong::default()
+        });
         T::default()
     })
 }

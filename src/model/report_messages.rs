@@ -1,0 +1,101 @@
+//! Carries the parts of a report's messages from the agent to its readers.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::encryption::Encryption;
+use super::message::Message;
+use super::observation::{NodeReport, ResourceFacts, ResourceState};
+use super::pooler_access::Gap;
+
+fn of_server<'a>(server: &'a mut ResourceFacts, all: &mut Vec<&'a mut Message>) {
+    all.extend([&mut server.trouble, &mut server.refuses].into_iter().chain(&mut server.unfit));
+    all.extend(server.setback.iter_mut().map(|setback| &mut setback.what));
+    all.extend(server.found.iter_mut().map(|found| &mut found.what));
+    if let ResourceState::Stopped(evidence) = &mut server.state {
+        all.push(&mut evidence.how);
+    }
+    if let Some(redis) = &mut server.companion {
+        of_server(&mut redis.facts, all);
+    }
+}
+
+impl NodeReport {
+    fn messages(&mut self) -> Vec<&mut Message> {
+        let mut all = Vec::from_iter(&mut self.secret_problems);
+        of_server(&mut self.resource, &mut all);
+        all.extend(self.holding.iter_mut().flat_map(|holding| &mut holding.doubt.why));
+        all.extend(self.maintenance.iter_mut().flat_map(|settings| &mut settings.problem));
+        if let Some(Encryption::Blocked(why)) = &mut self.encryption {
+            all.push(why);
+        }
+        let repository =
+            self.backup.as_mut().and_then(|own| own.repository.as_mut()?.as_mut().ok());
+        all.extend(repository.and_then(|read| read.fault.as_mut()));
+        for route in self.routes.values_mut() {
+            all.extend(route.result.iter_mut().filter_map(|result| result.as_mut().err()));
+            all.extend(&mut route.warning);
+            if let Some(Gap::Stale(why)) = &mut route.gap {
+                all.push(why);
+            }
+        }
+        if let Some(logical) = self.logical.as_deref_mut() {
+            all.extend(&mut logical.copy_problem);
+            all.extend(logical.links.values_mut().flat_map(|link| &mut link.problem));
+        }
+        all
+    }
+
+    /// The report as the agent sends it.
+    pub(crate) fn with_message_parts(mut self) -> Self {
+        self.message_parts = self.messages().iter().filter_map(|one| one.sent_beside()).collect();
+        self
+    }
+}
+
+impl Serialize for NodeReport {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for NodeReport {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut report = Self::deserialize(deserializer)?;
+        if !report.message_parts.is_empty() {
+            let parts = report.message_parts.clone();
+            report.messages().into_iter().for_each(|message| message.restore(&parts));
+        }
+        Ok(report)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::tests::{World, report};
+    use crate::model::finding::Code;
+    use crate::model::message::message;
+    use crate::model::topology::Strategy;
+
+    #[test]
+    fn an_agents_hint_becomes_the_remedy_and_an_older_agents_text_is_shown_whole() {
+        let finding = |is_older| {
+            let mut own = report("n2");
+            own.resource.unfit.push(message!("a; b (hint: c)").and("d").hint("call f(x)"));
+            let sent = if is_older { own } else { own.with_message_parts() };
+            let sent = serde_json::to_value(sent).unwrap();
+            assert_eq!(sent["resource"]["unfit"][0], "a; b (hint: c); d (hint: call f(x))");
+            let mut world = World::steady(Strategy::Automatic);
+            world.receive(serde_json::from_value(sent).unwrap());
+            world.pass(1);
+            let sources =
+                crate::health::Sources { engine: Some(&world.engine), ..Default::default() };
+            let mut view = world.engine.view().clone();
+            crate::health::assess(&mut view, sources);
+            let found = view.finding(Code::SuccessorUnfit).unwrap();
+            [found.summary.as_str(), found.evidence(), &found.remedy].map(str::to_owned)
+        };
+        assert_eq!(finding(false), ["n2: a; b (hint: c)", "d", "call f(x)"]);
+        let whole = "n2: a; b (hint: c); d (hint: call f(x))";
+        assert_eq!(finding(true), [whole, "", "remove the obstacle on n2"]);
+    }
+}

@@ -240,7 +240,13 @@ fn of_url(url: &str) -> Result<Vec<(String, String)>, String> {
         Ok(text) => Ok(text.into_owned()),
         Err(_) => Err(ENCODE.to_owned()),
     };
-    pairs.into_iter().map(|(key, value)| Ok((decoded(key)?, decoded(value)?))).collect()
+    let pairs = pairs.into_iter().map(|(key, value)| Ok((decoded(key)?, decoded(value)?)));
+    let mut pairs = pairs.collect::<Result<_, String>>()?;
+    // As for libpq, a parameter overrides the host before the path.
+    if hosts.is_empty() {
+        driver_urls::join_hosts(&mut pairs);
+    }
+    Ok(pairs)
 }
 
 fn of_service(name: &str, environment: Environment<'_>) -> Result<Vec<(String, String)>, String> {
@@ -286,6 +292,9 @@ mod tests {
             ("postgres://u:p%2Fq@r@a/d", "dbname=d host=a password=p/q@r user=u"),
             ("postgresql://a:1,[::1],[::2]:2", "host=a port=1 | host=::1 | host=::2 port=2"),
             ("postgres://%2Ftmp?port=7&ssl=true", "host=/tmp port=7 sslmode=require"),
+            ("postgresql:///?host=a:1&host=[::1]:2", "host=a port=1 | host=::1 port=2"),
+            ("postgresql:///?host=a&host=b&port=7", "host=a port=7 | host=b port=7"),
+            ("postgresql://c?host=a&host=b", "host=b"),
             ("host = a,b port=7", "host=a port=7 | host=b port=7"),
             (r"password='it\'s \\' user=a\ b", r"password='it\'s \\' user='a b'"),
         ] {

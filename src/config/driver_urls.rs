@@ -83,6 +83,34 @@ pub(super) fn translate(pairs: &mut Pairs, is_jdbc: bool) -> Result<Vec<String>,
         .collect())
 }
 
+/// SQLAlchemy lists several servers by repeating `host`, each with its port or with a `port` of its own.
+pub(super) fn join_hosts(pairs: &mut Pairs) {
+    let values = |name: &str| {
+        Vec::from_iter(pairs.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()))
+    };
+    let (hosts, ports) = (values("host"), values("port"));
+    let split = |host: &str| {
+        let (name, port) =
+            host.rsplit_once(':').filter(|(name, _)| !name.contains(':') || name.ends_with(']'))?;
+        Some((name.trim_matches(['[', ']']).to_owned(), port.to_owned()))
+    };
+    let is_one_list = hosts.iter().any(|host| host.contains(','));
+    if is_one_list || hosts.len() < 2 && hosts.iter().all(|host| split(host).is_none()) {
+        return;
+    }
+    let place = |(at, host): (usize, &String)| {
+        split(host).unwrap_or_else(|| {
+            (host.clone(), ports.get(at).or(ports.first()).cloned().unwrap_or_default())
+        })
+    };
+    let (names, numbers): (Vec<_>, Vec<_>) = hosts.iter().enumerate().map(place).unzip();
+    pairs.retain(|(key, _)| key != "host" && key != "port");
+    pairs.push(("host".into(), names.join(",")));
+    pairs.extend(
+        numbers.iter().any(|port| !port.is_empty()).then(|| ("port".into(), numbers.join(","))),
+    );
+}
+
 /// Verifies the server, by default with the system's CAs, unless TLS is turned off.
 fn verify_fully(pairs: &mut Pairs) {
     let is_off = take(pairs, "sslmode").is_some_and(|mode| mode == "disable");

@@ -189,6 +189,11 @@ impl Driver {
         if let Err(error) = owners_files::record(&self.setup, &mut self.report) {
             tracing::warn!("cannot list the files that were saved before the rebuild: {error}");
         }
+        if let Err(error) =
+            crate::agent::adapter::postgres::monitor::server_log::put_back(&self.setup)
+        {
+            tracing::warn!("cannot replace the server logs that were copied: {error}");
+        }
         self.report.resource.data.rebuilt += 1;
         self.downstream.slots.report_lost(&mut self.report);
         (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);

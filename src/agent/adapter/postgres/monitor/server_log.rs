@@ -87,6 +87,24 @@ pub(crate) fn save(setup: &Setup, report: &mut Report) {
         .note_found(format!("a rebuild replaces the server logs in {}", directory.display()), done);
 }
 
+/// Replaces the logs that a rebuild has copied from another server with those that `save` has kept.
+pub(crate) fn put_back(setup: &Setup) -> std::io::Result<()> {
+    let data_dir = crate::config::real(&setup.config.data_dir);
+    let directory = collected(&data_dir).and_then(|file| Some(crate::config::real(file.parent()?)));
+    let Some(directory) = directory.filter(|it| it.starts_with(&data_dir) && *it != data_dir)
+    else {
+        return Ok(());
+    };
+    let files = |of: &Path| {
+        let entries = of.read_dir().into_iter().flatten().flatten();
+        entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))
+    };
+    files(&directory).try_for_each(|entry| std::fs::remove_file(entry.path()))?;
+    files(&setup.state_dir.join(KEPT)).try_for_each(|entry| {
+        std::fs::copy(entry.path(), directory.join(entry.file_name())).map(drop)
+    })
+}
+
 /// The current sizes of the server logs.
 pub(crate) fn ends(setup: &Setup) -> LogEnds {
     let size = |file: &Path| file.metadata().map_or(0, |m| m.len());

@@ -162,6 +162,9 @@ pub struct Server {
     pub(crate) obstacles: Vec<String>,
     /// What a switchover from or to it would change.
     pub(crate) settings: Vec<Setting>,
+    /// It streams from another standby of the group, which says nothing of the primary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_cascading: bool,
 }
 
 impl Server {

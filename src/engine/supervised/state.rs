@@ -180,7 +180,9 @@ impl Planner<'_> {
 fn queried_state(observation: &Observation, is_healthy: bool) -> (ClusterState, String) {
     let servers = || observation.servers.iter();
     let primaries = Vec::from_iter(servers().filter(|own| own.role == Tool::Postgres.leader()));
-    let is_out = |own: &Server| own.verdict == Verdict::Failed || own.state == Server::WAITING;
+    let is_out = |own: &Server| {
+        own.verdict == Verdict::Failed || own.state == Server::WAITING || own.is_cascading
+    };
     match primaries[..] {
         [one] if is_healthy => (ClusterState::Healthy, format!("{} is the primary", one.node)),
         [one] => (ClusterState::Degraded, format!("{} is the primary", one.node)),

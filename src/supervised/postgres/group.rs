@@ -239,7 +239,12 @@ impl Group {
                         let why = "the primary sends it no WAL";
                         marked(shown("standby", Server::WAITING), Verdict::Degraded, why)
                     } else {
-                        standby((seen, own), end, row)
+                        let upstream = own.queried.facts.receiving_from.as_ref();
+                        let is_upstream = |(other, _): &Answer<'_>| {
+                            upstream.is_some_and(|at| at.as_str() == other.address)
+                        };
+                        let is_cascading = primary.is_none() && answers.iter().any(is_upstream);
+                        Server { is_cascading, ..standby((seen, own), end, row) }
                     }
                 }
             };

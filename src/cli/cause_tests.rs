@@ -13,7 +13,7 @@ use crate::model::finding::Code;
 use crate::model::notification::{Condition, EventKind};
 use crate::model::observation::{Certificate, LockWaits, NodeReport, ResourceState, Setback};
 use crate::model::probe::ProbeState;
-use crate::model::readiness::ArchiveFails;
+use crate::model::readiness::{ArchiveFails, Reach};
 use crate::model::record::Record;
 use crate::model::view::{ClusterState, ClusterView};
 use crate::model::vitals::Vital;
@@ -99,7 +99,11 @@ fn certificates_that_expire_on_one_day_are_one_cause() {
 fn a_lock_queue_explains_the_timeouts_and_the_full_pool() {
     let view = after(10, |e| {
         let server = &mut e.node(1).resource;
-        server.lock_waits = Some(LockWaits { sessions: 9, blocker: Some((7, "report".into())) });
+        server.lock_waits = Some(LockWaits {
+            queued_behind: None,
+            sessions: 9,
+            blocker: Some((7, "report".into())),
+        });
         server.writes.as_mut().unwrap().client_error =
             Some("canceling statement due to statement timeout".into());
         vitals(e).set_each(Vital::PoolWait, [("pool".into(), 9_000)]);
@@ -107,6 +111,71 @@ fn a_lock_queue_explains_the_timeouts_and_the_full_pool() {
     });
     assert_eq!(titles(&view), ["9 sessions wait for a lock of pid 7 (report)"]);
     assert_eq!(view.cause().unwrap().consequences().count(), 2);
+}
+
+#[test]
+fn a_migration_that_queues_behind_a_dump_is_named_first() {
+    let view = after(10, |e| {
+        e.node(1).resource.lock_waits = Some(LockWaits {
+            queued_behind: Some((8, "flyway".into())),
+            sessions: 9,
+            blocker: Some((7, "pg_dump".into())),
+        });
+    });
+    let title = "9 sessions wait for a lock behind pid 8 (flyway), which waits for pid 7 (pg_dump)";
+    assert_eq!(titles(&view), [title]);
+    let command = next(&view).shell.unwrap();
+    assert!(command.contains(" 8") && !command.contains(" 7"), "{command}");
+}
+
+#[test]
+fn a_standby_that_cannot_save_its_votes_is_not_restarted() {
+    let view = after(10, |e| {
+        disconnect(e, 2, None);
+        e.node(2).vote.votes = false;
+    });
+    assert!(view.cause().unwrap().finding.is(Code::CannotVote), "{:?}", titles(&view));
+    assert!(!matches!(next(&view).command, Some(Target::Restart(_))));
+}
+
+#[test]
+fn a_changed_replication_password_is_named_while_the_standbys_still_stream() {
+    let refused = "FATAL:  password authentication failed for user \"r\"";
+    let view = after(10, |e| {
+        for (own, peer) in [(1, "n2"), (2, "n3"), (3, "n2")] {
+            let (refused, no_session) = (refused.into(), String::new());
+            e.serving(own).reaches =
+                vec![Reach { node: peer.into(), age: Span::ZERO, refused, no_session }];
+        }
+    });
+    assert_eq!(titles(&view).len(), 1, "{:?}", titles(&view));
+    assert!(next(&view).text.contains("correct the replication password"), "{:?}", next(&view));
+}
+
+#[test]
+fn a_standby_with_a_damaged_control_file_is_rebuilt() {
+    let view = after(5, |e| {
+        disconnect(e, 2, None);
+        e.node(2).resource.state = ResourceState::Starting;
+        let text = "FATAL:  incorrect checksum in control file";
+        e.node(2).resource.setback = Some(Setback::after(None, text, WallTime(0)));
+    });
+    assert_eq!(next(&view).text, "You: rebuild n2");
+}
+
+#[test]
+fn one_crash_is_history_and_a_second_stays_visible() {
+    let crashed = |nodes: &[usize]| {
+        let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+        for number in nodes {
+            let own = evidence.node(*number);
+            let (at, change, cause) = (own.sent, ServerChange::Crashed, Some("signal 9".into()));
+            own.resource.events.push(ServerEvent { noticed: at, at, change, cause });
+        }
+        plane.pass(&evidence, Span::secs(5))
+    };
+    assert!(crashed(&[2]).finding(Code::ServerCrashes).is_none());
+    assert!(crashed(&[2, 3]).finding(Code::ServerCrashes).unwrap().detail.contains("signal 9"));
 }
 
 #[test]
@@ -277,7 +346,7 @@ proptest! {
 fn after_server_event(change: ServerChange, fault: fn(&mut Evidence)) -> (String, Option<String>) {
     let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
     let at = plane.wall();
-    evidence.node(1).resource.events.push(ServerEvent { noticed: at, at, change });
+    evidence.node(1).resource.events.push(ServerEvent { noticed: at, at, change, cause: None });
     let (mut controller, mut records) = (plane.controller.clone(), vec![]);
     for sequence in [1_000, 1_001] {
         let report = NodeReport { sequence, sent: at, ..evidence.node(1).clone() };

@@ -115,7 +115,8 @@ fn wraparound_warns_long_before_it_refuses_writes() {
 fn a_lock_queue_ranks_before_a_lost_standby() {
     let view = after(16, |e| {
         let blocker = Some((7, "report".into()));
-        e.node(1).resource.lock_waits = Some(LockWaits { sessions: 12, blocker });
+        e.node(1).resource.lock_waits =
+            Some(LockWaits { queued_behind: None, sessions: 12, blocker });
         e.reports.remove(1);
     });
     assert_eq!(worst(&view), ("lock_waits", Writes::Partly));

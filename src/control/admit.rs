@@ -169,7 +169,7 @@ impl Controller {
             PersonOrder::Restart { .. } if engine.cluster().service.is_some() => {
                 refused("service", "agents do not start or stop a service")
             }
-            PersonOrder::Restart { node, .. } => engine.would_drain(node, true),
+            PersonOrder::Restart { node, .. } => engine.would_restart(node),
             PersonOrder::Copy { to_time, node, .. } => {
                 engine.copy_node(*to_time, node.as_ref()).map(drop)
             }

@@ -159,13 +159,13 @@ reader! {
     Planner as planner
     reads [cluster, policy, nodes, durable, state_why, plane, last_primary, attempts, supervision]
     for [Engine, Runner<'_>, Automation<'_>]
-    and readers [Admission, Recovery, Status]
+    and readers [Health, Admission, Recovery, Status]
 }
 
 reader! {
     /// Derives the cluster's state and its warnings.
     Health as health
-    reads [cluster, policy, nodes, durable, plane, last_primary, triggers, attempts]
+    reads [cluster, policy, nodes, durable, state_why, plane, last_primary, triggers, attempts, supervision]
     for [Engine, Assessor<'_>, Automation<'_>]
     and readers [Recovery, Status]
 }

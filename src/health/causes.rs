@@ -73,6 +73,8 @@ const TABLE: &[Row] = &[
     causes(&[DiskFull, VolumeFrozen], Scope::Same, &[
         RecoveryFailing, ServerDown, ServerHung, NotStreaming, ReplayStalled, StandbyLagging, CannotVote,
     ]),
+    causes(&[DiskLow], Scope::Same, &[CannotVote]),
+    causes(&[CannotVote], Scope::Same, &[NotStreaming, RecoveryFailing, LagUnknown]),
     causes(&[Overloaded], Scope::Same, &[ServerBusy]),
     causes(&[ScriptBusy], Scope::Same, &[WritesRefused, ServerHung, RecoveryFailing, PrimarySuspect]),
     causes(STRAIN, Scope::Same, &[ServerUnhealthy, StandbyLagging]),
@@ -90,13 +92,15 @@ const TABLE: &[Row] = &[
     causes(&[Overloaded, ServerBusy, ScriptBusy], Scope::Primary, &[NotStreaming, DurabilityWarning]),
     causes(&[VolumeFrozen, DiskSlow], Scope::Primary, &[DurabilityWarning]),
 
-    // From the standbys to the commits.
+    // From the standbys to the commits. A host that answers is easier to mend than one that is gone.
+    causes(&[RecoveryFailing, FullSyncLoop, NotVoting], Scope::Standby, &[CommitsBlocked]),
     causes(NODE_OUT, Scope::Standby, &[CommitsBlocked, StandbyLacking, ProtectionReduced]),
     causes(SLOW_STANDBY, Scope::Standby, &[CommitsBlocked, CommitsSlow, ProtectionReduced]),
     causes(&[NodeUnreachable, Partitioned, ServerHung, NotStreaming], Scope::Standby, &[CommitsSlow]),
     causes(&[Overloaded, ServerBusy], Scope::Primary, COMMITS_WAIT),
     causes(NODE_OUT, Scope::Other, LESS_PROTECTED),
     causes(&[NotVoting], Scope::Other, LESS_PROTECTED),
+    causes(&[PasswordStale], Scope::Any, &[NoSuccessor, ResilienceLost]),
     causes(&[ReplayBlocked, ReplayStalled, StandbyLagging, SuccessorUnfit, CannotVote], Scope::Standby, LESS_PROTECTED),
 
     // From the primary to the clients.
@@ -113,6 +117,8 @@ const TABLE: &[Row] = &[
     causes(NO_PRIMARY, Scope::Primary, &[RouteFailed, RouteUntested, ProbeFailing, ProbeSlow]),
     causes(&[PoolWaiting], Scope::Same, &[RouteFailed, RouteUntested]),
     causes(HOST_LOST, Scope::Any, &[RouteUntested]),
+    // Such a node learns of no new primary, so its own route waits.
+    causes(&[NotVoting, CannotVote], Scope::Any, &[RouteUntested]),
 
     // From the archive.
     causes(&[ArchiveFailing], Scope::Same, &[DiskFull, DiskLow, DiskFilling]),

@@ -44,6 +44,8 @@ pub(crate) struct History {
     lost_agents: Vec<String>,
     /// The primary whose server hung, until it serves again.
     pub(super) hung: Option<NodeId>,
+    /// When a primary was last seen to run as one.
+    pub(super) served_at: Option<WallTime>,
     /// Since when each Redis replica has been without a link to the primary.
     pub(super) unlinked_since: BTreeMap<NodeId, WallTime>,
     /// For each link, its count of conflicts and when that last rose.
@@ -155,7 +157,7 @@ impl History {
         {
             match primary.report.as_ref().map(|report| &report.resource.state) {
                 Some(ResourceState::Hung) => self.hung = Some(primary.node.clone()),
-                Some(ResourceState::Primary) => self.hung = None,
+                Some(ResourceState::Primary) => (self.hung, self.served_at) = (None, Some(now)),
                 _ => {}
             }
         }

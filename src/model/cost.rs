@@ -84,7 +84,7 @@ pub(crate) enum Cost {
     Copies {
         only: Option<NodeId>,
     },
-    /// Commits wait until these nodes stream; for good if there are none.
+    /// Commits wait until these nodes stream.
     CommitsWait {
         until: Vec<NodeId>,
     },

@@ -40,6 +40,7 @@ pub struct Message {
 pub(crate) enum Kind {
     NoFreeConnection,
     NotStarted,
+    LoginRefused,
     UnfinishedTask,
     #[serde(other)]
     Other,

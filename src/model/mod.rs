@@ -8,6 +8,7 @@
 //! Most of these types are serialised for the network, the store or a digest, so the names of their
 //! fields and variants are part of a format.
 
+pub(crate) mod ability;
 pub(crate) mod approval;
 pub(crate) mod avoidable_loss;
 pub(crate) mod backoff;

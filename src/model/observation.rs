@@ -533,6 +533,9 @@ pub struct ResourceFacts {
     /// What in the server's own configuration or state would make a role change fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfit: Vec<Message>,
+    /// Why Redis would not start with its files as they are now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_problem: Option<Message>,
     /// A Redis replica's `maxmemory` in bytes, if it would evict keys that its primary keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evicts_above: Option<u64>,
@@ -547,6 +550,9 @@ pub struct LockWaits {
     pub(crate) sessions: u32,
     /// Its pid, and its application and state; `None` for a prepared transaction.
     pub(crate) blocker: Option<(i32, String)>,
+    /// A session that only asks for a lock of the blocker's, while the others queue behind that request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) queued_behind: Option<(i32, String)>,
 }
 
 /// A checkpoint before a planned stop, run while clients are still served.

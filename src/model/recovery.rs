@@ -25,12 +25,15 @@ pub struct WayOut {
     /// The preconditions of the role change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) takes: Option<Needs>,
+    /// What an operator has to do besides, or writes will not return after the role change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) needs_first: Option<String>,
 }
 
 impl WayOut {
     /// An option without a data-loss assessment: it cannot lose data, or has not been assessed.
     pub(crate) fn new(act: Act, ground: Ground) -> Self {
-        Self { act, ground, loss: None, keeps: None, takes: None }
+        Self { act, ground, loss: None, keeps: None, takes: None, needs_first: None }
     }
 }
 

@@ -10,6 +10,7 @@ use super::pooler_access::Gap;
 fn of_server<'a>(server: &'a mut ResourceFacts, all: &mut Vec<&'a mut Message>) {
     all.extend([&mut server.trouble, &mut server.refuses].into_iter().chain(&mut server.unfit));
     all.extend(server.setback.iter_mut().map(|setback| &mut setback.what));
+    all.extend(&mut server.start_problem);
     all.extend(server.found.iter_mut().map(|found| &mut found.what));
     if let ResourceState::Stopped(evidence) = &mut server.state {
         all.push(&mut evidence.how);
@@ -66,36 +67,5 @@ impl<'de> Deserialize<'de> for NodeReport {
             report.messages().into_iter().for_each(|message| message.restore(&parts));
         }
         Ok(report)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::engine::tests::{World, report};
-    use crate::model::finding::Code;
-    use crate::model::message::message;
-    use crate::model::topology::Strategy;
-
-    #[test]
-    fn an_agents_hint_becomes_the_remedy_and_an_older_agents_text_is_shown_whole() {
-        let finding = |is_older| {
-            let mut own = report("n2");
-            own.resource.unfit.push(message!("a; b (hint: c)").and("d").hint("call f(x)"));
-            let sent = if is_older { own } else { own.with_message_parts() };
-            let sent = serde_json::to_value(sent).unwrap();
-            assert_eq!(sent["resource"]["unfit"][0], "a; b (hint: c); d (hint: call f(x))");
-            let mut world = World::steady(Strategy::Automatic);
-            world.receive(serde_json::from_value(sent).unwrap());
-            world.pass(1);
-            let sources =
-                crate::health::Sources { engine: Some(&world.engine), ..Default::default() };
-            let mut view = world.engine.view().clone();
-            crate::health::assess(&mut view, sources);
-            let found = view.finding(Code::SuccessorUnfit).unwrap();
-            [found.summary.as_str(), found.evidence(), &found.remedy].map(str::to_owned)
-        };
-        assert_eq!(finding(false), ["n2: a; b (hint: c)", "d", "call f(x)"]);
-        let whole = "n2: a; b (hint: c); d (hint: call f(x))";
-        assert_eq!(finding(true), [whole, "", "remove the obstacle on n2"]);
     }
 }

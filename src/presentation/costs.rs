@@ -62,9 +62,6 @@ fn text(cost: &Cost) -> String {
         }
         Cost::Copies { only: Some(node) } => format!("only {node} has a sound copy meanwhile"),
         Cost::Copies { only: None } => "no node is known to have a sound copy".into(),
-        Cost::CommitsWait { until } if until.is_empty() => {
-            "commits wait, because no standby can acknowledge them".into()
-        }
         Cost::CommitsWait { until } => {
             format!("commits wait until {} streams from the new primary", joined(until, " or "))
         }

@@ -161,7 +161,7 @@ fn of_server(node: &str, change: ServerChange) -> Option<String> {
             format!("{} {verb} reloaded on {node}", joined(files, " and "))
         }
         ServerChange::Restarted => format!("The server on {node} was restarted"),
-        ServerChange::Crashed => format!("The server on {node} crashed and recovered"),
+        ServerChange::Crashed => format!("The server on {node} crashed"),
         ServerChange::SyncChanged { standbys, count } => {
             let whom = match (&standbys[..], count) {
                 ([only], _) => format!("{only} alone"),

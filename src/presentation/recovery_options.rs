@@ -159,6 +159,10 @@ pub(crate) fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
                 .map(|needs| format!("needs {}", recovery_reasons::needs(needs)));
             let needs = needs.map_or_else(Said::new, |needs| Said::new().say(Ink::Warn, needs));
             let mut what = recovery_reasons::words(option).and(0, "; ", needs.clone());
+            if let Some(remedy) = &option.needs_first {
+                let warning = format!("writes will not return until you {remedy}");
+                what = what.then(0, "; ").say(Ink::Bad, warning);
+            }
             if matches!(option.act, Act::Propose(_)) && view.automation_off.is_some() {
                 what = what.then(0, "; ").say(Ink::Text, "allowed manually during a hold");
             }
@@ -189,15 +193,12 @@ pub(crate) fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
                         format!("make {node} primary again{loss}")
                     }
                     // Name the problem if it is short enough.
-                    Ground::Amiss { what } => {
-                        let first = what.split([':', ';', '(']).next().unwrap_or_default().trim();
-                        match &option.act {
-                            Act::Mend { node: Some(node) } if first.len() <= 34 => {
-                                format!("fix {node}: {first}")
-                            }
-                            act => short(act),
+                    Ground::Amiss { what } => match &option.act {
+                        Act::Mend { node: Some(node) } if what.len() <= 34 => {
+                            format!("fix {node}: {what}")
                         }
-                    }
+                        act => short(act),
+                    },
                     _ => short(&option.act),
                 },
                 what,
@@ -210,6 +211,7 @@ pub(crate) fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
                     (None, None) => Said::new(),
                 },
                 back: match back(&option.act) {
+                    _ if option.needs_first.is_some() => Said::new().say(Ink::Bad, "not by itself"),
                     Some(back) if moves => Said::text(format!("≈ {}", number::span(back))),
                     _ if matches!(option.act, Act::Start { .. }) && view.primary.is_none() => {
                         Said::text("until back")

@@ -426,8 +426,13 @@ mod tests {
     fn a_replica_that_sentinel_does_not_list_is_named() {
         let nodes = vec![("a".into(), "10.0.0.2:6379".parse().unwrap())];
         let mut found = Import { nodes, ..Import::default() };
-        let replica =
-            |host: &str| Replica { host: host.into(), port: 6379, online: true, offset: 0 };
+        let replica = |host: &str| Replica {
+            host: host.into(),
+            port: 6379,
+            online: true,
+            offset: 0,
+            silence_s: 0,
+        };
         found.note_unlisted(&[replica("10.0.0.2"), replica("10.0.0.3")]);
         assert!(
             matches!(&found.notes[..], [only] if only.contains("10.0.0.3")),

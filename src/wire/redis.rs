@@ -267,6 +267,8 @@ pub struct Replica {
     pub(crate) online: bool,
     /// The offset in its last acknowledgement, which is up to a second old.
     pub(crate) offset: u64,
+    /// The seconds since that acknowledgement.
+    pub(crate) silence_s: u64,
 }
 
 /// A value in a list such as `keys=3,expires=0`.
@@ -386,6 +388,7 @@ impl Info {
                 port: field(list, "port")?.parse().ok()?,
                 online: field(list, "state")? == "online",
                 offset: field(list, "offset")?.parse().ok()?,
+                silence_s: field(list, "lag").and_then(|lag| lag.parse().ok()).unwrap_or(0),
             })
         };
         self.numbered("slave").filter_map(replica).collect()
@@ -411,7 +414,7 @@ mod tests {
         let replicas = info.replicas();
         assert_eq!(
             replicas[0],
-            Replica { host: "::1".into(), port: 6380, online: true, offset: 42 }
+            Replica { host: "::1".into(), port: 6380, online: true, offset: 42, silence_s: 0 }
         );
         assert_eq!((replicas.len(), replicas[1].online), (2, false));
     }

@@ -1,7 +1,9 @@
 //! Conditions that leave every node healthy but need attention, most of them before a role change. They show the cluster
 //! as degraded, and decide nothing.
 
-use crate::engine::handlers::{Health, Ranking};
+use crate::engine::handlers::{Health, Planner, Ranking};
+use crate::engine::planning::footprint::Footprint;
+use crate::model::ability::Aftermath;
 use crate::model::constraints::Promotion;
 use crate::model::finding::{Code, Concern};
 use crate::model::observation::NodeReport;
@@ -91,7 +93,7 @@ impl Health<'_> {
         }
         if self.nodes.keys().any(|node| ranking.apply_delay(node).is_some())
             && let Some(best) = ranking.targets(primary, |_| false).first()
-            && let Some(standbys) = ranking.commits_would_wait(primary, &best.node)
+            && let Some(standbys) = self.planner().awaited_after_loss(primary, &best.node)
         {
             let problem = Problem::DelayedStandbys { primary: primary.clone(), standbys };
             add(Code::SuccessorUnfit, best.node.as_str(), problem);
@@ -130,23 +132,28 @@ impl<'a> Ranking<'a> {
         let serving = self.evidence().report(node)?.resource.serving.as_ref()?;
         Some(serving.apply_delay.as_str()).filter(|delay| !delay.is_empty())
     }
+}
 
+impl Planner<'_> {
     /// The delayed standbys that `successor` would need to acknowledge its commits while `primary`
     /// is gone. A delayed standby follows a new primary only after it has replayed all its WAL.
-    pub(crate) fn commits_would_wait(
+    pub(crate) fn awaited_after_loss(
         &self,
         primary: &NodeId,
         successor: &NodeId,
     ) -> Option<String> {
-        let others = self.cluster.voting_data_nodes().map(|n| &n.node_id);
-        let others = others.filter(|node| *node != primary && *node != successor);
-        let (delayed, prompt): (Vec<_>, Vec<_>) =
-            others.map(|node| (node, self.apply_delay(node))).partition(|(_, d)| d.is_some());
-        let describe = |(node, delay): &(&NodeId, Option<&str>)| {
-            format!("{node} (recovery_min_apply_delay = {})", delay.unwrap_or_default())
+        let lost = std::slice::from_ref(primary);
+        let Aftermath::After(nodes) = self.aftermath(&Footprint::of_failover(successor), lost)
+        else {
+            return None;
         };
-        (!delayed.is_empty() && prompt.len() < self.cluster.synchronous_standbys)
-            .then(|| joined(delayed.iter().map(describe), ", "))
+        let delayed = nodes.iter().filter_map(|node| {
+            Some(format!(
+                "{node} (recovery_min_apply_delay = {})",
+                self.ranking().apply_delay(node)?
+            ))
+        });
+        Some(joined(delayed, ", ")).filter(|all| !all.is_empty())
     }
 }
 

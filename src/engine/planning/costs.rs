@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use super::footprint::{Destination, Footprint};
 use crate::engine::Engine;
 use crate::engine::handlers::Planner;
+use crate::model::ability::Aftermath;
 use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::cost::{Cost, Gap, Workload};
-use crate::model::observation::ResourceState;
 use crate::model::plan::Plan;
 use crate::model::{ClusterId, DatabaseKind, NodeId};
 
@@ -134,6 +134,8 @@ impl Case<'_> {
                     false => ranking.known_defects(from, node),
                 };
                 defects.retain(|line| !self.plan.blast_radius.contains(line));
+                let stays_down = self.source().and_then(|from| self.planner.cannot_restart(from));
+                defects.extend(stays_down.map(String::from));
                 defects.into_iter().map(Cost::Defect).chain(self.connections(node)).collect()
             }
             (Destination::Cluster(cluster), Some(readings)) => match readings.lacks.get(cluster) {
@@ -177,23 +179,24 @@ impl Case<'_> {
         }
         // A restore and an upgrade say in their signed terms whether commits wait for the clones.
         let is_stated = new_primary == Some(&self.plan.to.node) && !clones.is_empty();
-        costs.extend(new_primary.filter(|_| !is_stated).and_then(|node| self.commits_wait(node)));
+        costs.extend(new_primary.filter(|_| !is_stated).and_then(|_| self.commits_wait()));
         costs.extend(clones.iter().filter_map(|node| self.clone_problem(node)));
         costs
     }
 
-    fn commits_wait(&self, primary: &NodeId) -> Option<Cost> {
-        let nodes = self.planner.cluster.voting_data_nodes().map(|node| &node.node_id);
-        let runs = |node: &&NodeId| {
-            let report = self.planner.fresh_report(node);
-            Some(*node) != self.plan.demoted()
-                && report.is_some_and(|it| it.resource.state == ResourceState::Standby)
-        };
-        let (running, absent): (Vec<_>, Vec<_>) =
-            nodes.filter(|node| *node != primary).partition(runs);
-        (self.planner.evidence().database().durable_writes
-            && self.planner.lacks_standbys(primary, &running))
-        .then(|| Cost::CommitsWait { until: absent.into_iter().cloned().collect() })
+    /// The signed plan says if writes will not return, unless that has come about since.
+    fn commits_wait(&self) -> Option<Cost> {
+        match self.planner.aftermath(&self.footprint, &[]) {
+            Aftermath::Works => None,
+            Aftermath::After(until) | Aftermath::Unknown(until) => {
+                Some(Cost::CommitsWait { until })
+            }
+            never => never
+                .warning()
+                .map(String::from)
+                .filter(|why| !self.plan.blast_radius.contains(why))
+                .map(Cost::Defect),
+        }
     }
 
     fn clone_problem(&self, node: &NodeId) -> Option<Cost> {

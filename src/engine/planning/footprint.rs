@@ -2,6 +2,8 @@
 //! `costs` derives from the same declaration what only deserves a warning.
 
 use crate::engine::handlers::Planner;
+use crate::model::error::ErrorKind;
+use crate::model::finding::Code;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::{ClusterId, NodeId};
 
@@ -33,6 +35,10 @@ impl Footprint {
     /// Stops nothing, and touches no data.
     pub(crate) fn sending_clients_to(destination: Destination) -> Self {
         Self { stops: vec![], discards: vec![], clones: vec![], is_in_place: false, destination }
+    }
+
+    pub(crate) fn of_failover(to: &NodeId) -> Self {
+        Self::sending_clients_to(Destination::Node(to.clone()))
     }
 
     pub(crate) fn none() -> Self {
@@ -121,13 +127,25 @@ impl<'a> Planner<'a> {
         let writes = primary.resource.writes.as_ref();
         let completes_writes = writes
             .is_some_and(|writes| writes.completed.is_some() && writes.failing_for().is_none());
+        // Its commits may wait for the very standby that only a copy brings back.
+        let awaits_clones = writes.is_some_and(|writes| writes.waiting.is_some())
+            && self.impairments(primary).is_empty()
+            && footprint.clones.iter().all(|node| self.is_unstartable(node));
         if primary.resource.corruption.is_some() {
             Some(format!("the primary {source} is damaged, so a copy of it would be too"))
-        } else if !completes_writes && !footprint.stops(source) {
+        } else if !completes_writes && !awaits_clones && !footprint.stops(source) {
             Some(format!("the primary {source} is not known to complete writes"))
         } else {
             None
         }
+    }
+
+    /// Whether a damaged file keeps the node's server from starting.
+    fn is_unstartable(&self, node: &NodeId) -> bool {
+        self.fresh_report(node).is_some_and(|own| {
+            self.impairments(own).iter().any(|one| one.code == Code::RecoveryFailing)
+                && own.resource.last_error().is_some_and(|it| it.kind == ErrorKind::DamagedFile)
+        })
     }
 
     /// A standby may be stopped under a working primary only if commits go on.
@@ -137,7 +155,9 @@ impl<'a> Planner<'a> {
             [node] if Some(node) != primary.as_ref() => Some(node),
             _ => None,
         });
-        let node = alone.into_iter().find(|node| self.would_block_commits(node))?;
+        let node = alone
+            .into_iter()
+            .find(|node| self.would_block_commits(node) && !self.is_unstartable(node))?;
         let when = match footprint.clones.contains(node) {
             true => format!("without {node}"),
             false => format!("while {node} restarts"),

@@ -8,6 +8,7 @@
 //! rank the targets, and `loss` assesses the data loss. `stalemate` stops retries that cannot
 //! succeed.
 
+mod aftermath;
 mod avoidable_loss;
 pub(crate) mod candidates;
 mod companion;

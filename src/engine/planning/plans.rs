@@ -90,9 +90,15 @@ impl Planner<'_> {
         match self
             .obstacle(&footprint)
             .or_else(|| self.ranking().worse_destination(&plan, &footprint))
+            .or_else(|| self.harm(&plan).map(String::from))
         {
             Some(why) => Err(NoPlan::new(Refusal::Maintenance { why })),
-            None => Ok(plan),
+            None => {
+                let warning =
+                    footprint.new_primary().and(self.aftermath(&footprint, &[]).warning());
+                plan.blast_radius.splice(..0, warning.map(String::from));
+                Ok(plan)
+            }
         }
     }
 }

@@ -19,6 +19,20 @@ fn started(world: &mut World, change: impl Fn(&mut NodeReport)) -> Option<Plan> 
 }
 
 #[test]
+fn a_proposal_ends_with_its_cause_even_while_it_collects_approvals() {
+    let mut world = World::steady(Strategy::Manual);
+    let took = Some(Span::secs(5));
+    started(&mut world, |own| {
+        own.resource.check = CheckTimes { live: took, ready: took, deep: took }
+    });
+    let pending = world.engine.snapshot().pending.clone().unwrap();
+    let expires = Some(pending.plan.made + Span::secs(600));
+    world.input(crate::engine::Input::Deadline { plan: pending.digest, expires });
+    started(&mut world, |_| {});
+    assert!(world.engine.snapshot().pending.is_none());
+}
+
+#[test]
 fn a_slow_primary_is_switched_over_unless_it_is_busy() {
     let slow = |busy| {
         move |report: &mut NodeReport| {
@@ -92,7 +106,8 @@ fn a_primary_with_a_full_disk_is_switched_over_without_a_checkpoint_if_that_is_s
     let mut world = World::steady(Strategy::Automatic);
     world.engine.cluster.synchronous_standbys = 2;
     assert_eq!(started(&mut world, fill), None);
-    assert!(world.engine.triggers.refusal.contains("would lack a synchronous standby"));
+    let refusal = &world.engine.triggers.refusal;
+    assert!(refusal.contains("would wait for a standby"), "{refusal}");
     let options = world.engine.recovery().recovery_options();
     assert!(options.iter().all(|option| option.loss.is_none()), "{options:?}");
 }

@@ -288,10 +288,10 @@ impl Automation<'_> {
         }
     }
 
-    /// Whether the policy has proposed to leave a primary that is well again, and no operator has taken that up.
+    /// Whether the policy has proposed to leave a primary that is well again.
     fn is_proposal_needless(&self, primary: &NodeId) -> bool {
-        let is_policys = |Pending { plan, expires, .. }: &Pending| {
-            plan.is_by_policy() && plan.kind == PlanKind::Switchover && expires.is_none()
+        let is_policys = |Pending { plan, .. }: &Pending| {
+            plan.is_by_policy() && plan.kind == PlanKind::Switchover
         };
         let node = &self.nodes[primary];
         !self.evidence().shares_traffic()

@@ -325,6 +325,27 @@ mod tests {
     }
 
     #[test]
+    fn a_standby_that_cannot_start_is_rebuilt_although_commits_wait_for_it() {
+        let is_admitted = |error: &str| {
+            let mut world = World::steady(Strategy::Manual);
+            let [mut n1, mut n2] = ["n1", "n2"].map(report);
+            n1.resource.standbys.clear();
+            n1.resource.writes =
+                Some(WriteRecord { waiting: Some(Span::secs(9)), ..WriteRecord::default() });
+            n2.resource.serving.get_or_insert_default();
+            n2.resource.state = ResourceState::Starting;
+            n2.resource.setback = (0..3).fold(None, |before, _| {
+                Some(crate::model::observation::Setback::after(before, error, n2.sent))
+            });
+            [n1, n2].into_iter().for_each(|own| world.receive(own));
+            admit(&world.engine.planner(), &Repair { node: "n2".into(), task: Task::Rebuild })
+                .is_ok()
+        };
+        assert!(is_admitted("FATAL:  incorrect checksum in control file"));
+        assert!(!is_admitted("FATAL:  could not access file \"missing\""));
+    }
+
+    #[test]
     fn a_rebuild_needs_a_sound_writable_primary_that_does_without_the_standby() {
         let rebuild = |change| refusal("n2", Task::Rebuild, change);
         assert_eq!(rebuild(|_| {}), "");

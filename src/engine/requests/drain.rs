@@ -22,6 +22,10 @@ impl Engine {
     pub(crate) fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
         self.admission().would_drain(node, drain)
     }
+
+    pub(crate) fn would_restart(&self, node: &NodeId) -> Result<(), NotDone> {
+        self.admission().would_restart(node)
+    }
 }
 
 impl Ranking<'_> {
@@ -44,6 +48,15 @@ impl Status<'_> {
 }
 
 impl Admission<'_> {
+    /// The checks of a drain, and that the server would start again.
+    fn would_restart(&self, node: &NodeId) -> Result<(), NotDone> {
+        self.would_drain(node, true)?;
+        if self.evidence().supervisor().is_none() && !self.evidence().is_reachable(node) {
+            return Err(NotDone::new("restart", format!("the agent of {node} does not report")));
+        }
+        self.planner().cannot_restart(node).map_or(Ok(()), |why| Err(NotDone::new("restart", why)))
+    }
+
     pub(crate) fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
         if self.cluster.node(node).is_none() {
             return Err(Refusal::Undeclared { node: node.clone() }.into());
@@ -160,8 +173,7 @@ impl Requests<'_> {
         self.evidence().note(decision, rule, who, node.as_str(), text, data);
     }
 
-    /// Handles an operator's request to restart a standby's server. The checks are those of a
-    /// drain.
+    /// Handles an operator's request to restart a standby's server.
     pub(crate) fn restart(
         &mut self,
         decision: &mut DecisionBuilder,
@@ -169,7 +181,7 @@ impl Requests<'_> {
         node: NodeId,
         reason: &str,
     ) {
-        if let Err(refused) = self.admission().would_drain(&node, true) {
+        if let Err(refused) = self.admission().would_restart(&node) {
             self.triggers.refusal = refused.why.into();
             return;
         }

@@ -261,7 +261,11 @@ impl<'a> Admission<'a> {
 impl Planner<'_> {
     /// What has changed since the plan was made, as far as it invalidates the plan.
     pub(crate) fn plan_changes(&self, plan: &Plan) -> Vec<Moved> {
-        self.evidence().procedure(plan).changes(self, plan)
+        let mut changes = self.evidence().procedure(plan).changes(self, plan);
+        if changes.is_empty() {
+            changes.extend(self.harm(plan).map(|why| Moved::Logical { why: why.into() }));
+        }
+        changes
     }
 }
 

@@ -5,7 +5,6 @@ use crate::engine::Engine;
 use crate::engine::evidence::detector;
 use crate::engine::handlers::Recovery;
 use crate::engine::planning::plans::{PlanRequest, summary};
-use crate::engine::procedure::lease_change::commits_would_wait;
 use crate::model::command::{HistoryOrder, OverrideOrder, VoterOrder};
 use crate::model::loss::LossAccount;
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
@@ -139,7 +138,8 @@ impl Recovery<'_> {
         {
             let act = Act::Execute { plan: digest.clone(), demoted: demoted.clone() };
             let ground = Ground::Plan { what: summary(plan) };
-            options.push(WayOut { loss: Some(plan.loss.clone()), ..WayOut::new(act, ground) });
+            let (loss, needs_first) = (Some(plan.loss.clone()), self.needs_first(plan));
+            options.push(WayOut { loss, needs_first, ..WayOut::new(act, ground) });
         }
         options.push(WayOut::new(Act::Dismiss { plan: digest }, Ground::Dismissed));
         options
@@ -159,11 +159,6 @@ impl Recovery<'_> {
                 (ask(what.clone()).ok()?, what)
             }
         };
-        let from = plan.demoted().filter(|_| plan.kind.is_planned());
-        if from.and_then(|from| commits_would_wait(&self.planner(), from, &plan.to.node)).is_some()
-        {
-            return None;
-        }
         let pending = self.durable.pending.as_ref();
         let same = |p: &Plan| {
             (p.kind, &p.to, p.accept_unknown_loss)
@@ -191,8 +186,17 @@ impl Recovery<'_> {
         let open = plan.kind != PlanKind::Resume && what.away.is_empty() && plan.shares.is_empty();
         let same = |p: Plan| p.to == plan.to && p.kind == plan.kind;
         let what = if open && ask(named.clone()).is_ok_and(same) { named } else { what };
-        let takes = self.needs(&plan);
-        Some(WayOut { loss: Some(plan.loss), takes, ..WayOut::new(Act::Propose(what), ground) })
+        let (takes, needs_first) = (self.needs(&plan), self.needs_first(&plan));
+        Some(WayOut {
+            loss: Some(plan.loss),
+            takes,
+            needs_first,
+            ..WayOut::new(Act::Propose(what), ground)
+        })
+    }
+
+    fn needs_first(&self, plan: &Plan) -> Option<String> {
+        self.planner().aftermath_of(plan).warning()?.advice().map(str::to_owned)
     }
 
     fn needs(&self, plan: &Plan) -> Option<Needs> {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::engine::Engine;
 use crate::engine::handlers::Status;
+use crate::engine::planning::footprint::Footprint;
 use crate::lease::Terms;
+use crate::model::ability::Aftermath;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::PlanKind;
 use crate::model::protection::Domain;
@@ -102,6 +104,16 @@ impl Status<'_> {
             row.loss = Lost::Unknown;
             return row.needs(Returns::Operator, Hint::VotersDown);
         }
+        if row.fails_over {
+            let nodes = self.nodes.keys().filter(|node| !is_left(node) || !is_reached(node));
+            let absent = Vec::from_iter(nodes.cloned());
+            if self.planner().aftermath(&Footprint::of_failover(&writer), &absent)
+                != Aftermath::Works
+            {
+                row.needs(Returns::Operator, Hint::CommitsWait);
+            }
+            return;
+        }
         let streams = |node: &&NodeId| {
             primary
                 .resource
@@ -114,20 +126,17 @@ impl Status<'_> {
         let standbys = standbys.filter(|node| !self.cluster.is_non_voting(node));
         let standbys: Vec<&NodeId> =
             standbys.filter(|node| is_left(node) && is_reached(node) && **node != writer).collect();
-        let current =
-            primary.holding.as_ref().map(|holding| &holding.sync).filter(|_| !row.fails_over);
-        let acknowledges = |node: &&&NodeId| match current {
-            Some(set) => set.members.iter().any(|member| member.node == ***node),
-            None => !self.cluster.neighbours(&writer).any(|near| near == **node),
-        };
-        let k = current.map_or(self.cluster.synchronous_standbys, |set| set.k);
-        if standbys.iter().filter(acknowledges).count() >= k {
+        let Some(set) = primary.holding.as_ref().map(|holding| &holding.sync) else { return };
+        let acknowledges =
+            |node: &&&NodeId| set.members.iter().any(|member| member.node == ***node);
+        if standbys.iter().filter(acknowledges).count() >= set.k {
             return;
         }
-        if !self.cluster.protection.allows_fallback_to(standbys.len()) {
-            row.needs(Returns::Operator, Hint::CommitsWait);
-        } else if !row.fails_over {
-            row.takes(crate::model::protection::stall_limit(self.cluster.lease) + CHANGE_TAKES);
+        match self.cluster.protection.allows_fallback_to(standbys.len()) {
+            true => {
+                row.takes(crate::model::protection::stall_limit(self.cluster.lease) + CHANGE_TAKES)
+            }
+            false => row.needs(Returns::Operator, Hint::CommitsWait),
         }
     }
 

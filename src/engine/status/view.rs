@@ -345,7 +345,10 @@ impl Status<'_> {
             constraints
                 .push(found.check(loss.within(limit) || self.evidence().policy_accepts(loss)));
         }
-        let waits = self.durable.pending.as_ref().map(|pending| &pending.digest);
+        // The simulator's servers always start.
+        let writes_again = |plan| self.planner().aftermath_of(plan).warning().is_none();
+        let pending = self.durable.pending.as_ref().filter(|pending| writes_again(&pending.plan));
+        let waits = pending.map(|pending| &pending.digest);
         Outlook {
             rehearsed: self.simulated.plan_simulation.clone().filter(|r| Some(&r.plan) == waits),
             next: self.next_automatic_action(&primary),
@@ -471,7 +474,7 @@ impl Planner<'_> {
             asks: !is_automatic,
             held_up: of(true),
             despite: of(false),
-            waits_for: self.ranking().commits_would_wait(primary, &best.node).unwrap_or_default(),
+            waits_for: self.awaited_after_loss(primary, &best.node).unwrap_or_default(),
             loss: self.redis().with_redis_of_lost_host(loss),
             slots: self.ranking().slots_lost(primary, &best.node),
             measured: self.attempts.outages.back().copied(),

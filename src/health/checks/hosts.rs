@@ -5,7 +5,7 @@ use crate::engine::evidence::{certificates, disk_space};
 use crate::engine::status::without_plane::chores;
 use crate::health::answers::{Answers, Evidence, Fresh, Missing};
 use crate::model::encryption::Encryption;
-use crate::model::error::ServerError;
+use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::message::{Message, message};
 use crate::model::observation::NodeReport;
@@ -19,6 +19,21 @@ use crate::model::{DatabaseKind, NodeId, Span, WallTime, freshness, revision};
 
 /// A file system with fewer free bytes counts as full.
 const FULL_BELOW: u64 = 1 << 20;
+
+/// A stream outlasts a change of the password, but a role change needs a new login.
+fn refused_login(report: &NodeReport) -> Option<Finding> {
+    let (id, server) = (&report.member.node, &report.resource);
+    let is_connected = report.holding.is_some() || server.receiving_from.is_some();
+    let tries = server.serving.iter().filter(|_| is_connected).flat_map(|own| &own.reaches);
+    let mut errors = tries.map(|tried| (&tried.node, ServerError::of_text(&tried.refused)));
+    let (peer, error) = errors.find(|(_, error)| error.kind == ErrorKind::LoginRefused)?;
+    let found = Code::PasswordStale
+        .about(id)
+        .saying(format!("{id} could not follow a new primary: {}", error.reason))
+        .of_several(format!("{{}} could not follow a new primary: {}", error.reason));
+    let found = found.adding(format!("{peer} refused its test login"));
+    Some(found.remedied("correct the replication password, or the replication rule"))
+}
 
 /// A running PostgreSQL with its periodic checks; `None` if the node has none.
 fn surveyed<'a>(
@@ -178,6 +193,9 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
                 let why = NodeReason::Unreadable { line: line.clone() };
                 Code::ConfigurationInvalid.about(id).detailed(why.message().about(id))
             });
+            let of_redis = report.resource.redis().and_then(|redis| redis.start_problem.as_ref());
+            let invalid = invalid.or(of_redis
+                .map(|why| Code::ConfigurationInvalid.about(id).quoting(why.clone().about(id))));
             // It has tried to catch up with the cluster's settings, and could not.
             let own = report
                 .maintenance
@@ -194,6 +212,7 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             let password = report.secret_problems.first().map(|why| {
                 Code::PasswordStale.about(id).because(why).detailed(Message::from(why).about(id))
             });
+            let password = password.or_else(|| refused_login(report));
             let tls = encryption(case, report);
             [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules, password, tls]
                 .into_iter()

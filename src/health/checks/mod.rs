@@ -3,6 +3,7 @@
 
 mod applications;
 mod consumers;
+mod crashes;
 mod hosts;
 mod nodes;
 mod plane;

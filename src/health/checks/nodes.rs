@@ -2,7 +2,7 @@
 
 use super::{Case, own_reason, upstream};
 use crate::health::answers::{Answers, Fresh, Missing};
-use crate::model::error::ServerError;
+use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::message::{Kind, Message, message};
 use crate::model::notification::Severity;
@@ -197,6 +197,7 @@ fn silence(case: &Case<'_>, node: &NodeView) -> Option<Finding> {
 }
 
 pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
+    super::crashes::repeated(case).into_iter().for_each(|found| answers.add(Part::Nodes, found));
     for node in &case.view.nodes {
         let id = &node.node;
         let is_explained = case.outage.as_ref().is_some_and(|outage| outage.subject == id.as_str())
@@ -222,7 +223,9 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
             let outdated =
                 outdated.and_then(|one| upstream::of_version(case, one, &report.resource));
             let server = outdated.or(server);
-            server.into_iter().chain(not_voting).chain(defects(case, report))
+            let cannot_vote =
+                report.cannot_save().then(|| Code::CannotVote.about(id).because(&report.complaint));
+            server.into_iter().chain(not_voting).chain(cannot_vote).chain(defects(case, report))
         });
         if let Some(drained) = &node.drained {
             let detail = format!("{id} is drained by {}: {}", drained.by, drained.reason);
@@ -264,6 +267,14 @@ fn is_just_rebuilt(case: &Case<'_>, node: &crate::model::NodeId) -> bool {
             && run.outcome == Some(crate::model::view::Outcome::Verified)
             && run.ended.is_some_and(|at| at.until(case.view.made) < crate::model::Span::secs(15))
     })
+}
+
+/// Whether another node is a sound primary. A Redis is refilled without an operator.
+fn may_rebuild(case: &Case<'_>, node: &crate::model::NodeId) -> bool {
+    let is_source =
+        |own: &NodeReport| own.member.node != *node && own.resource.corruption.is_none();
+    case.view.engine != crate::model::DatabaseKind::Redis
+        && case.primary().is_some_and(|primary| is_source(primary.get()))
 }
 
 /// What makes a running server give wrong results.
@@ -322,6 +333,17 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         let of_peer = error.host.as_ref().and_then(|_| upstream::of_error(case, &found, &error));
         return Some(match (of_peer, error.gist()) {
             (Some(found), _) => found,
+            (None, Some(_)) if error.kind == ErrorKind::DamagedFile && may_rebuild(case, id) => {
+                let found = found.saying(summary).with_error(error);
+                match server.state == ResourceState::Rebuilding || is_just_rebuilt(case, id) {
+                    true => {
+                        found.remedied(format!("wait for the new copy of {id}")).by(Action::Wait)
+                    }
+                    false => found
+                        .remedied(format!("rebuild {id}"))
+                        .by(Action::Rebuild { node: id.clone() }),
+                }
+            }
             (None, Some(_)) => found.saying(summary).with_error(error),
             (None, None) => {
                 found.saying(format!("{id} cannot start: {}", ServerError::of_start(&setback.what)))
@@ -331,6 +353,7 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
     let finding = match own_reason(node) {
         NodeReason::TwoAgents
         | NodeReason::FollowsNobody { .. }
+        | NodeReason::CannotSave { .. }
         | NodeReason::HeldUp { .. }
         | NodeReason::WouldRefuse { .. }
         | NodeReason::Unreadable { .. } => return None,
@@ -380,7 +403,6 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
                 busy
             });
         }
-        NodeReason::CannotSave { said } => Code::CannotVote.about(id).because(said),
         reason => (Code::ServerUnhealthy.about(id))
             .quoting(reason.message().about(titled(case, node)))
             .self_explained(!matches!(reason, NodeReason::TurnsAway { .. })),

@@ -209,6 +209,10 @@ fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
     if report.is_none() && streams_without_agent(case, primary) {
         return agent_only(primary).at(Severity::Critical);
     }
+    if let Some(cause) = report.and_then(|report| super::crashes::of_last_primary(case, report)) {
+        let found = Code::PrimaryFailed.about(node).saying(format!("{server} on {node} crashed"));
+        return found.ending(&format!(": {}", crate::model::text::shortened(cause, 120)));
+    }
     let has_lost_agent = case.history.is_some_and(|history| history.has_lost_agent(node));
     let (summary, end) = match (report.map(|report| &report.resource.state), own_reason(primary)) {
         (None, _) if has_lost_agent => {

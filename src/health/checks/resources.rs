@@ -113,7 +113,9 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
     let slots = || report.resource.serving.iter().flat_map(|serving| &serving.slots);
     let droppable = |name: &str| slots().find(|slot| slot.name == name && slot.may_be_dropped());
     // The slot of a standby that keeps up retains only WAL that the server would keep anyway.
-    let all_keep_up = case.view.nodes.iter().all(|node| node.verdict == Verdict::Healthy);
+    let mut others = case.view.nodes.iter().filter(|other| other.node != *node);
+    let all_keep_up =
+        case.view.primary.as_ref() != Some(node) || others.all(|it| it.verdict == Verdict::Healthy);
     let is_of_standby = |name: &str| {
         name.starts_with("quorate_") && !slots().any(|slot| slot.name == name && slot.logical)
     };
@@ -125,6 +127,7 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
             let found = found.saying(format!("{summary}: slot {name} retains {}", Size(bytes)));
             match droppable(name) {
                 Some(slot) => dropping(found, node, slot),
+                None if is_of_standby(name) => found,
                 None => found.remedied(format!("let the consumer of {name} catch up")),
             }
         }

@@ -101,8 +101,11 @@ mod tests {
             let state = VolumeState::Frozen;
             let fault = VolumeFault { path: "/data".into(), is_tablespace: false, state };
             all[0].resource.strain.volumes = Some(vec![fault]);
-            all[0].resource.lock_waits =
-                Some(LockWaits { sessions: 3, blocker: Some((7, "app".into())) });
+            all[0].resource.lock_waits = Some(LockWaits {
+                queued_behind: None,
+                sessions: 3,
+                blocker: Some((7, "app".into())),
+            });
         });
         assert!(found[0].is(Code::VolumeFrozen) && found[0].stops_writes(), "{found:#?}");
         assert!(!found.iter().any(|one| one.is(Code::LockWaits)), "{found:#?}");

@@ -142,11 +142,16 @@ fn of_setting(case: &Case<'_>, node: &NodeId, blocked: &Blocked) -> Finding {
     }
 }
 
-fn locks(case: &Case<'_>, node: &NodeId, LockWaits { sessions, blocker }: &LockWaits) -> Finding {
+fn locks(case: &Case<'_>, node: &NodeId, waits: &LockWaits) -> Finding {
+    let LockWaits { sessions, blocker, queued_behind } = waits;
     let verb = if *sessions == 1 { "waits" } else { "wait" };
     let waiting = format!("{} {verb}", counted(*sessions as usize, "session"));
     let found = Code::LockWaits.about(node).writes(Writes::Partly);
     match blocker {
+        Some((holder, holds)) if let Some((pid, what)) = queued_behind => found
+            .saying(format!("{waiting} for a lock behind pid {pid} ({what}), which waits for pid {holder} ({holds})"))
+            .remedied(format!("end session {pid} on {node} to free the queue, or else end {holder} to let it run"))
+            .by(Action::TerminateSession { node: node.clone(), pid: *pid }),
         Some((pid, what)) => found
             .saying(format!("{waiting} for a lock of pid {pid} ({what})"))
             .remedied(format!("end that session on {node}"))

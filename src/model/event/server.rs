@@ -13,6 +13,9 @@ pub struct ServerEvent {
     pub(crate) noticed: WallTime,
     pub(crate) at: WallTime,
     pub(crate) change: ServerChange,
+    /// For a crash that ended the server: what its log says of the process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +26,7 @@ pub(crate) enum ServerChange {
         files: Vec<String>,
     },
     Restarted,
-    /// A server process crashed, and the postmaster recovered.
+    /// A server process crashed.
     Crashed,
     /// Commits now wait for `count` of these standbys.
     SyncChanged {
@@ -44,7 +47,10 @@ impl ServerEvent {
                 ("the configuration was reloaded", format!("{}, at {at}", joined(files, ", ")))
             }
             ServerChange::Restarted => ("the server was restarted", format!("at {at}")),
-            ServerChange::Crashed => ("a server process crashed", format!("recovered at {at}")),
+            ServerChange::Crashed => (
+                "a server process crashed",
+                self.cause.clone().unwrap_or(format!("recovered at {at}")),
+            ),
             ServerChange::SyncChanged { standbys, count } => (
                 "the synchronous set was changed",
                 format!("commits now wait for {count} of {}", joined(standbys, ", ")),

@@ -220,7 +220,11 @@ impl Remote {
         let consumers = server.single(sql::logical_senders(&server.session));
         // On version 13, only a superuser may read the subscriptions' settings.
         let no_overrides = std::future::ready(Ok(vec![]));
-        let look = server.several(sql::look_primary(&server.session, no_overrides));
+        let look = server.several(sql::look_primary(
+            &server.session,
+            sql::PRIMARY_WITHOUT_WAL,
+            no_overrides,
+        ));
         let (position, logical, poll) = tokio::try_join!(
             biased;
             server.row(POSITION, WRITTEN),

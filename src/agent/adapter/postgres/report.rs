@@ -64,9 +64,14 @@ impl Report {
 
     /// Adds what happened to the server to the report, from which it reaches the audit log.
     pub(crate) fn note_event(&mut self, at: WallTime, change: ServerChange) {
-        self.facts.events.push(ServerEvent { noticed: os::wall(), at, change });
+        self.facts.events.push(ServerEvent { noticed: os::wall(), at, change, cause: None });
         let surplus = self.facts.events.len().saturating_sub(FOUND_MAX);
         self.facts.events.drain(..surplus);
+    }
+
+    pub(crate) fn note_crash(&mut self, cause: &str) {
+        self.note_event(os::wall(), ServerChange::Crashed);
+        self.facts.events.last_mut().into_iter().for_each(|event| event.cause = Some(cause.into()));
     }
 
     /// Like `note_found`, but skips recent duplicates, so retries do not displace other findings.

@@ -13,6 +13,9 @@ use crate::wire::redis::{Connection, Error, Info};
 /// Every Sentinel subscribes to this channel on each server that it monitors.
 pub(super) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 
+/// A replica acknowledges once a second.
+const SILENCE_MAX_S: u64 = 4;
+
 fn at_maxclients(message: Message) -> Message {
     message.of_kind(Kind::NoFreeConnection).hint("close idle clients, or raise maxclients")
 }
@@ -113,7 +116,8 @@ impl Driver {
             let noticed = os::wall();
             let uptime = info.number("uptime_in_seconds").unwrap_or(0).saturating_mul(1_000);
             let at = WallTime(noticed.0.saturating_sub_unsigned(uptime));
-            self.facts.events = vec![ServerEvent { noticed, at, change: ServerChange::Restarted }];
+            self.facts.events =
+                vec![ServerEvent { noticed, at, change: ServerChange::Restarted, cause: None }];
         }
     }
 
@@ -185,7 +189,13 @@ impl Driver {
             };
             standbys.push(StandbyFacts {
                 node: node.clone(),
-                state: if replica.online { STREAMING } else { "catchup" }.into(),
+                state: match replica.online {
+                    // Redis lists a replica whose host is gone until `repl-timeout` ends.
+                    true if replica.silence_s > SILENCE_MAX_S => "silent",
+                    true => STREAMING,
+                    false => "catchup",
+                }
+                .into(),
                 sync_state: "async".into(),
                 sent: end,
                 flushed: Lsn(replica.offset),

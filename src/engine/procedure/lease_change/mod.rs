@@ -8,8 +8,6 @@ mod progress;
 mod steps;
 mod warming;
 
-pub(crate) use plan::commits_would_wait;
-
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification};
 use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::{Planner, Runner};

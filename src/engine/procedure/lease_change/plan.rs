@@ -90,14 +90,6 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             from.node
         );
     }
-    if let Some(why) =
-        commits_would_wait(planner, &from.node, &chosen).filter(|_| kind.is_planned())
-    {
-        if plan::is_policy(request.requested_by) {
-            return Err(NoPlan::new(Refusal::Maintenance { why }));
-        }
-        blast_radius.insert(0, why);
-    }
     blast_radius.extend(
         kills_redis
             .then(|| format!("Redis on {} is killed if it still does not respond", from.node)),
@@ -149,27 +141,6 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         accepted_losses: vec![],
     }
     .in_words())
-}
-
-/// A node that cannot save its votes follows no new primary, which may need it as a synchronous standby.
-pub(crate) fn commits_would_wait(
-    planner: &Planner<'_>,
-    from: &NodeId,
-    to: &NodeId,
-) -> Option<String> {
-    planner.evidence().report(from).filter(|report| report.cannot_save())?;
-    let acknowledges = |node: &&NodeId| {
-        ![from, to].contains(node)
-            && planner.nodes[*node].verdict == Verdict::Healthy
-            && planner.cluster.neighbours(to).all(|near| near != *node)
-    };
-    let standbys =
-        planner.cluster.voting_data_nodes().map(|node| &node.node_id).filter(acknowledges);
-    (standbys.count() < planner.cluster.synchronous_standbys).then(|| {
-        format!(
-            "every commit would wait: {to} would lack a synchronous standby until {from} can write to its state directory"
-        )
-    })
 }
 
 /// The kind of role change that fits the request, given the state of the last primary.

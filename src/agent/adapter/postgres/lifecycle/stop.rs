@@ -180,6 +180,7 @@ impl Driver {
             | Goal::Primary { .. }
             | Goal::Sharing { .. }
             | Goal::HandOver { .. } => {
+                why.iter().for_each(|why| self.report.note_crash(why));
                 Message::from(StopEvidence::FOUND_DEAD).because(why.unwrap_or_default())
             }
         };
@@ -232,7 +233,7 @@ impl Driver {
 
     /// Kills all processes of this node's server. The evidence is that none remains and that
     /// nothing answers in its place.
-    pub(crate) async fn kill(&mut self, how: &str) -> Done {
+    pub(crate) async fn kill(&mut self, how: impl Into<Message>) -> Done {
         if self.report.resource.stopped.is_some() && self.setup.ours.is_gone().is_some() {
             return Ok(());
         }
@@ -252,7 +253,12 @@ impl Driver {
         Ok(())
     }
 
-    pub(crate) fn stopped(&mut self, how: &str, found: Stopped, final_position: Option<Position>) {
+    pub(crate) fn stopped(
+        &mut self,
+        how: impl Into<Message>,
+        found: Stopped,
+        final_position: Option<Position>,
+    ) {
         // Without synchronous standbys, the end of WAL is final only if the next start is forced to
         // be as a standby.
         let latched = || crate::agent::fencing::standby_latch::flush(&self.setup.config.data_dir);

@@ -23,7 +23,7 @@ mod tests {
 
     #[test]
     fn a_queue_outlasts_a_gap_but_not_its_end() {
-        let waits = LockWaits { sessions: 1, blocker: None };
+        let waits = LockWaits { queued_behind: None, sessions: 1, blocker: None };
         let mut queue = LockQueue::default();
         let seen =
             [(0, true), (1, false), (2, true), (3, false), (4, false)].map(|(second, is_there)| {

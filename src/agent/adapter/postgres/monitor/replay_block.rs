@@ -149,7 +149,11 @@ pub(crate) fn held_by_sessions(
     let Some(first) = holders.first() else {
         return ("a conflict that has ended or is not visible".into(), String::new());
     };
-    *wait = Some(LockWaits { sessions: 1, blocker: Some((first.pid, first.who.clone())) });
+    *wait = Some(LockWaits {
+        queued_behind: None,
+        sessions: 1,
+        blocker: Some((first.pid, first.who.clone())),
+    });
     let who: Vec<&str> = holders.iter().take(3).map(|h| h.who.as_str()).collect();
     let pids: Vec<i32> = holders.iter().map(|h| h.pid).collect();
     let hint = match pids[..] {

@@ -151,10 +151,8 @@ const STANDBY: &str = "\
         FROM pg_stat_activity) a LEFT JOIN pg_stat_wal_receiver r ON true";
 
 // A logical WAL sender counts as a session: it is connected to a database and can run SQL.
-const PRIMARY: &str = "\
-    SELECT pg_current_wal_lsn()::text AS written, pg_current_wal_flush_lsn()::text AS flushed, \
-    pg_current_wal_insert_lsn()::text AS inserted, \
-    pg_walfile_name(pg_current_wal_lsn()) AS segment, \
+macro_rules! primary {
+    ($positions:literal) => { concat!("SELECT ", $positions, ", \
     (extract(epoch FROM pg_conf_load_time()) * 1000000)::bigint AS loaded, \
     current_setting('primary_conninfo') AS conninfo, \
     current_setting('primary_slot_name') AS slot, \
@@ -172,7 +170,6 @@ const PRIMARY: &str = "\
         coalesce(sourcefile || ':' || sourceline, source) FROM pg_settings \
         WHERE name = 'default_transaction_read_only' \
         AND source NOT IN ('user', 'database', 'database user')) END AS read_only, \
-    pg_current_wal_insert_lsn()::text AS ends, \
     (extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS clock, a.* \
     FROM (SELECT count(*) FILTER (WHERE backend_type = 'client backend')::int AS sessions, \
         (extract(epoch FROM min(backend_start)) * 1000000)::bigint AS session, \
@@ -192,7 +189,14 @@ const PRIMARY: &str = "\
         FROM pg_stat_activity WHERE datid IS NOT NULL \
         AND backend_type NOT IN ('autovacuum worker', 'parallel worker') \
         AND NOT (application_name = 'quorate' AND usename = current_user \
-            AND client_addr IS NULL)) a";
+            AND client_addr IS NULL)) a") };
+}
+const PRIMARY: &str = primary!(
+    "pg_current_wal_lsn()::text AS written, pg_current_wal_flush_lsn()::text AS flushed, \
+    pg_current_wal_insert_lsn()::text AS inserted, pg_walfile_name(pg_current_wal_lsn()) AS segment"
+);
+/// Some hosted servers do not tell their WAL position.
+pub(crate) const PRIMARY_WITHOUT_WAL: &str = primary!("''::text AS segment");
 
 const STANDBYS: &str = "\
     SELECT application_name AS node, state, sync_state, \
@@ -225,18 +229,19 @@ pub(crate) async fn look(client: &Session) -> Result<Look, LookError> {
     if recovery {
         return Ok(Look::Standby(look_standby(client).await?));
     }
-    look_primary(client, own_settings(client)).await.map(Look::Primary)
+    look_primary(client, PRIMARY, own_settings(client)).await.map(Look::Primary)
 }
 
 pub(crate) async fn look_primary(
     client: &Session,
+    query: &'static str,
     overrides: impl Future<Output = Result<Vec<OwnSetting>, LookError>>,
 ) -> Result<PrimaryLook, LookError> {
     // Read the acknowledgements before the waiting sessions; see `cancelled_waits`.
     let (rows, row, own) = tokio::try_join!(
         biased;
         client.query(STANDBYS, &[]),
-        client.query_one(PRIMARY, &[]),
+        client.query_one(query, &[]),
         overrides
     )?;
     let full = is_full(client, &row).await?;
@@ -274,7 +279,7 @@ pub(crate) async fn look_primary(
         },
         clock: row.get("clock"),
         loaded: row.get("loaded"),
-        end: lsn(&row, "ends"),
+        end: lsn(&row, "inserted"),
         oldest: (row.get("session"), row.get("transaction")),
         newest: row.get("newest"),
         full,
@@ -298,6 +303,13 @@ async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, Lo
         (extract(epoch FROM clock_timestamp() - xact_start) * 1000)::bigint AS age \
         FROM (SELECT unnest(pg_blocking_pids(w)) AS pid FROM unnest($1::int4[]) w) b \
         LEFT JOIN pg_stat_activity a ON a.pid = b.pid ORDER BY waits, xact_start LIMIT 1";
+    // A request that is not granted blocks later ones on its table, which the holder alone would let pass.
+    const QUEUE: &str = "SELECT a.pid, concat_ws(', ', nullif(left(application_name, 40), ''), l.mode) \
+        FROM pg_locks l JOIN pg_stat_activity a USING (pid) \
+        WHERE NOT l.granted AND l.locktype = 'relation' AND l.pid = ANY($1) AND $2 = ANY(pg_blocking_pids(l.pid)) \
+        AND EXISTS (SELECT FROM pg_locks w WHERE NOT w.granted AND w.pid = ANY($1) AND w.relation = l.relation \
+            AND l.pid = ANY(pg_blocking_pids(w.pid)) AND $2 <> ALL(pg_blocking_pids(w.pid))) \
+        ORDER BY a.query_start LIMIT 1";
     const CHAIN_MAX: usize = 8;
     const LONG: Option<Span> = Some(Span::secs(5));
     const NOTICEABLE: Option<Span> = Some(Span::secs(1));
@@ -306,7 +318,8 @@ async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, Lo
     if waited < NOTICEABLE && millis(row, "open_for") < LONG {
         return Ok(None);
     }
-    let mut found = client.query(BLOCKER, &[&&waiting[..waiting.len().min(3)]]).await?;
+    let first = &waiting[..waiting.len().min(3)];
+    let mut found = client.query(BLOCKER, &[&first]).await?;
     // Ending a blocker that is waiting itself would only let the next session take its place.
     for _ in 0..CHAIN_MAX {
         let Some(link) = found.first().filter(|row| row.get("waits")) else { break };
@@ -314,10 +327,16 @@ async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, Lo
         found = client.query(BLOCKER, &[&pid]).await?;
     }
     let Some(holder) = found.first() else { return Ok(None) };
-    let blocker = Some((holder.get(0), holder.get(1))).filter(|(pid, _)| *pid != 0);
+    let blocker: Option<(i32, String)> =
+        Some((holder.get(0), holder.get(1))).filter(|(pid, _)| *pid != 0);
     let has_lasted = waited.max(millis(holder, "age")) >= LONG || blocker.is_none();
     let sessions = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-    Ok(has_lasted.then_some(LockWaits { sessions, blocker }))
+    let queue = match blocker.as_ref().filter(|_| has_lasted && sessions > 1) {
+        Some((pid, _)) => client.query(QUEUE, &[&first, pid]).await?,
+        None => vec![],
+    };
+    let queued_behind = queue.first().map(|row| (row.get(0), row.get(1)));
+    Ok(has_lasted.then_some(LockWaits { sessions, blocker, queued_behind }))
 }
 
 /// Returns the connection limit for ordinary roles if it is reached. The agent can use reserved

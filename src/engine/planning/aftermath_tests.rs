@@ -1,0 +1,134 @@
+use super::super::footprint::Destination;
+use super::super::plans::PlanRequest;
+use super::*;
+use crate::engine::tests::{World, report, stepped_down};
+use crate::model::WallTime;
+use crate::model::observation::Setback;
+use crate::model::plan::{PlanKind, Proposal};
+use crate::model::topology::Strategy;
+
+/// Each kind of plan with its footprint, and what it needs of the primary `a` and of its only standby `b`.
+fn plans() -> Vec<(PlanKind, Footprint, [&'static [Ability]; 2])> {
+    use Ability::*;
+    use PlanKind::*;
+    let footprint = |to: Option<&str>, stops: &[&str], clones: &[&str]| Footprint {
+        stops: stops.iter().map(|node| vec![NodeId::new(*node)]).collect(),
+        clones: clones.iter().copied().map(NodeId::new).collect(),
+        ..Footprint::sending_clients_to(
+            to.map_or(Destination::Unchanged, |to| Destination::Node(to.into())),
+        )
+    };
+    let of = |kind| -> (_, [&[Ability]; 2]) {
+        match kind {
+            Switchover | Failback => {
+                (footprint(Some("b"), &["a"], &[]), [&[Restart, Follow, Acknowledge], &[Promote]])
+            }
+            Failover => (footprint(Some("b"), &[], &[]), [&[Follow, Acknowledge], &[Promote]]),
+            Resume => (footprint(Some("a"), &[], &[]), [&[], &[Acknowledge]]),
+            Settings => (footprint(None, &["b"], &[]), [&[], &[Restart, Follow, Acknowledge]]),
+            Upgrade | Restore => {
+                (footprint(Some("a"), &["a", "b"], &["b"]), [&[Restart], &[Follow, Acknowledge]])
+            }
+            Diversion => (footprint(None, &[], &[]), [&[], &[Acknowledge]]),
+        }
+    };
+    let kinds = [Switchover, Failback, Failover, Resume, Settings, Upgrade, Restore, Diversion];
+    kinds.map(|kind| (kind, of(kind).0, of(kind).1)).into()
+}
+
+#[test]
+fn writes_end_exactly_where_a_finding_takes_what_the_plan_needs() {
+    for (kind, footprint, needs) in plans() {
+        for (code, at) in Code::ALL.iter().flat_map(|code| [(*code, 0), (*code, 1)]) {
+            let prospect = |name: &str| Prospect {
+                node: name.into(),
+                impairments: vec![],
+                is_prompt: true,
+                is_known: true,
+            };
+            let mut nodes = ["a", "b"].map(prospect);
+            nodes[at].impairments.push(Impairment::new(code, &nodes[at].node.clone(), ""));
+            let found =
+                judge(&nodes, (&"a".into(), &footprint), |_, standbys| !standbys.is_empty());
+            let is_lost = needs[at].iter().any(|need| code.keeps_from().contains(need));
+            let remedy = found.warning().and_then(|why| why.advice().map(str::to_owned));
+            let expected =
+                is_lost.then(|| code.rule().remedy.replace("{}", nodes[at].node.as_str()));
+            assert_eq!(remedy, expected, "{kind:?} with {code:?} on node {at}");
+        }
+    }
+}
+
+fn cannot_start(mut own: NodeReport) -> NodeReport {
+    own.resource.state = ResourceState::Starting;
+    let setback = Setback::after(None, "FATAL:  could not access file \"missing\"", WallTime(0));
+    own.resource.setback = Some(Setback { times: 5, ..setback });
+    own
+}
+
+fn with_typing_error(mut own: NodeReport) -> NodeReport {
+    own.pids.postmaster = Some(7);
+    own.resource.serving.get_or_insert_default().unreadable_rule = "line 9".into();
+    own
+}
+
+fn switchover(world: &World) -> Result<Plan, String> {
+    let what = Proposal { to: Some("n2".into()), ..Proposal::default() };
+    world.engine.planner().draft(&PlanRequest::of("ann", what)).map_err(|none| none.why.to_string())
+}
+
+#[test]
+fn a_switchover_is_refused_only_if_no_standby_would_be_left() {
+    let mut world = World::steady(Strategy::Manual);
+    world.receive(with_typing_error(report("n1")));
+    let plan = switchover(&world).unwrap();
+    assert!(world.engine.planner().plan_changes(&plan).is_empty());
+
+    world.receive(cannot_start(report("n3")));
+    let refusal = switchover(&world).unwrap_err();
+    assert!(refusal.contains("writes would stop") && refusal.contains("line 9"), "{refusal}");
+    assert_eq!(
+        world.engine.planner().plan_changes(&plan).len(),
+        1,
+        "a pending plan is checked again"
+    );
+}
+
+#[test]
+fn a_server_that_would_not_start_again_is_not_restarted() {
+    let mut world = World::steady(Strategy::Manual);
+    assert!(world.engine.would_restart(&"n3".into()).is_ok());
+    world.receive(with_typing_error(report("n3")));
+    assert!(world.engine.would_restart(&"n3".into()).unwrap_err().why.contains("line 9"));
+}
+
+#[test]
+fn a_failover_goes_ahead_and_says_that_writes_will_not_return() {
+    let mut world = World::steady(Strategy::Manual);
+    for _ in 0..30 {
+        let [n1, n2, n3] = ["n1", "n2", "n3"].map(stepped_down);
+        let n1 = NodeReport { resource: cannot_start(n1.clone()).resource, ..n1 };
+        [n1, n2, cannot_start(n3)].into_iter().for_each(|own| world.receive(own));
+        world.pass(100);
+    }
+    let what = Proposal { accept_unknown_loss: true, ..Proposal::default() };
+    let plan = world.engine.planner().draft(&PlanRequest::of("ann", what)).unwrap();
+    assert!(plan.blast_radius[0].starts_with("writes will not return"), "{:?}", plan.blast_radius);
+    let options = &world.engine.view().phase.ways_out;
+    let moves = Vec::from_iter(options.iter().filter(|option| option.loss.is_some()));
+    assert!(
+        !moves.is_empty() && moves.iter().all(|option| option.needs_first.is_some()),
+        "{options:#?}"
+    );
+}
+
+#[test]
+fn a_switchover_to_a_standby_that_cannot_follow_is_refused() {
+    let mut world = World::steady(Strategy::Manual);
+    let mut own = report("n2");
+    (own.resource.setback, own.resource.receiving_from) =
+        (cannot_start(own.clone()).resource.setback, None);
+    world.receive(own);
+    let refusal = switchover(&world).unwrap_err();
+    assert!(refusal.contains("n2 cannot catch up"), "{refusal}");
+}

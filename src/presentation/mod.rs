@@ -29,6 +29,7 @@ pub mod incident;
 pub(crate) mod jobs;
 pub(crate) mod links;
 pub(crate) mod next_step;
+mod next_table;
 pub(crate) mod nodes;
 pub(crate) mod number;
 pub mod outlook;

@@ -2,20 +2,20 @@
 
 use super::answers::sentence;
 use super::headline::{Label, Line, Mark};
+use super::next_table::{self, Place, Runbooks};
 use super::text::{Ink, Said};
 use super::{recovery_options, role_change};
 use crate::access::permissions::{Permission, Permissions};
 use crate::model::approval::RequestView;
 use crate::model::error::ErrorKind;
-use crate::model::finding::{Action, Cause, Code, Finding, Part};
+use crate::model::finding::{Action, Cause, Code, Finding};
 use crate::model::inspection::{Intervention, Remedy};
 use crate::model::maintenance::{Repair, Task};
 use crate::model::plan::{Plan, PlanKind};
 use crate::model::recovery::{Act, Ground, WayOut};
-use crate::model::runbook::{Awaits, RunbookRun, StepType};
+use crate::model::runbook::{Awaits, RunbookRun, RunbookStep, StepType};
 use crate::model::sessions::{Doing, Owner};
 use crate::model::view::{ClusterState, ClusterView, Maker, Phase};
-use crate::model::writes::Writes;
 use crate::model::{NodeId, Span};
 
 /// The user at the console. The audience of a shared screen has no name.
@@ -240,35 +240,32 @@ fn best_option(view: &ClusterView) -> Option<&WayOut> {
     if may_lose { all.first() } else { Some(option) }
 }
 
-/// Whether a finding is about the roles of the nodes, which most runbooks deal with.
-fn concerns_roles(finding: &Finding) -> bool {
-    let parts = [Part::Agents, Part::Nodes, Part::Members, Part::Replication, Part::Successors];
-    matches!(finding.action, Action::Recover | Action::Wait)
-        || finding.is(Code::NoPlane)
-        || parts.iter().any(|part| finding.part == part.word())
-}
-
-/// Whether a suggested runbook can be meant for this cause, and not only for a lesser one. Those for an
-/// outage replace the primary, which a cause with a remedy of its own does not call for.
+/// Whether a suggested runbook can be meant for this cause, and not only for a lesser one.
 pub(super) fn may_have_runbook(view: &ClusterView, finding: &Finding) -> bool {
-    let has_own_remedy = finding.effect.writes == Writes::No && finding.action != Action::Recover;
-    [Part::Routes, Part::Links].iter().any(|part| finding.part == part.word())
-        || !has_own_remedy
-            && (concerns_roles(finding)
-                || view.causes().iter().filter(|one| one.finding.degrades()).count() <= 1)
+    match next_table::runbooks(finding) {
+        Runbooks::None => false,
+        Runbooks::IfAlone => view.causes().iter().filter(|one| one.finding.degrades()).count() <= 1,
+        Runbooks::Suggested | Runbooks::Any => true,
+    }
 }
 
-/// Whether a run deals with this finding: its runbook is meant for it, or it changes roles.
+/// Whether a run deals with this finding. One that has only its review left deals with no new one.
 fn addresses(view: &ClusterView, run: &RunbookRun, finding: &Finding) -> bool {
-    let mut runbooks = view.runbooks.available.iter();
-    let is_suggested = runbooks.any(|runbook| runbook.id == run.runbook && runbook.suggested);
     // An outage may have had another cause at first.
     let began = view.incidents.open().and_then(|open| open.outages_of_applications().last());
     let began = began.filter(|last| last.until.is_none()).map(|last| last.from);
     let is_response = finding.since.into_iter().chain(began).any(|since| since <= run.started);
-    view.drill.is_some()
-        || is_suggested && may_have_runbook(view, finding)
-        || concerns_roles(finding) && (is_response || !finding.stops_writes())
+    let at = run.current.as_ref().map_or(0, |current| current.number.saturating_sub(1));
+    let acts = |step: &RunbookStep| matches!(step.kind, StepType::Move | StepType::Action);
+    let is_review = run.steps.iter().any(acts) && !run.steps.iter().skip(at).any(acts);
+    let is_suggested =
+        view.runbooks.available.iter().any(|it| it.id == run.runbook && it.suggested);
+    match next_table::runbooks(finding) {
+        _ if view.drill.is_some() => true,
+        _ if is_review && !is_response && finding.action != Action::Wait => false,
+        Runbooks::Any if is_response || !finding.stops_writes() => true,
+        _ => is_suggested && may_have_runbook(view, finding),
+    }
 }
 
 /// The remedy of a finding.
@@ -308,7 +305,6 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
 
 /// Where a finding is remedied, or else where its cause can be read.
 pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target> {
-    let is = |codes: &[Code]| codes.iter().any(|code| finding.is(*code));
     let node =
         view.nodes.iter().map(|node| &node.node).find(|id| id.as_str() == finding.subject).cloned();
     let report = view
@@ -343,49 +339,20 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         Action::FinishPrepared { node } => Target::Offer(node, Offer::Prepared),
         Action::ResumePooler { node, route } => intervene(node, Remedy::ResumePooler(route)),
         Action::KillScript { node } => intervene(node, Remedy::KillScript),
-        _ if is(&[
-            Code::ArchiveFailing,
-            Code::ArchiveBacklog,
-            Code::ClientsFailing,
-            Code::Flapping,
-            Code::ServerUnhealthy,
-            Code::LagUnknown,
-            Code::RecoveryFailing,
-            Code::RecoveryStalled,
-            Code::SubscriptionDown,
-            Code::ReplayStalled,
-        ]) =>
-        {
-            Target::Log(node?)
-        }
+        // The remedy of a known error needs no log.
         _ if finding.is(Code::NotStreaming)
-            && finding.error.as_ref().is_none_or(|error| error.kind == ErrorKind::Other) =>
+            && finding.error.as_ref().is_some_and(|error| error.kind != ErrorKind::Other) =>
         {
-            Target::Log(node?)
+            return None;
         }
-        _ if is(&[
-            Code::ConnectionsFull,
-            Code::ConnectionsFilling,
-            Code::IdleTransactions,
-            Code::LockWaits,
-            Code::Overloaded,
-            Code::ReplayBlocked,
-            Code::ServerBusy,
-            Code::WritesOverdue,
-        ]) =>
-        {
-            Target::Activity(node?)
-        }
-        _ if is(&[Code::PoolWaiting, Code::ReadsBlocked]) => {
-            Target::Activity(view.primary.clone()?)
-        }
-        // A fault of the repository shows in the log of the server that archives.
-        _ if cannot_archive
-            || [Part::Archive, Part::Backups].iter().any(|part| finding.part == part.word()) =>
-        {
-            Target::Log(NodeId::new(&view.finding(Code::ArchiveFailing)?.subject))
-        }
-        _ => return None,
+        _ => match next_table::place(finding).or(cannot_archive.then_some(Place::ArchiversLog))? {
+            Place::Log => Target::Log(node?),
+            Place::Activity => Target::Activity(node?),
+            Place::PrimarysActivity => Target::Activity(view.primary.clone()?),
+            Place::ArchiversLog => {
+                Target::Log(NodeId::new(&view.finding(Code::ArchiveFailing)?.subject))
+            }
+        },
     };
     let needs_agent = match target {
         Target::Activity(_) => !view.has_own_login(),
@@ -395,7 +362,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
 }
 
 fn follows_the_plan(run: &RunbookRun) -> bool {
-    let is_before = |step: &crate::model::runbook::RunbookStep| {
+    let is_before = |step: &RunbookStep| {
         step.kind == StepType::Move && step.state == crate::model::runbook::Progress::Pending
     };
     // The policy's plan is pending while the run is still at the steps that lead to it.

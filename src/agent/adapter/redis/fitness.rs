@@ -2,12 +2,13 @@
 
 use super::Driver;
 use crate::model::Span;
-use crate::model::message::{Message, message};
+use crate::model::message::{Kind, Message, message};
 use crate::os;
 use crate::wire::redis::{Connection, Error, Info};
 
 /// How often the commands and settings are checked. Each check counts in `INFO errorstats`.
 const INTERVAL: Span = Span::secs(30);
+const FILES_INTERVAL: Span = Span::secs(300);
 /// How often a replica above its `maxmemory` asks for the primary's, and how long it waits.
 const PRIMARY_INTERVAL: Span = Span::secs(2);
 const PRIMARY_MAX: std::time::Duration = std::time::Duration::from_millis(500);
@@ -85,6 +86,8 @@ pub(super) struct Fitness {
     checked: Option<(String, crate::model::Timestamp)>,
     problems: Vec<Message>,
     stops_on_failed_save: bool,
+    /// When the configuration file was last read, and its time of modification then.
+    files_checked: Option<(Option<std::time::SystemTime>, crate::model::Timestamp)>,
     /// The limit that the primary last had, and when it was last asked.
     primary_limit: Option<MemoryLimit>,
     primary_asked: crate::model::Timestamp,
@@ -93,10 +96,13 @@ pub(super) struct Fitness {
 impl Driver {
     /// Updates `facts.unfit` and `facts.evicts_above`.
     pub(super) async fn check_fitness(&mut self, info: &Info) {
+        // An operator who mends a problem waits for the next check.
+        let interval = if self.fitness.problems.is_empty() { INTERVAL } else { Span::secs(5) };
         let is_current =
-            |(run, at): &(String, _)| run == info.run_id() && os::now().since(*at) < INTERVAL;
+            |(run, at): &(String, _)| run == info.run_id() && os::now().since(*at) < interval;
         if !self.fitness.checked.as_ref().is_some_and(is_current) && !info.is_loading() {
-            let problems = self.configuration_problems().await;
+            let mut problems = self.configuration_problems().await;
+            problems.splice(..0, self.login_problem().await);
             let stops = self.setting("stop-writes-on-bgsave-error").await;
             self.fitness = Fitness {
                 checked: Some((info.run_id().to_owned(), os::now())),
@@ -105,6 +111,7 @@ impl Driver {
                 ..self.fitness
             };
         }
+        self.check_files().await;
         if exceeded_limit(info).is_some() && info.is_linked() {
             self.read_primary_limit().await;
         }
@@ -125,6 +132,31 @@ impl Driver {
         let read = async { Connection::tcp(&route, &self.setup.login).await?.info().await };
         if let Ok(Ok(info)) = tokio::time::timeout(PRIMARY_MAX, read).await {
             self.fitness.primary_limit = Some(MemoryLimit::of(&info));
+        }
+    }
+
+    /// An open connection outlasts a change of the password, but a role change needs new ones.
+    async fn login_problem(&self) -> Option<Message> {
+        let setup = &self.setup;
+        let ping = async {
+            Connection::unix(&setup.config.socket, &setup.login).await?.call::<()>(&["PING"]).await
+        };
+        let error = ping.await.err().filter(|error| error.is("WRONGPASS") || error.is("NOAUTH"))?;
+        let problem =
+            message!("Redis no longer accepts its agent's password").because(error.to_string());
+        let hint = "restore Redis's password, or change the agent's and restart the agent";
+        Some(problem.hint(hint).of_kind(Kind::LoginRefused))
+    }
+
+    /// Has Redis read the owner's file whenever that has changed, and now and then for the files that it includes.
+    async fn check_files(&mut self) {
+        let Some(file) = self.setup.config.config_file.clone() else { return };
+        let modified = file.metadata().and_then(|found| found.modified()).ok();
+        let is_current =
+            |(then, at): &(_, _)| *then == modified && os::now().since(*at) < FILES_INTERVAL;
+        if !self.fitness.files_checked.as_ref().is_some_and(is_current) {
+            self.fitness.files_checked = Some((modified, os::now()));
+            self.facts.start_problem = super::server::rejected_line(&self.setup, &file).await;
         }
     }
 

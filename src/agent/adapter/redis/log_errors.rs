@@ -102,6 +102,15 @@ impl LogErrors {
     }
 }
 
+/// Why a server exited, from the end of its output: its last warning of a known kind, or else its last one.
+pub(super) fn last_words(output: &str) -> String {
+    let warnings =
+        || output.lines().rev().take(50).filter_map(|line| Some(line.split_once(" # ")?.1));
+    let known = warnings().find(|line| ServerError::of_text(line).gist().is_some());
+    let last = known.or(warnings().next()).or(output.lines().rfind(|line| !line.is_empty()));
+    last.unwrap_or("its log says nothing").to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

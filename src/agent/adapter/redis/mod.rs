@@ -44,8 +44,8 @@ use crate::config::AgentConfig;
 use crate::config::redis::RedisConfig;
 use crate::config::secret::Secret;
 use crate::lease::Terms;
-use crate::model::message::Message;
 use crate::model::message::message;
+use crate::model::message::{Kind, Message};
 use crate::model::observation::{Found, ResourceFacts, ResourceState, Setback, StopEvidence};
 use crate::model::topology::Node;
 use crate::model::{DatabaseKind, NodeId, Span, Timestamp};
@@ -312,8 +312,11 @@ impl Driver {
                     if let Err(why) = self.kill("found dead") {
                         self.facts.trouble = why;
                     }
+                    let why = self.note_exit();
+                    if self.starts.failure().is_some() {
+                        self.note_progress(id, Err(why));
+                    }
                     self.publish().await;
-                    tokio::time::sleep(self.starts.note_exit(os::now()).std()).await;
                 }
                 Ok(()) = asked.prove.changed(), if proves => if let Goal::Primary { epoch, .. } = goal {
                     let asked = asked.prove.borrow_and_update().clone();
@@ -333,7 +336,10 @@ impl Driver {
         match done {
             Ok(progress) => {
                 self.resource.failure.clear();
-                (self.facts.trouble, self.facts.setback) = (Message::default(), None);
+                // A server that is loading may yet exit as it did before.
+                if progress == Progress::Reached || self.starts.failure().is_none() {
+                    (self.facts.trouble, self.facts.setback) = (Message::default(), None);
+                }
                 if progress == Progress::Reached {
                     self.resource.settled = id;
                 }
@@ -395,8 +401,10 @@ impl Driver {
         }
         // A child that was saving a snapshot outlives a killed server.
         self.kill("found dead")?;
-        let log = server::log_file(&self.setup);
-        let logged = std::fs::metadata(&log).map_or(0, |file| file.len());
+        if let Some(pause) = self.starts.pause(os::now()) {
+            tokio::time::sleep(pause.std()).await;
+        }
+        self.starts.logged = server::log_file(&self.setup).metadata().map_or(0, |file| file.len());
         if let Some(saved) = server::save_rewritten(&self.setup.state_dir)? {
             let what = "CONFIG REWRITE had written to the agent's own configuration file";
             let done = format!("moved it to {}; copy your changes from there", saved.display());
@@ -423,12 +431,17 @@ impl Driver {
             }
         }
         self.kill("found dead")?;
-        let output = os::end_of(&log, logged);
-        let lines: Vec<&str> = output.lines().filter(|line| !line.is_empty()).collect();
-        Err(message!(
-            "Redis exited at startup: {}",
-            lines[lines.len().saturating_sub(3)..].join("; ")
-        ))
+        Err(self.note_exit())
+    }
+
+    /// Counts an exit soon after a start, and returns what the server has logged about it.
+    fn note_exit(&mut self) -> Message {
+        let output = os::end_of(&server::log_file(&self.setup), self.starts.logged);
+        let error =
+            server::config_error(&output).unwrap_or_else(|| log_errors::last_words(&output));
+        let why = message!("Redis exited at startup").because(error).of_kind(Kind::NotStarted);
+        self.starts.note_exit(os::now(), &why);
+        why
     }
 
     /// Kills what is left of the server, and records the evidence.

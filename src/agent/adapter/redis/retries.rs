@@ -2,11 +2,12 @@
 
 use crate::agent::machine::Upstream;
 use crate::model::backoff::{Attempts, Backoff};
+use crate::model::message::Message;
 use crate::model::{Epoch, NodeId, Span, Timestamp};
 
 /// Each full synchronisation costs the primary a fork and a snapshot.
 const SYNC_BACKOFF: Backoff = Backoff::steep(Span::secs(1), Span::secs(60));
-const START_BACKOFF: Backoff = Backoff::gentle(Span::millis(200), Span::millis(3_200));
+const START_BACKOFF: Backoff = Backoff::steep(Span::millis(200), Span::secs(5));
 /// A link or a server that has lasted this long has succeeded.
 const LASTED: Span = Span::secs(10);
 
@@ -55,6 +56,10 @@ impl FullSyncs {
 pub(super) struct Starts {
     last: Option<Timestamp>,
     attempts: Attempts,
+    /// The size of the log before the last start.
+    pub(super) logged: u64,
+    /// Why the last starts failed, and how many in a row.
+    failure: Option<(Message, u32)>,
 }
 
 impl Starts {
@@ -62,13 +67,33 @@ impl Starts {
         self.last = Some(now);
     }
 
-    /// The pause before the next start of a server that has exited.
-    pub(super) fn note_exit(&mut self, now: Timestamp) -> Span {
+    /// A server that had lasted is started again at once.
+    pub(super) fn note_exit(&mut self, now: Timestamp, why: &Message) {
         if self.last.take().is_none_or(|started| now.since(started) >= LASTED) {
-            self.attempts.reset();
-            return Span::ZERO;
+            return self.reset();
         }
-        self.attempts.count(START_BACKOFF, now)
+        self.attempts.count(START_BACKOFF, now);
+        self.failure = Some((why.clone(), self.failure.take().map_or(1, |(_, times)| times + 1)));
+    }
+
+    pub(super) fn reset(&mut self) {
+        self.attempts.reset();
+        self.failure = None;
+    }
+
+    /// What is left of the pause before the next start.
+    pub(super) fn pause(&self, now: Timestamp) -> Option<Span> {
+        self.attempts.wait(now)
+    }
+
+    /// Why the last start failed, until one has lasted.
+    pub(super) fn failure(&self) -> Option<&Message> {
+        self.failure.as_ref().map(|(why, _)| why)
+    }
+
+    /// The failure, if it has happened several times.
+    pub(super) fn lasting_failure(&self) -> Option<&Message> {
+        self.failure.as_ref().filter(|(_, times)| *times >= 3).map(|(why, _)| why)
     }
 }
 
@@ -105,9 +130,10 @@ mod tests {
         let mut starts = Starts::default();
         let mut pause = |lasts| {
             starts.note_start(at(0));
-            starts.note_exit(at(lasts)).as_millis()
+            starts.note_exit(at(lasts), &"it exited".into());
+            starts.pause(at(lasts)).map_or(0, Span::as_millis)
         };
-        assert_eq!((0..50).map(|_| pause(1)).last(), Some(3_200));
+        assert_eq!((0..50).map(|_| pause(1)).last(), Some(5_000));
         assert_eq!([pause(60), pause(1)], [0, 200]);
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     Done, Driver, Following, NOWHERE, POLL_SOON, PROMOTE, Peer, Progress, exited, is_detached,
+    server,
 };
 use crate::agent::adapter::Seen;
 use crate::agent::encryption::redis::{self as encryption, Offered};
@@ -11,7 +12,8 @@ use crate::agent::fencing::demotion;
 use crate::agent::machine::Upstream;
 use crate::lease::Terms;
 use crate::model::database::ReplicationId;
-use crate::model::message::message;
+use crate::model::error::{ErrorKind, ServerError};
+use crate::model::message::{Message, message};
 use crate::model::{Epoch, NodeId, Span};
 use crate::os;
 use crate::wire::redis::{Connection, Error, Info, host_and_port};
@@ -126,6 +128,9 @@ impl Driver {
     }
 
     pub(super) async fn stand_by(&mut self, upstream: Option<&Upstream>, may_init: bool) -> Done {
+        if let Some(upstream) = upstream.filter(|upstream| upstream.history.is_some()) {
+            self.replace_damaged_data(upstream).await?;
+        }
         self.start().await?;
         let mut info = self.poll().await?;
         if info.is_loading() {
@@ -147,6 +152,28 @@ impl Driver {
             self.bootstrap().await?;
         }
         Ok(Progress::Reached)
+    }
+
+    /// Sets aside the files that the server cannot load, once a primary can refill it.
+    async fn replace_damaged_data(&mut self, upstream: &Upstream) -> Done<()> {
+        let is_damaged = |why: &&Message| ServerError::of_text(why).kind == ErrorKind::DamagedFile;
+        let failure = self.starts.lasting_failure().filter(is_damaged).cloned();
+        let Some(why) = failure.filter(|_| self.process.is_none()) else { return Ok(()) };
+        if self.setup.copies.check().is_err() || self.ask(upstream).await.is_err() {
+            return Ok(());
+        }
+        let aside = server::set_data_aside(&self.setup.config.data_dir);
+        let aside =
+            aside.map_err(|error| why.clone().and(format!("cannot move its files: {error}")))?;
+        let Some(aside) = aside else { return Ok(()) };
+        let done = format!(
+            "moved its files to {}; it is refilled from {}",
+            aside.display(),
+            upstream.node
+        );
+        self.found(why.into(), done);
+        self.starts.reset();
+        Ok(())
     }
 
     /// Makes the loaded data, if any, the start of the cluster's history.

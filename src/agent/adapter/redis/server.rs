@@ -14,6 +14,7 @@ use secrecy::ExposeSecret as _;
 use sha2::{Digest as _, Sha256};
 
 use super::{NOWHERE, Setup};
+use crate::model::message::{Message, message};
 
 /// The first version that keeps a demoted primary's replicas connected.
 const VERSION_MIN: u32 = 7;
@@ -124,6 +125,56 @@ fn overrides(setup: &Setup, owners: &BTreeSet<String>) -> Result<String, std::fm
     Ok(text)
 }
 
+/// The line of `file` that would end a start. Redis has no way to only check a file, so a directive that it cannot know
+/// ends it once it has read the file, before it opens a port or its data.
+pub(super) async fn rejected_line(setup: &Setup, file: &Path) -> Option<Message> {
+    const END: &str = "quorate-end-of-check";
+    let mut command =
+        tokio::process::Command::from(crate::os::child::without_secrets(&setup.program));
+    command.arg(file).arg(format!("--{END}")).current_dir(&setup.config.data_dir);
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output =
+        tokio::time::timeout(std::time::Duration::from_millis(500), output).await.ok()?.ok()?;
+    let text = String::from_utf8_lossy(&output.stderr);
+    config_error(&text).filter(|_| !text.contains(END)).map(|error| {
+        message!("Redis would not start again with {}", file.display())
+            .because(error)
+            .hint(format!("correct that line on {}", setup.node.node_id))
+    })
+}
+
+/// Redis's complaint about a line, with the name of its directive. The rest of the line may be a password.
+pub(super) fn config_error(output: &str) -> Option<String> {
+    let mut lines =
+        output.lines().skip_while(|line| !line.starts_with("Reading the configuration file"));
+    let number = lines.next()?.rsplit(' ').next()?;
+    let directive = lines.next()?.trim_start_matches(['>', ' ', '\'']).split([' ', '\'']).next()?;
+    Some(format!("{} ({directive}, line {number})", lines.next()?))
+}
+
+/// Moves the snapshot and the append-only files to a new directory beside them, which it returns.
+/// `None` if there are none.
+pub(super) fn set_data_aside(data_dir: &Path) -> std::io::Result<Option<PathBuf>> {
+    let is_data = |path: &PathBuf| {
+        let ends = |path: &Path, end: &str| path.extension().is_some_and(|own| own == end);
+        let mut inside = path.read_dir().into_iter().flatten().flatten();
+        ends(path, "rdb")
+            || ends(path, "aof")
+            || inside.any(|entry| ends(&entry.path(), "manifest"))
+    };
+    let all =
+        Vec::from_iter(data_dir.read_dir()?.flatten().map(|entry| entry.path()).filter(is_data));
+    if all.is_empty() {
+        return Ok(None);
+    }
+    let aside = data_dir.join("diverged").join(format!("damaged-{}", crate::os::wall().0));
+    std::fs::create_dir_all(&aside)?;
+    all.iter().try_for_each(|path| {
+        std::fs::rename(path, aside.join(path.file_name().unwrap_or_default()))
+    })?;
+    Ok(Some(aside))
+}
+
 /// The file with the agent's settings.
 pub(super) fn config_file(state_dir: &Path) -> PathBuf {
     state_dir.join("redis.conf")
@@ -218,6 +269,27 @@ pub(super) fn spawn(setup: &Setup) -> std::io::Result<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejected_line_is_named_without_its_value() {
+        let output = "\n*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***\nReading the configuration file, at line 3\n\
+            >>> 'requirepas secret'\nBad directive or wrong number of arguments\n";
+        let expected = "Bad directive or wrong number of arguments (requirepas, line 3)";
+        assert_eq!(config_error(output).as_deref(), Some(expected));
+    }
+
+    #[test]
+    fn only_the_data_is_set_aside_and_only_once() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::create_dir(top.path().join("aof")).unwrap();
+        for name in ["dump.rdb", "aof/a.aof.manifest", "users.acl"] {
+            std::fs::write(top.path().join(name), "x").unwrap();
+        }
+        let aside = set_data_aside(top.path()).unwrap().unwrap();
+        assert!(aside.join("dump.rdb").exists() && aside.join("aof/a.aof.manifest").exists());
+        assert!(top.path().join("users.acl").exists());
+        assert_eq!(set_data_aside(top.path()).unwrap(), None);
+    }
 
     #[test]
     fn the_owners_directives_are_found_in_included_files() {

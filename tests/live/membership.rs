@@ -18,7 +18,9 @@ fn a_node_leaves_comes_back_reinstalled_and_is_readmitted() {
     cluster.steady_at("node-1");
     let (code, _, err) = cluster.quorate(&["node", "remove", "node-1"]);
     assert_eq!(code, 3, "the primary cannot remove itself: {err}");
-    cluster.runs(&["node", "remove", "node-3", "--reason", "new disks"]);
+    // The agent refuses until it has verified the other standby's connection itself.
+    let removes = || cluster.quorate(&["node", "remove", "node-3", "--reason", "new disks"]).0 == 0;
+    cluster.until("node-3 may be removed", 20, |v| voters(v) == 2 || removes());
     cluster.until("two voters", 20, |v| voters(v) == 2);
     let member = |v: &ClusterView| {
         v.nodes

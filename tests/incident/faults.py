@@ -35,6 +35,8 @@ class Fault:
     # It is in the database and not on a host, so CAUSE need not name one.
     is_of_data: bool = False
     freezes: str = None
+    # The engines whose agent undoes it before it has any effect, so that there is nothing to name.
+    is_prevented_for: tuple = ()
 
 
 def fault(thing, advice=None, engines=BOTH, places=ANYWHERE, name=None, **more):
@@ -98,7 +100,8 @@ def full(volume):
         assert comes_true(lambda: not fails(lambda: shell(f"mount -o remount,size={max(shutil.disk_usage(path).used, 4096)} {path}")), 20)
         assert shutil.disk_usage(path).free < 1 << 20
         fails(lambda: site.write_bulk(20))
-        return lambda: shell(f"mount -o remount,size={DISK_SIZE} {path}")
+        # A service manager would restart what has exited.
+        return lambda: (shell(f"mount -o remount,size={DISK_SIZE} {path}"), site.hosts[node].start())
     return stage
 
 
@@ -180,15 +183,16 @@ def changed_redis_password(site, node):
     return lambda: change(before)
 
 
-@fault("max_connections|maxmemory|restart", "max_connections|maxmemory|configure", places=STANDBYS)
+@fault("max_connections|maxmemory", "max_connections|maxmemory", places=STANDBYS, is_prevented_for=POSTGRES)
 def lower_limit(site, node):
     if site.engine == "redis":
         site.write_bulk(8)
         site.redis(node).config_set("maxmemory", "4mb", "maxmemory-policy", "allkeys-lru")
         return lambda: site.redis(node).config_set("maxmemory", "0")
     undo = append(configuration(site, node), "max_connections = 30\n")
-    site.sql("SELECT pg_reload_conf()", node)
-    return lambda: (undo(), site.sql("SELECT pg_reload_conf()", node))
+    # The limit applies from the next start.
+    site.hosts[node].kill(site.server)
+    return undo
 
 
 @fault("lag|behind|slow|wait|synchronis", "network", places=STANDBYS, is_slow=True, is_brief=True)

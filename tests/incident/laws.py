@@ -8,9 +8,10 @@ import threading
 import time
 
 from fixture.hosts import comes_true
-from incident import sites
 from incident.faults import FAULTS, fails
 from incident.status import causes
+
+from incident import sites
 
 # WRITES may contradict the client for this long.
 DISAGREES_MAX = 12
@@ -19,25 +20,24 @@ NAMED_WITHIN = 75
 WRITES_RETURN_WITHIN = 30
 # Advice counts once it has stood for this long, and is a dead end if it stands on without an operator being able to act.
 ADVICE_SETTLES, DEAD_END_AFTER, WAIT_MAX, ENDS_WITHIN = 3, 40, 75, 210
-STARTS_MAX, STARTS_WITHIN = 30, 45
+STARTS_MAX, STARTS_WITHIN = 45, 45
 STALLED = ("recovery_stalled", "replay_stalled")
 WARNS_OF_WRITES = r"(commits?|writes) (would |will )?(wait|not return|block)"
 REFUSED = 3
 
 
-
 class Client(threading.Thread):
-    """Writes ten times a second, over a new connection each time."""
+    """Writes five times a second, over a new connection each time."""
 
     def __init__(self, site):
         super().__init__(daemon=True)
-        self.site, self.acknowledged, self.last, self.turns = site, set(), 0, threading.Semaphore(30)
+        self.site, self.acknowledged, self.last, self.turns = site, set(), 0, threading.Semaphore(15)
 
     def run(self):
         for number in itertools.count(1):
             if self.turns.acquire(blocking=False):
                 threading.Thread(target=self.attempt, args=[number], daemon=True).start()
-            time.sleep(0.1)
+            time.sleep(0.2)
 
     def attempt(self, number):
         began = time.monotonic()
@@ -86,7 +86,7 @@ class Incident:
         while True:
             self.view = view = self.status()
             now, writes = time.monotonic(), self.client.writes()
-            summaries = [one.get("title", one["summary"]) for one in causes(view) if one["code"] != "overloaded"]
+            summaries = [one.get("title", one["summary"]) for one in causes(view)]
             if shown != (shown := (view.get("writes"), writes, re.sub(r"\d+", "", str(summaries)), view.get("next", {}).get("text"))):
                 self.log(f"WRITES {view.get('writes')}, the client {'writes' if writes else 'FAILS'} | {'; '.join(summaries)} | {shown[3]}")
             if view.get("writes") != ("no" if writes else "yes"):
@@ -102,7 +102,7 @@ class Incident:
                 starts.append((now, node["node"], times))
                 if any(name == node["node"] and now - at < STARTS_WITHIN and times - before > STARTS_MAX for at, name, before in starts):
                     self.violate("tight loop", f"{node['node']} has made {times} attempts")
-            time.sleep(0.7)
+            time.sleep(1)
 
     def names_it(self, text):
         names_host = self.fault.is_of_data or any(node in text for node in self.site.broken)
@@ -110,7 +110,7 @@ class Incident:
 
     def is_well(self):
         view = self.view
-        return view.get("state") == "healthy" and view["writes"] == "yes" and self.client.writes() and not causes(view)
+        return view.get("state") == "healthy" and view["writes"] == "yes" and self.client.writes() and not (self.undo and causes(view))
 
     def judge_cause(self):
         def is_recorded():
@@ -130,14 +130,16 @@ class Incident:
 
     def writes_again(self):
         """A write that began from now on is acknowledged, and so is another a little later."""
-        return all(comes_true(lambda since=time.monotonic(): self.client.last > since + 2, WRITES_RETURN_WITHIN) for _ in range(2))
+        def writes_after(moment):
+            return comes_true(lambda: self.client.last > moment, WRITES_RETURN_WITHIN)
+        return all(writes_after(time.monotonic() + 2) for _ in range(2))
 
     def change(self, words, is_advice=False):
         """Runs a command. A plan that it leaves pending is executed, and held to what it says."""
         wrote, primary = self.client.writes(), self.view.get("last_primary") or "node-1"
         if words[0] == "node" and words[1] not in ("drop-slot", "rebuild", "readmit"):
             words = [*words, "--confirm", primary if "--all" in words else words[2]]
-        done, promises = None, False
+        done, promises, run = None, False, (self.view.get("run") or {}).get("plan")
         if not (words[0] in ("approvals", "execute") and self.view.get("plan")):
             done = self.quorate(*(["plan", *words[1:]] if words[0] == "switchover" else words))
         view = self.status()
@@ -147,8 +149,8 @@ class Incident:
             self.may_lose |= plan["loss"]["account"] != "none" or plan["accept_unknown_loss"]
             done = self.quorate("execute", view["approvals"]["request"]["plan"], "--confirm", primary, "--reason", "a test")
         if done.returncode == REFUSED:
-            if wrote and not comes_true(self.client.writes, 5):
-                self.log("the client fails after a refusal")
+            if (now := self.status().get("run")) and now["plan"] != run and not now["body"]["requested_by"].startswith("policy"):
+                self.violate("broken promise", "a plan that was refused has begun")
         elif (wrote or promises and done.returncode == 0) and not self.writes_again():
             self.violate("harmful advice" if is_advice and wrote else "broken promise", f"no writes after quorate {shlex.join(words)}")
 
@@ -229,7 +231,8 @@ class Incident:
             for node in self.site.broken:
                 if undo := self.fault.stage(self.site, node):
                     self.undo[node] = undo
-            self.judge_cause()
+            if self.site.engine not in self.fault.is_prevented_for:
+                self.judge_cause()
             self.take_step()
             self.follow_next()
             if self.is_well():

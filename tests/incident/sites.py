@@ -15,6 +15,7 @@ from fixture.sites import LEASE_S, Hosts
 
 NODES = ["node-1", "node-2", "node-3"]
 PASSWORD = "first password"
+POLICY = {"silence": [{"code": "overloaded", "subject": node, "reason": "all hosts share a machine"} for node in NODES]}
 
 
 class Volumes:
@@ -22,11 +23,11 @@ class Volumes:
     freezable = None
 
     def volume(self, name):
-        return self.files / self.volumes[name]
+        return self.files / dict(self.volumes)[name]
 
     def create_disk(self):
         super().create_disk()
-        for name in self.volumes:
+        for name, _ in self.volumes:
             path = self.volume(name)
             if name == self.freezable:
                 image = f"/dev/shm/{self.name}.img"
@@ -37,12 +38,12 @@ class Volumes:
 
 
 class PostgresHost(Volumes, DebianHost):
-    volumes = {"data": "disk", "wal": "wal", "tablespace": "space", "state": "disk/lib"}
+    volumes = (("data", "disk"), ("wal", "wal"), ("tablespace", "space"), ("state", "disk/lib"))
     contents = ("disk/data", "wal/pg_wal", "space/history", "disk/lib/quorate")
 
 
 class RedisHost(Volumes, Host):
-    volumes = {"data": "disk/redis", "state": "disk/agent"}
+    volumes = (("data", "disk/redis"), ("state", "disk/agent"))
     contents = ("disk/redis", "disk/agent")
     service_prefix = DebianHost.service_prefix
 
@@ -74,9 +75,14 @@ class Postgres(Hosts):
 
     def __init__(self, work, databases):
         self.directory, self.options, self.sessions = work / "hosts", "", []
-        setup = production(NODES[:databases], NODES[databases:], {"lease_ms": LEASE_S * 1000})
+        # A lone standby restarts to copy the logical slot only if that is asked for.
+        keys = {"lease_ms": LEASE_S * 1000} | ({"logical_slots": "required"} if databases == 2 else {})
+        setup = production(NODES[:databases], NODES[databases:], keys, policy=POLICY)
         self.prepare(PostgresInstallation(setup, self.directory, work / "quorate"))
         self.logins, self.turns, self.last_login = self.admit_application(), itertools.count(), None
+        # The laws have a client of their own.
+        for client in [*self.applications.writers, self.applications.reader]:
+            client.stopped.set()
 
     def write(self, number, is_served):
         """Like a driver with a list of hosts, but a frozen one costs a single attempt."""
@@ -101,7 +107,7 @@ class Redis(Hosts):
     def __init__(self, work):
         self.directory, self.sessions, self.databases = work / "hosts", [], NODES
         hosts = dict.fromkeys(NODES, "agent guard redis-server") | {"control": "plane"}
-        self.installation = RedisInstallation(Setup(hosts, keys={"engine": "redis", "lease_ms": LEASE_S * 1000}), self.directory, work / "quorate")
+        self.installation = RedisInstallation(Setup(hosts, keys={"engine": "redis", "lease_ms": LEASE_S * 1000}, policy=POLICY), self.directory, work / "quorate")
         self.hosts, self.operator = self.installation.hosts, self.installation.identity
         self.passwords, self.turns, self.last_node = dict.fromkeys(NODES, PASSWORD), itertools.count(), None
         assert comes_true(lambda: self.write(0, False), 60), "no first write"
@@ -132,5 +138,3 @@ class Redis(Hosts):
 def make(cluster, work, freezable):
     Volumes.freezable = freezable
     return Redis(work) if cluster == "redis" else Postgres(work, {"three": 3, "witness": 2}[cluster])
-
-

@@ -2,7 +2,8 @@
 //!
 //! A server reads slots from its files only when it starts, so a new copy costs a restart. From then on
 //! the copy is advanced to what the consumer has confirmed, and never further. It is usable once it has
-//! reached a position that the original had while the primary already kept catalog rows for this standby.
+//! reached a position that the original had while the primary already kept catalog rows for this standby,
+//! and once it can decode from its restart position as the original does.
 //!
 //! Empty files in a slot's directory say that it is a copy, that it is usable, and that it was a primary's.
 //! PostgreSQL removes them with the slot. Slot names need no quoting.
@@ -141,8 +142,12 @@ impl Standby<'_> {
             mark(&files, COPY, original.is_some() || files.join(COPY).exists())?;
             match original.filter(|_| !copy.lost).and_then(|slot| slot.confirmed) {
                 Some(confirmed) => {
-                    let is_current =
-                        files.join(USABLE).exists() && copy.confirmed >= Some(confirmed);
+                    let was_usable = files.join(USABLE).exists();
+                    let decodes = was_usable
+                        || self.take_snapshot(copy).await?
+                        // Without a snapshot, the original begins at the same record.
+                        || original.is_some_and(|slot| slot.restart == copy.restart);
+                    let is_current = was_usable && copy.confirmed >= Some(confirmed);
                     let reached = if is_current {
                         Ok(confirmed)
                     } else {
@@ -153,7 +158,7 @@ impl Standby<'_> {
                     let is_usable = from
                         .zip(reached.as_ref().ok())
                         .is_some_and(|(from, reached)| *reached >= from);
-                    mark(&files, USABLE, is_usable)?;
+                    mark(&files, USABLE, is_usable && decodes)?;
                     failure = failure.or(reached.err());
                     if through.concat().is_empty() {
                         let why = message!("the primary keeps no catalog rows for the copy yet")
@@ -173,6 +178,25 @@ impl Standby<'_> {
             .map(|slot| slot.name)
             .filter(|name| local.iter().all(|slot| slot.name != *name));
         failure.map_or(Ok(missing.collect()), Err)
+    }
+
+    /// Copies the snapshot with which decoding begins at the copy's restart position, and returns whether there is
+    /// one. Without it, the server would skip all changes until it has built its own. A restart would remove it
+    /// before the copy is loaded, so `fetch` cannot bring it.
+    async fn take_snapshot(&self, copy: &Slot) -> Result<bool> {
+        let restart = copy.restart.unwrap_or_default();
+        let name =
+            format!("pg_logical/snapshots/{:X}-{:X}.snap", restart >> 32, restart % (1 << 32));
+        let file = self.postgres.data_dir.join(&name);
+        if !file.exists() {
+            let read =
+                format!("SELECT encode(pg_read_binary_file('{name}', 0, 1 << 26, true), 'hex')");
+            let snapshot = hex::decode(self.ask_primary(&read).await?.concat())?;
+            if !snapshot.is_empty() {
+                os::write_durably(&file, snapshot)?;
+            }
+        }
+        Ok(file.exists())
     }
 
     /// Returns the position that the copy has reached, which is limited by replay.

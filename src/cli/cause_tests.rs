@@ -60,6 +60,20 @@ fn standbys_that_cannot_log_in_are_one_cause_with_its_own_remedy() {
 }
 
 #[test]
+fn a_client_that_gives_up_its_wait_is_no_sign_that_some_commits_complete() {
+    use crate::model::message::{Kind, Message};
+    let writes = |kind| {
+        let view = after(10, |e| {
+            [2, 3].into_iter().for_each(|number| disconnect(e, number, Some(NO_PASSWORD)));
+            e.node(1).holding.as_mut().unwrap().doubt.why =
+                Some(Message::from("why").of_kind(kind));
+        });
+        view.writes()
+    };
+    assert_eq!([Kind::CancelledWait, Kind::Other].map(writes), [Writes::No, Writes::Partly]);
+}
+
+#[test]
 fn independent_faults_stay_apart() {
     let view = after(16, |e| {
         disconnect(e, 2, Some(NO_PASSWORD));

@@ -42,6 +42,7 @@ pub(crate) enum Kind {
     NotStarted,
     LoginRefused,
     UnfinishedTask,
+    CancelledWait,
     #[serde(other)]
     Other,
 }

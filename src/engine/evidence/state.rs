@@ -10,7 +10,7 @@ use crate::engine::procedure::upgrade::cancel_upgrades;
 use crate::engine::{Engine, rules};
 use crate::model::epoch_history::ReleaseNotice;
 use crate::model::event::EventFacts;
-use crate::model::message::{Message, message};
+use crate::model::message::{Kind, Message, message};
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
 use crate::model::reason::{
     Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted,
@@ -485,8 +485,10 @@ impl Assessor<'_> {
                     && r.resource.setback.is_none()
             };
             let coming = self.evidence().fresh_reports().find(comes);
-            // A warning inherited from the previous epoch does not mean that commits skip the wait.
+            // A warning inherited from the previous epoch does not mean that commits skip the wait,
+            // and neither does a wait that a client has given up.
             let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
+            let own = own.filter(|why| !why.is(Kind::CancelledWait));
             let why = StateReason::CommitsWait {
                 streaming: confirming,
                 needed: in_force,

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::cancel_messages::CancelMessages;
 use crate::model::Lsn;
 use crate::model::loss::Suspicion;
+use crate::model::message::{Kind, Message};
 
 /// Cancelled commits that too few standbys are known to have. They cause a durability warning from the
 /// first poll at which the standbys lack the WAL of the poll before, so healthy standbys prevent it.
@@ -52,7 +53,8 @@ impl Unconfirmed {
     pub(crate) fn warning(&self) -> Option<Suspicion> {
         let why =
             "a commit's wait for a standby was cancelled, and too few standbys have that commit";
-        self.is_warning.then(|| Suspicion { why: why.into(), own_log: false })
+        let why = Message::from(why).of_kind(Kind::CancelledWait);
+        self.is_warning.then_some(Suspicion { why, own_log: false })
     }
 }
 

@@ -63,12 +63,11 @@ fn standbys_that_cannot_log_in_are_one_cause_with_its_own_remedy() {
 fn a_client_that_gives_up_its_wait_is_no_sign_that_some_commits_complete() {
     use crate::model::message::{Kind, Message};
     let writes = |kind| {
-        let view = after(10, |e| {
-            [2, 3].into_iter().for_each(|number| disconnect(e, number, Some(NO_PASSWORD)));
-            e.node(1).holding.as_mut().unwrap().doubt.why =
-                Some(Message::from("why").of_kind(kind));
-        });
-        view.writes()
+        let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
+        [2, 3].into_iter().for_each(|number| disconnect(&mut evidence, number, Some(NO_PASSWORD)));
+        let doubt = &mut evidence.node(1).holding.as_mut().unwrap().doubt;
+        doubt.why = Some(Message::from("why").of_kind(kind));
+        plane.pass(&evidence, Span::secs(10)).writes()
     };
     assert_eq!([Kind::CancelledWait, Kind::Other].map(writes), [Writes::No, Writes::Partly]);
 }

@@ -1,3 +1,5 @@
+//! Tests of what is refused or foretold about the writes after a step.
+
 use super::super::footprint::Destination;
 use super::super::plans::PlanRequest;
 use super::*;

@@ -44,11 +44,7 @@ pub(crate) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
         name,
         state: link.state.word(),
         ink: ink(link),
-        details: details([
-            Some(link.why.to_string()),
-            Some(counts.into()),
-            link.notices.first().cloned(),
-        ]),
+        details: details([Some(link.why.to_string()), Some(counts), link.notices.first().cloned()]),
     }
 }
 

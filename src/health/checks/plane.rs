@@ -18,7 +18,7 @@ pub(super) fn planes(case: &Case<'_>, answers: &mut Answers) {
         let found = Code::NoPlane.about("plane");
         let found = match &case.view.failover_unavailable {
             Some(why) => found
-                .quoting(&format!("failover is unavailable: {why}"))
+                .quoting(format!("failover is unavailable: {why}"))
                 .remedied("check etcd and the planes"),
             None => found,
         };

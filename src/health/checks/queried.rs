@@ -106,7 +106,7 @@ fn of_gap(node: &NodeView, gap: &Gap, is_primary: bool) -> Option<Finding> {
             return None;
         }
         Gap::Failure(why) => {
-            Code::NotChecked.about(id).quoting(&format!("cannot query {id}: {why}"))
+            Code::NotChecked.about(id).quoting(format!("cannot query {id}: {why}"))
         }
     })
 }

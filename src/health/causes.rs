@@ -92,7 +92,7 @@ const TABLE: &[Row] = &[
     causes(&[Overloaded, ServerBusy, ScriptBusy], Scope::Primary, &[NotStreaming, DurabilityWarning]),
     causes(&[VolumeFrozen, DiskSlow], Scope::Primary, &[DurabilityWarning]),
 
-    // From the standbys to the commits. A host that answers is easier to mend than one that is gone.
+    // From the standbys to the commits. A host that answers is easier to repair than one that is gone.
     causes(&[RecoveryFailing, FullSyncLoop, NotVoting], Scope::Standby, &[CommitsBlocked]),
     causes(NODE_OUT, Scope::Standby, &[CommitsBlocked, StandbyLacking, ProtectionReduced]),
     causes(SLOW_STANDBY, Scope::Standby, &[CommitsBlocked, CommitsSlow, ProtectionReduced]),

@@ -58,7 +58,7 @@ pub(crate) enum Aftermath {
 }
 
 impl Aftermath {
-    /// `causes` are the problems of the nodes that commits on `primary` would wait for, the easiest to mend first.
+    /// `causes` are the problems of the nodes that commits on `primary` would wait for, the easiest to fix first.
     pub(crate) fn without_standbys(primary: &NodeId, causes: &[&Impairment]) -> Self {
         let first = message!("commits on {primary} would wait for a standby");
         let facts = joined(causes.iter().map(|one| one.message.summary()), "; ");

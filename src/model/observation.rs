@@ -386,7 +386,7 @@ impl StandbyFacts {
 impl StopEvidence {
     /// The value of `how` when the node has no data to run a server on.
     pub const NOTHING: &str = "empty";
-    /// The value of `how`, before its cause, for a server that nobody stopped.
+    /// The value of `how`, before its cause, for a server that exited unexpectedly.
     pub(crate) const FOUND_DEAD: &str = "found dead";
     /// Whether there was nothing to stop, because the node has never had data.
     pub(crate) fn is_of_nothing(&self) -> bool {

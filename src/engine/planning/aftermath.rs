@@ -13,7 +13,7 @@ use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::Plan;
 use crate::model::view::Verdict;
 
-/// A server that has failed to start or to follow this often is not expected to succeed by itself.
+/// A server that has failed to start or to follow this often is assumed to need an operator.
 const SETBACKS_MIN: u32 = 3;
 
 /// What is known of one node before the step.

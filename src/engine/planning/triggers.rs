@@ -288,7 +288,7 @@ impl Automation<'_> {
         }
     }
 
-    /// Whether the policy has proposed to leave a primary that is well again.
+    /// Whether the policy has proposed to leave a primary that has recovered since.
     fn is_proposal_needless(&self, primary: &NodeId) -> bool {
         let is_policys = |Pending { plan, .. }: &Pending| {
             plan.is_by_policy() && plan.kind == PlanKind::Switchover

@@ -96,7 +96,7 @@ pub(super) struct Fitness {
 impl Driver {
     /// Updates `facts.unfit` and `facts.evicts_above`.
     pub(super) async fn check_fitness(&mut self, info: &Info) {
-        // An operator who mends a problem waits for the next check.
+        // An operator who fixes a problem waits for the next check.
         let interval = if self.fitness.problems.is_empty() { INTERVAL } else { Span::secs(5) };
         let is_current =
             |(run, at): &(String, _)| run == info.run_id() && os::now().since(*at) < interval;

@@ -197,7 +197,7 @@ class Cluster:
 
     def cards(self, staged):
         """How many causes there are. A busy test machine is a true one, but not the entry's."""
-        return sum(one["code"] not in ("overloaded", "server_busy") or bool(re.search(staged, one["summary"])) for one in causes(self.status()))
+        return sum(one["code"] != "overloaded" or bool(re.search(staged, one["summary"])) for one in causes(self.status()))
 
     def is_on_screen(self):
         file = self.work / "screen.txt"

@@ -15,11 +15,14 @@ pub(in crate::health) fn add_strain(case: &Case<'_>, findings: &mut Vec<Finding>
         let Some(report) = case.fresh(node).map(|fresh| fresh.get()) else { continue };
         let is_primary = case.view.primary.as_ref() == Some(&node.node);
         findings.extend(storage(report, is_primary).into_iter().chain(script(report)));
-        // A late health check is a problem only if it has done harm.
+        // A late health check is weak evidence. It counts only if it has done harm that nothing else explains.
         if is_primary && report.resource.busy && report.resource.redis().is_none() {
             let busy = resources::busy(&node.node, &report.resource);
             let is_known = findings.iter().any(|one| one.has_id(&busy.id()));
-            let has_effect = findings.iter().any(|one| causes::explains(case.view, &busy, one));
+            let explains = |cause, effect| causes::explains(case.view, cause, effect);
+            let has_effect = findings.iter().any(|effect| {
+                explains(&busy, effect) && !findings.iter().any(|other| explains(other, effect))
+            });
             findings.extend((has_effect && !is_known).then_some(busy));
         }
     }
@@ -109,6 +112,20 @@ mod tests {
         });
         assert!(found[0].is(Code::VolumeFrozen) && found[0].stops_writes(), "{found:#?}");
         assert!(!found.iter().any(|one| one.is(Code::LockWaits)), "{found:#?}");
+    }
+
+    #[test]
+    fn a_busy_primary_is_not_blamed_for_commits_that_wait_for_stopped_standbys() {
+        let (_, all) = findings(|all| {
+            all[0].resource.busy = true;
+            all[0].resource.standbys.clear();
+            for standby in &mut all[1..] {
+                standby.resource.receiving_from = None;
+                standby.resource.state = crate::model::observation::ResourceState::Stopped;
+            }
+        });
+        assert!(all.iter().any(|one| one.is(Code::ServerDown)), "{all:#?}");
+        assert!(!all.iter().any(|one| one.is(Code::ServerBusy)), "{all:#?}");
     }
 
     #[test]

@@ -101,7 +101,9 @@ fn overdue(node: &NodeId, server: &ResourceFacts, waiting: Span) -> Finding {
             let found = found.recast(Code::CommitsSlow.about(node));
             return Finding { detail: format!("{detail}; {blocked}"), ..found };
         }
-        _ if server.busy => found.recast(resources::busy(node, server)),
+        _ if server.redis().is_some_and(|redis| redis.busy) => {
+            found.recast(resources::busy(node, server))
+        }
         _ => found,
     };
     Finding { detail, ..found }

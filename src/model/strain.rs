@@ -19,6 +19,9 @@ pub struct Strain {
     /// The volumes whose probe is late or fails; `None` unless all are being probed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) volumes: Option<Vec<VolumeFault>>,
+    /// The same for the agent's state and for the files of Redis. Writes may go on without those.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) other_volumes: Vec<VolumeFault>,
     /// A later release's state of a pass must not make the report unreadable.
     #[serde(deserialize_with = "super::words::if_known", skip_serializing_if = "Option::is_none")]
     pub(crate) warmth: Option<super::warming::Warmth>,
@@ -63,8 +66,14 @@ impl Strain {
             .filter(|fault| fault.state == VolumeState::Frozen && !fault.is_tablespace)
     }
 
+    /// Any volume that completes no write now. A start, a promotion or a vote would wait for it.
+    pub(crate) fn stuck_volume(&self) -> Option<&VolumeFault> {
+        let mut all = self.worst_volume().into_iter().chain(&self.other_volumes);
+        all.find(|fault| fault.state > VolumeState::Slow)
+    }
+
     pub(crate) fn has_passing_probes(&self) -> bool {
-        self.volumes.as_ref().is_some_and(Vec::is_empty)
+        self.volumes.as_ref().is_some_and(Vec::is_empty) && self.other_volumes.is_empty()
     }
 
     pub(super) fn is_default(&self) -> bool {

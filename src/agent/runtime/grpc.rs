@@ -209,7 +209,7 @@ impl Peer for Service {
             )));
         }
         let (answer, wait) = oneshot::channel();
-        let gone = |_| Status::unavailable("the agent is shutting down");
+        let gone = |_| Status::unavailable("the agent cannot save its vote, or is shutting down");
         self.requests
             .send(Inward::Peer(message, answer))
             .await

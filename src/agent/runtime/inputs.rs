@@ -210,8 +210,10 @@ impl Agent {
         self.database.add_writes(&mut resource);
         self.vitals.add_to(&mut resource);
         let disks = self.rooms.found();
-        let runs_postgres = self.server_pid.is_some() && self.config.resource.has_postgres();
-        resource.strain.volumes = self.volumes.faults(&disks, runs_postgres);
+        let (runs, has_postgres) = (self.server_pid.is_some(), self.config.resource.has_postgres());
+        resource.strain.volumes = has_postgres.then(|| self.volumes.faults(&disks, runs)).flatten();
+        let runs_redis = (!has_postgres && self.config.redis.is_some()).then_some(runs);
+        resource.strain.other_volumes = self.volumes.other_faults(&disks, runs_redis);
         resource.strain.warmth = self.warmer.reported(&self.config);
         let report = NodeReport {
             member: self.setup.me.clone(),

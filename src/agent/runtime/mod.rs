@@ -30,6 +30,7 @@ mod revisions;
 mod settings;
 mod shutdown;
 mod start;
+mod store_writer;
 mod upgrade;
 mod vitals;
 mod volumes;

@@ -1,5 +1,5 @@
-//! Probes each volume of a running PostgreSQL with a small synchronous write. The health checks write
-//! only WAL, so they pass while a separate data volume is frozen.
+//! Probes each volume of a running server, and that of the agent's state, with a small synchronous write. The
+//! health checks write only WAL, so they pass while another volume is frozen.
 //!
 //! Each volume has its own thread, and so one outstanding probe. The file is unlinked, so a crash
 //! leaves nothing behind.
@@ -98,30 +98,48 @@ impl Volumes {
         Self { frozen_after, probes: BTreeMap::new() }
     }
 
-    /// Probes the server's volumes from now on, if it runs, and returns their faults.
+    /// Probes PostgreSQL's volumes from now on, if it runs, and returns their faults.
     pub(super) fn faults(&mut self, disks: &[Room], is_running: bool) -> Option<Vec<VolumeFault>> {
         self.probes.retain(|path, _| disks.iter().any(|disk| disk.path == *path));
         let mut faults = vec![];
         let mut is_known = is_running;
         for (disk, directory) in disks.iter().filter_map(|disk| Some((disk, directory_of(disk)?))) {
-            if is_running && !self.probes.contains_key(&disk.path) {
-                self.probes.insert(disk.path.clone(), start(directory).ok()?);
-            }
-            let Some(probe) = self.probes.get(&disk.path) else { continue };
-            let mut evidence = locked(&probe.evidence);
-            if std::mem::replace(&mut evidence.is_wanted, is_running) != is_running {
-                probe.thread.unpark();
-            }
-            is_known &= evidence.has_begun;
-            let state = evidence.state(os::now(), self.frozen_after, completed_writes);
-            faults.extend(state.map(|state| VolumeFault {
-                path: disk.path.clone(),
-                is_tablespace: disk.what == "tablespace",
-                state,
-            }));
+            faults.extend(self.probe(disk, directory, is_running));
+            is_known &=
+                self.probes.get(&disk.path).is_some_and(|it| locked(&it.evidence).has_begun);
         }
         // A probe that still waits after the server was killed shows why it cannot start.
         (is_known || !faults.is_empty()).then_some(faults)
+    }
+
+    /// The same for the agent's state, and for the files of a Redis. `runs_redis` is `None` without one.
+    pub(super) fn other_faults(
+        &mut self,
+        disks: &[Room],
+        runs_redis: Option<bool>,
+    ) -> Vec<VolumeFault> {
+        let fault = |disk: &Room| {
+            let is_wanted = if disk.what == "state" { true } else { runs_redis? };
+            self.probe(disk, disk.path.clone().into(), is_wanted)
+        };
+        disks.iter().filter_map(fault).collect()
+    }
+
+    fn probe(&mut self, disk: &Room, directory: PathBuf, is_wanted: bool) -> Option<VolumeFault> {
+        if is_wanted && !self.probes.contains_key(&disk.path) {
+            self.probes.insert(disk.path.clone(), start(directory).ok()?);
+        }
+        let probe = self.probes.get(&disk.path)?;
+        let mut evidence = locked(&probe.evidence);
+        if std::mem::replace(&mut evidence.is_wanted, is_wanted) != is_wanted {
+            probe.thread.unpark();
+        }
+        let state = evidence.state(os::now(), self.frozen_after, completed_writes)?;
+        Some(VolumeFault {
+            path: disk.path.clone(),
+            is_tablespace: disk.what == "tablespace",
+            state,
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The durable store of the voter's record. *Saved* means what a process starting now would read.
 //! No message is sent and no action taken that depends on anything newer.
 //!
-//! If the disk is full, the write is retried, and the agent has no vote until it succeeds. If the
+//! If the disk is full or frozen, the write is retried, and the agent has no vote until it succeeds. If the
 //! disk fails, the process exits.
 //!
 //! The plane switches over a primary whose store is full, unless a crash during the switchover could
@@ -10,6 +10,7 @@
 use std::path::PathBuf;
 
 use super::StartError;
+use super::store_writer::Writer;
 use crate::config::AgentConfig;
 use crate::lease::VoterRecord;
 use crate::model::{Incarnation, Member, NodeId};
@@ -22,11 +23,18 @@ const FILE: &str = "agent.sqlite";
 /// With fewer free bytes than this the agent does not vote, because the next record may not fit.
 const RESERVE: u64 = 128 << 10;
 
+/// What a write has made durable.
+#[derive(Debug)]
+enum Written {
+    NewFile,
+    Record(Box<VoterRecord>),
+}
+
 /// The voter's saved record, and any newer one that is not saved yet.
 #[derive(Debug)]
 pub(crate) struct Record {
     state_dir: PathBuf,
-    store: Sqlite,
+    store: Writer<Sqlite, Result<Written, StoreError>>,
     /// The identity of the open file. A deleted or replaced file still accepts writes, but a later
     /// process would not see them.
     file: Option<FolderId>,
@@ -53,7 +61,8 @@ impl Record {
         let saved = load(&mut store, config)?;
         let mut record = Self {
             state_dir: config.state_dir.clone(),
-            store,
+            store: Writer::start(store)
+                .map_err(|e| super::other("cannot start the agent's threads", e))?,
             file: FolderId::of(&path).ok(),
             log: None,
             saved,
@@ -158,7 +167,8 @@ impl Record {
     fn try_again(&mut self) -> Result<(), StoreError> {
         let result = self.save();
         match &result {
-            Ok(()) => self.trouble.clear(),
+            Ok(true) => self.trouble.clear(),
+            Ok(false) => self.trouble = "the volume completes no write".into(),
             Err(error) => {
                 if self.trouble.is_empty() {
                     tracing::error!("{error}");
@@ -168,25 +178,41 @@ impl Record {
         }
         // Nothing depends on this disk before the first rewrite, so the agent continues without a
         // vote.
-        result.or_else(|error| if error.is_broken() && self.whole { Err(error) } else { Ok(()) })
+        result
+            .map(drop)
+            .or_else(|error| if error.is_broken() && self.whole { Err(error) } else { Ok(()) })
     }
 
-    fn save(&mut self) -> Result<(), StoreError> {
-        if !self.whole {
-            self.store.rewrite()?;
-            self.log = None;
-            self.file = FolderId::of(&self.state_dir.join(FILE)).ok();
-            self.whole = true;
+    /// Returns false while a write is late.
+    fn save(&mut self) -> Result<bool, StoreError> {
+        loop {
+            let (is_whole, record) =
+                (self.whole, self.newer.as_ref().unwrap_or(&self.saved).clone());
+            let write = move |store: &mut Sqlite| match is_whole {
+                true => keep(store, &record).map(|()| Written::Record(Box::new(record))),
+                false => store.rewrite().map(|()| Written::NewFile),
+            };
+            match self.store.write(write).transpose()? {
+                None => return Ok(false),
+                Some(Written::NewFile) => {
+                    self.log = None;
+                    self.file = FolderId::of(&self.state_dir.join(FILE)).ok();
+                    self.whole = true;
+                }
+                // A late write may have gone to a file that has since been replaced.
+                Some(Written::Record(_)) if !self.whole => {}
+                Some(Written::Record(record)) => {
+                    if self.log.is_none() {
+                        self.log = self.found_log();
+                    }
+                    self.saved = *record;
+                    self.newer.take_if(|newer| *newer == self.saved);
+                    if self.newer.is_none() {
+                        return Ok(true);
+                    }
+                }
+            }
         }
-        let record = self.newer.as_ref().unwrap_or(&self.saved);
-        keep(&mut self.store, record)?;
-        if self.log.is_none() {
-            self.log = self.found_log();
-        }
-        if let Some(newer) = self.newer.take() {
-            self.saved = newer;
-        }
-        Ok(())
     }
 
     /// Why the agent has no vote, and how to fix that; empty if it has one.

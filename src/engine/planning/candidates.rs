@@ -9,7 +9,6 @@ use crate::engine::evidence::disk_space;
 use crate::engine::handlers::Ranking;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Candidate, Check};
-use crate::model::strain::VolumeState;
 use crate::model::topology::{Node, Role};
 use crate::model::view::Verdict;
 use crate::model::words::{CheckName, Finding};
@@ -345,8 +344,7 @@ impl Ranking<'_> {
             measured(Finding::RefusesAgent { said: resource.refuses.to_string() }.check(false));
         }
         readiness::guard_and_certificate_checks(report).for_each(&mut measured);
-        let stalled =
-            resource.strain.worst_volume().filter(|fault| fault.state > VolumeState::Slow);
+        let stalled = resource.strain.stuck_volume();
         if let Some(message) =
             report.unfit().next().map(ToString::to_string).or(stalled.map(ToString::to_string))
         {

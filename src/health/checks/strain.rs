@@ -42,11 +42,11 @@ fn script(report: &NodeReport) -> Option<Finding> {
 fn storage(report: &NodeReport, is_primary: bool) -> Option<Finding> {
     let id = &report.member.node;
     let strain = &report.resource.strain;
-    let summary = match (strain.worst_volume(), strain.slow_flush) {
+    let summary = match (strain.stuck_volume().or(strain.worst_volume()), strain.slow_flush) {
         (Some(fault), _) if fault.state > VolumeState::Slow => {
             let found = Code::VolumeFrozen.about(id).saying(format!("on {id}, {fault}"));
             return Some(match strain.frozen_volume() {
-                _ if !is_primary => found,
+                _ if !is_primary || strain.other_volumes.contains(fault) => found,
                 None => found.writes(Writes::Unknown),
                 Some(_) => found.writes(Writes::No).at(Severity::Critical).remedied(format!(
                     "thaw or repair that volume on {id}; to fail over instead, power {id} off"
@@ -115,16 +115,16 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_primary_is_not_blamed_for_commits_that_wait_for_stopped_standbys() {
+    fn a_busy_primary_is_not_blamed_for_commits_that_wait_for_hung_standbys() {
         let (_, all) = findings(|all| {
             all[0].resource.busy = true;
             all[0].resource.standbys.clear();
             for standby in &mut all[1..] {
                 standby.resource.receiving_from = None;
-                standby.resource.state = crate::model::observation::ResourceState::Stopped;
+                standby.resource.state = crate::model::observation::ResourceState::Hung;
             }
         });
-        assert!(all.iter().any(|one| one.is(Code::ServerDown)), "{all:#?}");
+        assert!(all.iter().any(|one| one.is(Code::ServerHung)), "{all:#?}");
         assert!(!all.iter().any(|one| one.is(Code::ServerBusy)), "{all:#?}");
     }
 

@@ -14,7 +14,9 @@ use crate::os::{self, processes};
 
 /// A check is late after this long, and its process is then examined at this interval.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a server counts as busy after a late check waited for a CPU.
+/// A check that was found waiting for a CPU this often makes its server busy. Any process is runnable now and then.
+const BUSY_SAMPLES: u32 = 5;
+/// How long a server counts as busy after that.
 const BUSY_FOR: Span = Span::secs(10);
 
 /// What a check waits for.
@@ -64,7 +66,6 @@ impl Evidence {
             return None;
         }
         if awaited.contains(&'R') && awaited.iter().all(is_unblocked) {
-            self.runnable = Some(now);
             return Some(now);
         }
         Some(self.advanced)
@@ -138,7 +139,7 @@ impl Progress {
 
     pub(super) fn wait(&self, awaited: Awaited) -> Wait {
         let began = os::now();
-        Wait { progress: self.clone(), awaited, began, progressed: None }
+        Wait { progress: self.clone(), awaited, began, progressed: None, starved: 0 }
     }
 }
 
@@ -148,6 +149,8 @@ pub(super) struct Wait {
     awaited: Awaited,
     began: Timestamp,
     progressed: Option<Timestamp>,
+    /// In how many samples it waited for a CPU.
+    starved: u32,
 }
 
 impl Wait {
@@ -171,7 +174,12 @@ impl Wait {
         };
         let states = Vec::from_iter(pids.into_iter().filter_map(os::state_of));
         let postmaster = os::state_of(postmaster);
-        let progressed = self.progress.lock().sample(os::now(), postmaster, &states);
+        let (mut evidence, now) = (self.progress.lock(), os::now());
+        let progressed = evidence.sample(now, postmaster, &states);
+        self.starved += u32::from(progressed == Some(now));
+        if progressed == Some(now) && self.starved >= BUSY_SAMPLES {
+            evidence.runnable = Some(now);
+        }
         self.progressed = self.progressed.max(progressed);
     }
 

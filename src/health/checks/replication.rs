@@ -158,6 +158,15 @@ fn not_streaming(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Fi
                 .remedied(format!("make pg_wal writable on {id}"))
                 .by(Action::Manual)
         }
+        (None, ErrorKind::DiskFull | ErrorKind::PermissionDenied) => found
+            .saying(format!("{role} {id} cannot write its files"))
+            .self_explained(error.kind != ErrorKind::DiskFull)
+            .remedied(match error.kind {
+                ErrorKind::DiskFull => format!("free disk space on {id}"),
+                _ => format!("make the directory of Redis writable on {id}"),
+            })
+            .with_error(error)
+            .by(Action::Manual),
         (None, _) => {
             let found = (found.saying(format!("{role} {id} is not streaming")))
                 .remedied(format!("read the server's log on {id}"))

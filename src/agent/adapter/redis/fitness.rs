@@ -22,26 +22,35 @@ const NEEDED: [&[&str]; 4] = [
 ];
 
 /// What `INFO` shows against promoting this replica.
-fn problems_in(info: &Info, stops_on_failed_save: bool) -> Vec<String> {
+fn problems_in(info: &Info, stops_on_failed_save: bool) -> Vec<Message> {
     let mut problems = vec![];
     if info.is_primary() {
         return problems;
     }
     if info.number("slave_priority") == Some(0) {
-        problems.push("replica-priority is 0, which forbids its promotion".into());
+        problems.push(
+            message!("replica-priority is 0, which forbids its promotion")
+                .hint("raise replica-priority"),
+        );
     }
     if info.text("aof_last_write_status") == "err"
         || stops_on_failed_save && info.text("rdb_last_bgsave_status") == "err"
     {
-        problems.push("Redis cannot save its data, so it would refuse writes as primary".into());
+        problems.push(
+            message!("Redis cannot save its data, so it would refuse writes as primary")
+                .hint("make its directory writable, and free disk space"),
+        );
     }
     let limit = info.number("maxmemory").filter(|limit| *limit > 0);
     if let Some(limit) = limit.filter(|limit| info.number("used_memory_dataset") > Some(*limit))
         && info.text("maxmemory_policy") == "noeviction"
     {
-        problems.push(format!(
-            "its data exceeds maxmemory ({limit} bytes), so it would refuse writes as primary"
-        ));
+        problems.push(
+            message!(
+                "its data exceeds maxmemory ({limit} bytes), so it would refuse writes as primary"
+            )
+            .hint("raise its maxmemory"),
+        );
     }
     problems
 }
@@ -117,9 +126,7 @@ impl Driver {
         }
         self.facts.evicts_above = evicts_above(info, self.fitness.primary_limit);
         self.facts.unfit.clone_from(&self.fitness.problems);
-        self.facts.unfit.extend(
-            problems_in(info, self.fitness.stops_on_failed_save).into_iter().map(Message::from),
-        );
+        self.facts.unfit.extend(problems_in(info, self.fitness.stops_on_failed_save));
     }
 
     async fn read_primary_limit(&mut self) {
@@ -149,7 +156,7 @@ impl Driver {
     }
 
     /// Has Redis read the owner's file whenever that has changed, and now and then for the files that it includes.
-    async fn check_files(&mut self) {
+    pub(super) async fn check_files(&mut self) {
         let Some(file) = self.setup.config.config_file.clone() else { return };
         let modified = file.metadata().and_then(|found| found.modified()).ok();
         let is_current =

@@ -305,6 +305,9 @@ impl Driver {
             let done = if id > 0 { self.reach(goal).await } else { self.watch().await };
             let pause = self.note_progress(id, done);
             self.publish().await;
+            if self.process.is_none() {
+                self.check_files().await;
+            }
             let proves = proving.is_none() && self.resource.writable;
             tokio::select! {
                 biased;
@@ -480,6 +483,7 @@ impl Driver {
             since: os::wall(),
             position: self.facts.position,
             setback: self.facts.setback.take(),
+            start_problem: self.facts.start_problem.take(),
             found: std::mem::take(&mut self.facts.found),
             events: std::mem::take(&mut self.facts.events),
             restarted: true,

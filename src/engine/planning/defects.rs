@@ -42,17 +42,17 @@ impl Ranking<'_> {
         missing
     }
 
-    /// Why the policy waits with a change that no failure forces. It leaves an unhealthy primary for any
-    /// node but a damaged one, and fails back only to one that is no worse.
+    /// Why a change that no failure forces is refused. None makes a damaged node the primary in place of a sound
+    /// one, and the policy fails back only to a node that is no worse.
     pub(super) fn worse_destination(&self, plan: &Plan, footprint: &Footprint) -> Option<String> {
         let (from, to) = plan.demoted().zip(footprint.new_primary())?;
         let is_corrupt = |node| self.defects(None, node).is_corrupt;
         let is_worse = match plan.kind {
-            PlanKind::Failback => self.is_worse(to, from),
-            PlanKind::Switchover => is_corrupt(to) && !is_corrupt(from),
+            PlanKind::Failback if plan.is_by_policy() => self.is_worse(to, from),
+            PlanKind::Failback | PlanKind::Switchover => is_corrupt(to) && !is_corrupt(from),
             _ => false,
         };
-        (is_worse && plan.is_by_policy()).then(|| self.known_defects(from, to).join("; "))
+        is_worse.then(|| self.known_defects(from, to).join("; "))
     }
 
     /// Whether an automatic failback to this node would wait.

@@ -77,8 +77,18 @@ impl<'a> Backups<'a> {
         let settings = self.cluster.backup.as_ref()?;
         let primary = self.evidence().primary();
         let read = |node| Some((node, self.backup_report(node)?.repository.as_ref()?));
-        let Some((node, repository)) = primary.iter().chain(self.nodes.keys()).find_map(read)
-        else {
+        let readings = || primary.iter().chain(self.nodes.keys()).filter_map(read);
+        // A new primary may not have read the repository since the first backup.
+        let is_empty = |read: &Result<Repository, _>| {
+            read.as_ref().is_ok_and(|it| it.newest.is_none() && it.fault.is_none())
+        };
+        let current = match readings().next() {
+            Some(first) if is_empty(first.1) => {
+                readings().find(|(_, read)| read.is_ok() && !is_empty(read)).or(Some(first))
+            }
+            first => first,
+        };
+        let Some((node, repository)) = current else {
             let failures = self.durable.backup_failures.current(None);
             return Some(BackupStatus { failures, ..BackupStatus::default() });
         };

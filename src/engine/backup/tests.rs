@@ -18,6 +18,20 @@ fn with_backups() -> World {
     world
 }
 
+#[test]
+fn a_primary_that_has_not_read_the_first_backup_yet_does_not_say_that_there_is_none() {
+    let mut world = with_backups();
+    let now = world.engine.wall;
+    let newest = Backup { label: "1".into(), kind: "full".into(), ended: now, bytes: 1 };
+    let read =
+        Repository { newest: Some(newest), recoverable: Some((now, now)), ..Default::default() };
+    for (node, repository) in [("n1", Repository::default()), ("n2", read)] {
+        let backup = BackupReport { repository: Some(Ok(repository)), ..Default::default() };
+        world.receive(NodeReport { backup: Some(Box::new(backup)), ..report(node) });
+    }
+    assert_eq!(world.engine.backups().backup_status().unwrap().is_current(), Some(true));
+}
+
 /// Two seconds in which these nodes report these stages. Without n1, the others receive no WAL.
 fn receive(world: &mut World, stages: &[(&str, Option<RestoreStage>)]) {
     let plan = world.engine.view().run.as_ref().map(|run| run.plan.clone());

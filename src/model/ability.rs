@@ -23,6 +23,7 @@ pub(crate) enum Ability {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Impairment {
     pub(crate) code: Code,
+    pub(crate) node: NodeId,
     /// What its code keeps a node from doing, or a part of that.
     pub(crate) keeps_from: &'static [Ability],
     /// It names the node.
@@ -37,7 +38,7 @@ impl Impairment {
             [rule.summary, rule.remedy].map(|it| it.replace("{}", node.as_str()));
         let message = Message::from(summary).because(message);
         let message = if message.advice().is_some() { message } else { message.hint(remedy) };
-        Self { code, keeps_from: code.keeps_from(), message }
+        Self { code, node: node.clone(), keeps_from: code.keeps_from(), message }
     }
 
     pub(crate) fn prevents(&self, ability: Ability) -> bool {
@@ -53,23 +54,27 @@ pub(crate) enum Aftermath {
     After(Vec<NodeId>),
     /// It depends on these nodes, of which there is no fresh evidence.
     Unknown(Vec<NodeId>),
-    /// Not until an operator acts. The message says why, and its hint what would bring them back.
-    Never(Message),
+    /// Not until an operator acts. The hint says what would bring them back, which is the remedy of `first`.
+    Never {
+        why: Message,
+        first: Option<Box<Impairment>>,
+    },
 }
 
 impl Aftermath {
     /// `causes` are the problems of the nodes that commits on `primary` would wait for, the easiest to fix first.
     pub(crate) fn without_standbys(primary: &NodeId, causes: &[&Impairment]) -> Self {
-        let first = message!("commits on {primary} would wait for a standby");
+        let wait = message!("commits on {primary} would wait for a standby");
         let facts = joined(causes.iter().map(|one| one.message.summary()), "; ");
         let remedies = joined(causes.iter().filter_map(|one| one.message.advice()).take(1), "");
         let remedy = if remedies.is_empty() { "add a standby".into() } else { remedies };
-        Self::Never(first.because(facts).hint(remedy))
+        let first = causes.first().map(|one| Box::new((*one).clone()));
+        Self::Never { why: wait.because(facts).hint(remedy), first }
     }
 
     /// The warning for a step that goes ahead although writes do not return.
     pub(crate) fn warning(&self) -> Option<Message> {
-        let Self::Never(why) = self else { return None };
+        let Self::Never { why, .. } = self else { return None };
         Some(message!("writes will not return").because(why))
     }
 }

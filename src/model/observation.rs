@@ -161,6 +161,16 @@ impl NodeReport {
     pub(crate) fn cannot_save(&self) -> bool {
         !self.vote.votes && self.vote.members.contains(&self.member)
     }
+
+    /// Whether it has neither a vote nor data, as after a reinstallation. Such a Redis runs, and waits for a primary.
+    pub(crate) fn is_blank(&self) -> bool {
+        let is_empty = match &self.resource.state {
+            ResourceState::Stopped(stop) => stop.is_of_nothing(),
+            ResourceState::Rebuilding => self.resource.kind == super::DatabaseKind::Redis.word(),
+            _ => false,
+        };
+        is_empty && !self.vote.votes && !self.cannot_save()
+    }
 }
 
 /// Disk space in one directory.

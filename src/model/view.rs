@@ -170,6 +170,9 @@ pub struct PhaseView {
     pub(crate) at_deadline: String,
     /// Recovery options, best first.
     pub ways_out: Vec<WayOut>,
+    /// The finding without whose remedy no role change brings the writes back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) obstacle: Option<super::finding::FindingId>,
 }
 
 /// What happens when a phase reaches its deadline.

@@ -145,10 +145,18 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
     let cause = view.cause();
     let worst = cause.as_ref().map(|cause| &cause.finding);
     let has_options = cause.as_ref().is_some_and(Cause::has_recovery_options);
+    let root = |finding| Finding::chain(finding, &view.findings).last().unwrap_or(finding);
     if matches!(view.source, Maker::Agent(_))
         && let Some(absent) = view.finding(Code::NoPlane)
     {
-        return NextStep::task(operates, &absent.remedy, None);
+        return NextStep::task(operates, &root(absent).remedy, None);
+    }
+    let obstacle = view.phase.obstacle.as_ref().filter(|_| view.drill.is_none());
+    if let Some(obstacle) = obstacle.and_then(|id| view.problems().find(|one| one.has_id(id)))
+        && !matches!(root(obstacle).action, Action::Recover | Action::Wait)
+        && view.plan.as_ref().is_none_or(|plan| plan.repair().is_none())
+    {
+        return of_finding(view, root(obstacle), user);
     }
     if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_none()) {
         let mut steps = (1..).zip(&run.steps).filter(|_| run.body.upgrade.is_some());
@@ -497,6 +505,9 @@ fn of_option(view: &ClusterView, recovery_option: &WayOut, user: User<'_>) -> Ne
     let task = match &recovery_option.ground {
         Ground::Moves { kind: PlanKind::Failover, to, loses, .. } => {
             format!("fail over to {to}{}", if *loses { ", and accept unknown loss" } else { "" })
+        }
+        Ground::Silent { closed, .. } if !closed.is_empty() => {
+            format!("start the agent on {}", crate::model::words::joined(closed, " and "))
         }
         _ => option.short,
     };

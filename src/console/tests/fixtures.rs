@@ -524,6 +524,7 @@ pub(super) fn failing_over() -> ClusterView {
         }
     }
     view.phase = PhaseView {
+        obstacle: None,
         phase: Phase::Claiming,
         owner: Owner::Node("pg-dub-2".into()),
         age: Span::millis(3_800),
@@ -600,6 +601,7 @@ pub(super) fn verified() -> ClusterView {
         report.resource.state = ResourceState::Primary;
     }
     view.phase = PhaseView {
+        obstacle: None,
         phase: Phase::Stabilising,
         owner: Owner::Plane,
         age: Span::secs(4),
@@ -717,6 +719,7 @@ pub(super) fn orders_eu() -> ClusterView {
     view.nobody_for = Some(Span::secs(378));
     view.votes = 0;
     view.phase = PhaseView {
+        obstacle: None,
         at_deadline: String::new(),
         phase: Phase::NeedsPerson,
         owner: Owner::Person,
@@ -829,6 +832,7 @@ pub(super) fn ledger_us() -> ClusterView {
     plan.requested_by = "oncall-ab".into();
     plan.reason = "kernel update of pg-iad-1, CHG-4471".into();
     view.phase = PhaseView {
+        obstacle: None,
         phase: Phase::AwaitingApproval,
         owner: Owner::Person,
         age: Span::secs(439),

@@ -7,9 +7,9 @@ use crate::engine::handlers::Planner;
 use crate::model::NodeId;
 use crate::model::ability::{Ability, Aftermath, Impairment};
 use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::Code;
+use crate::model::finding::{Code, FindingId};
 use crate::model::message::{Kind, Message, message};
-use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::observation::{Blocked, NodeReport, ResourceState};
 use crate::model::plan::Plan;
 use crate::model::view::Verdict;
 
@@ -53,7 +53,10 @@ pub(super) fn judge(
     let obstacles = Vec::from_iter(nodes.iter().map(|one| Some(&one.impairments[obstacle(one)?])));
     let all = || nodes.iter().zip(&obstacles);
     if let Some((_, Some(own))) = all().find(|(one, _)| one.node == *primary) {
-        return Aftermath::Never(own.message.clone());
+        return Aftermath::Never {
+            why: own.message.clone(),
+            first: Some(Box::new((*own).clone())),
+        };
     }
     let able = |also: &dyn Fn(&Prospect) -> bool| {
         let standbys = all().filter(|(one, obstacle)| one.node != *primary && obstacle.is_none());
@@ -86,7 +89,7 @@ impl Planner<'_> {
         if disk_space::is_database_full(report) {
             add(Code::DiskFull, Message::default());
         }
-        if server.strain.frozen_volume().is_some() {
+        if server.strain.stuck_volume().is_some() {
             add(Code::VolumeFrozen, Message::default());
         }
         let runs = matches!(server.state, ResourceState::Standby | ResourceState::Primary);
@@ -100,7 +103,7 @@ impl Planner<'_> {
         }
         if report.cannot_save() {
             add(Code::CannotVote, Message::default());
-        } else if !report.vote.votes && super::candidates::is_empty(&server.state) {
+        } else if report.is_blank() {
             add(Code::NotVoting, Message::default());
         }
         if let Some(why) = report.unfit().find(|why| why.is(Kind::LoginRefused)) {
@@ -109,6 +112,12 @@ impl Planner<'_> {
         let serving = server.serving.as_ref().filter(|_| runs);
         if let Some(line) = serving.map(|it| &it.unreadable).filter(|line| !line.is_empty()) {
             add(Code::ConfigurationInvalid, line.into());
+        }
+        if let Some(blocked @ Blocked::ReadOnly { .. }) = &server.blocked {
+            let why = message!("{blocked}")
+                .hint(format!("reset default_transaction_read_only on {node}"));
+            let refuses = Impairment::new(Code::SuccessorUnfit, node, why);
+            all.push(Impairment { keeps_from: &[Ability::Promote], ..refuses });
         }
         // A reload ignores these files, so the server can still be pointed at another primary.
         let rule = serving.map(|it| Message::from(&it.unreadable_rule)).filter(|it| !it.is_empty());
@@ -186,6 +195,30 @@ impl Planner<'_> {
         self.aftermath(&self.evidence().procedure(plan).footprint(self, plan), &[])
     }
 
+    /// While there is no primary: the problem on a host that answers, without whose remedy no role change brings
+    /// the writes back.
+    pub(crate) fn obstacle_to_recovery(&self) -> Option<FindingId> {
+        let reports = || self.evidence().fresh_reports();
+        let serves = |report: &NodeReport| {
+            report.holding.is_some() && report.resource.state == ResourceState::Primary
+        };
+        if reports().any(serves) {
+            return None;
+        }
+        let targets = self.cluster.voting_data_nodes().map(|node| &node.node_id);
+        let mut obstacles = vec![];
+        for target in targets.filter(|node| self.fresh_report(node).is_some()) {
+            let Aftermath::Never { first, .. } =
+                self.aftermath(&Footprint::of_failover(target), &[])
+            else {
+                return None;
+            };
+            obstacles.extend(first.filter(|one| self.fresh_report(&one.node).is_some()));
+        }
+        let first = obstacles.first()?;
+        Some(first.code.about(&first.node).id())
+    }
+
     /// Why a change that no failure forces must not be made: it would stop writes that work now, or stop a
     /// server only to restart it, which would fail.
     pub(crate) fn harm(&self, plan: &Plan) -> Option<Message> {
@@ -210,7 +243,7 @@ impl Planner<'_> {
             return Some(why);
         }
         match self.aftermath(&footprint, &[]) {
-            Aftermath::Never(why) if is_chosen && works => {
+            Aftermath::Never { why, .. } if is_chosen && works => {
                 Some(message!("writes would stop").because(why))
             }
             _ => None,

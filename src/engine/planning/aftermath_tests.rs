@@ -4,10 +4,13 @@ use super::super::footprint::Destination;
 use super::super::plans::PlanRequest;
 use super::*;
 use crate::engine::tests::{World, report, stepped_down};
-use crate::model::WallTime;
 use crate::model::observation::Setback;
 use crate::model::plan::{PlanKind, Proposal};
+use crate::model::resilience::Returns;
+use crate::model::strain::{VolumeFault, VolumeState};
 use crate::model::topology::Strategy;
+use crate::model::{Span, WallTime};
+use crate::presentation::next_step::{User, of_cluster};
 
 /// Each kind of plan with its footprint, and what it needs of the primary `a` and of its only standby `b`.
 fn plans() -> Vec<(PlanKind, Footprint, [&'static [Ability]; 2])> {
@@ -133,4 +136,68 @@ fn a_switchover_to_a_standby_that_cannot_follow_is_refused() {
     world.receive(own);
     let refusal = switchover(&world).unwrap_err();
     assert!(refusal.contains("n2 cannot catch up"), "{refusal}");
+}
+
+/// What the plane forecasts for the loss of n1, and what NEXT says once it is lost.
+fn forecast_and_next(change: impl Fn(&mut NodeReport)) -> (Returns, String) {
+    let mut world = World::steady(Strategy::Automatic);
+    let run = |world: &mut World, nodes: &[&str]| {
+        for _ in 0..100 {
+            for mut own in nodes.iter().map(|node| report(node)) {
+                if own.member.node.as_str() == "n2" {
+                    change(&mut own);
+                }
+                world.receive(own);
+            }
+            world.pass(100);
+        }
+    };
+    run(&mut world, &["n1", "n2", "n3"]);
+    let losses = world.engine.domain_losses(&Default::default());
+    let forecast = losses.iter().find(|loss| loss.name == "n1").unwrap().writes;
+    run(&mut world, &["n2", "n3"]);
+    (forecast, of_cluster(world.engine.view(), User::ANY, Span::ZERO).text)
+}
+
+#[test]
+fn any_stuck_volume_of_the_other_standby_is_foretold_and_is_what_next_asks_to_repair() {
+    let stuck = |is_tablespace| {
+        vec![VolumeFault { path: "/v".into(), is_tablespace, state: VolumeState::Stalled }]
+    };
+    let changes: [&dyn Fn(&mut NodeReport); 3] = [
+        &|own| own.resource.strain.volumes = Some(stuck(false)),
+        &|own| own.resource.strain.volumes = Some(stuck(true)),
+        &|own| own.resource.strain.other_volumes = stuck(false),
+    ];
+    for change in changes {
+        let expected = (Returns::Operator, "You: thaw or repair that volume on n2".into());
+        assert_eq!(forecast_and_next(change), expected);
+    }
+    assert!(!forecast_and_next(|_| {}).1.contains("thaw"));
+}
+
+#[test]
+fn writes_do_not_return_on_a_successor_that_is_read_only() {
+    let mut world = World::steady(Strategy::Automatic);
+    let mut own = report("n2");
+    own.resource.blocked = Some(Blocked::ReadOnly { source: "postgresql.conf".into() });
+    world.receive(own);
+    let after =
+        |to: &str| world.engine.planner().aftermath(&Footprint::of_failover(&to.into()), &[]);
+    assert!(after("n2").warning().is_some());
+    assert_eq!(after("n3"), Aftermath::Works);
+}
+
+#[test]
+fn a_switchover_from_a_sound_node_to_a_damaged_one_is_refused() {
+    let mut world = World::steady(Strategy::Manual);
+    let damaged = |node| {
+        let mut own = report(node);
+        own.resource.corruption = Some("a page".into());
+        own
+    };
+    world.receive(damaged("n2"));
+    assert!(switchover(&world).unwrap_err().contains("n2 is damaged"));
+    world.receive(damaged("n1"));
+    assert!(switchover(&world).is_ok());
 }

@@ -114,6 +114,9 @@ impl Status<'_> {
             }
             return;
         }
+        if self.planner().aftermath(&Footprint::none(), &lost).warning().is_some() {
+            return row.needs(Returns::Operator, Hint::CommitsWait);
+        }
         let streams = |node: &&NodeId| {
             primary
                 .resource

@@ -298,7 +298,8 @@ impl Status<'_> {
         };
         let ways_out = self.recovery().recovery_options();
         let at_deadline = then.map_or("", AtDeadline::words).to_owned();
-        PhaseView { phase, owner, age, deadline, then, at_deadline, ways_out }
+        let obstacle = self.planner().obstacle_to_recovery();
+        PhaseView { phase, owner, age, deadline, then, at_deadline, ways_out, obstacle }
     }
 
     pub(crate) fn plan_news(&self) -> String {

@@ -2,7 +2,7 @@
 //! neither the state nor the alerts.
 
 use crate::model::finding::Code::{self, *};
-use crate::model::finding::{Action, Finding};
+use crate::model::finding::{Action, Answer, Finding};
 use crate::model::topology::Role;
 use crate::model::view::ClusterView;
 use crate::model::writes::Writes;
@@ -74,15 +74,19 @@ const TABLE: &[Row] = &[
         RecoveryFailing, ServerDown, ServerHung, NotStreaming, ReplayStalled, StandbyLagging, CannotVote,
     ]),
     causes(&[DiskLow], Scope::Same, &[CannotVote]),
+    causes(&[ConfigurationInvalid], Scope::Any, &[PoolerAccessGap]),
     causes(&[CannotVote], Scope::Same, &[NotStreaming, RecoveryFailing, LagUnknown]),
     causes(&[Overloaded], Scope::Same, &[ServerBusy]),
-    causes(&[ScriptBusy], Scope::Same, &[WritesRefused, ServerHung, RecoveryFailing, PrimarySuspect]),
+    causes(&[ScriptBusy], Scope::Same, &[WritesRefused, ServerHung, RecoveryFailing, PrimarySuspect, EncryptionBlocked]),
     causes(STRAIN, Scope::Same, &[ServerUnhealthy, StandbyLagging]),
     causes(&[ReplayBlocked], Scope::Same, &[SuccessorUnfit]),
     causes(NODE_OUT, Scope::Same, &[Flapping, NotChecked, SlotNotCopied, RevisionBehind]),
     causes(SLOW_STANDBY, Scope::Same, &[SlotNotCopied]),
     causes(&[PrimaryFailed], Scope::Same, &[Flapping]),
     causes(&[NodeDown, NodeUnreachable, PrimaryFailed, PrimarySuspect], Scope::Same, &[StandbyPlaneUnready]),
+
+    // A plane's store usually shares the volume of the agent's state.
+    causes(&[CannotVote], Scope::Any, &[NoPlane, StandbyPlaneUnready, PrimaryUnknown]),
 
     // From the primary to its standbys.
     causes(&[PromotionReplaying], Scope::Any, &[PrimaryFailed, NoPrimary]),
@@ -98,6 +102,7 @@ const TABLE: &[Row] = &[
     causes(SLOW_STANDBY, Scope::Standby, &[CommitsBlocked, CommitsSlow, ProtectionReduced]),
     causes(&[NodeUnreachable, Partitioned, ServerHung, NotStreaming], Scope::Standby, &[CommitsSlow]),
     causes(&[Overloaded, ServerBusy], Scope::Primary, COMMITS_WAIT),
+    causes(&[StandbyLagging], Scope::Standby, &[CommitsSlow]),
     causes(NODE_OUT, Scope::Other, LESS_PROTECTED),
     causes(&[NotVoting], Scope::Other, LESS_PROTECTED),
     causes(&[PasswordStale], Scope::Any, &[NoSuccessor, ResilienceLost]),
@@ -188,8 +193,15 @@ pub(super) fn link(view: &ClusterView, all: &mut [Finding]) {
                 |one: &&Finding| row.applies(view, one, effect) && may_link(all, effect, one);
             Some((row, all.iter().find(fits)?.id()))
         });
+        // What was last seen on a host can be remedied only once that host is back.
+        let is_of_host = |one: &&Finding| {
+            one.is(NodeDown) && one.subject == effect.subject && may_link(all, effect, one)
+        };
+        let is_stale = effect.is_problem() && effect.answer == Answer::Unknown;
+        let host = all.iter().find(is_of_host).filter(|_| is_stale).map(Finding::id);
         let effect = &mut all[at];
         match found {
+            None if host.is_some() => effect.part_of = host,
             Some((row, id)) if row.includes => effect.part_of = Some(id),
             Some((_, id)) => {
                 // A program that follows the findings must not act against a victim.

@@ -129,7 +129,7 @@ fn poolers(case: &Case<'_>, answers: &mut Answers) {
                 )
             }
             None => {
-                let hosts = joined(hosts, ", ");
+                let (found, hosts) = (found.self_explained(true), joined(hosts, ", "));
                 let refused = (!clients.is_empty())
                     .then(|| format!(", which would refuse {}", joined(&clients, ", ")));
                 let refused = refused.unwrap_or_default();

@@ -6,7 +6,7 @@ use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::message::{Kind, Message, message};
 use crate::model::notification::Severity;
-use crate::model::observation::{NodeReport, ResourceState};
+use crate::model::observation::{NodeReport, ResourceState, VoteFacts};
 use crate::model::reason::NodeReason;
 use crate::model::text::counted;
 use crate::model::topology::Role;
@@ -125,11 +125,16 @@ fn detail(node: &NodeView) -> Message {
     node.why.clone().about(&node.node)
 }
 
+/// The report with the newest set of voters.
+fn newest_vote<'a>(case: &Case<'a>) -> Option<&'a VoteFacts> {
+    let votes = case.view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.vote));
+    votes.max_by_key(|vote| (vote.voters_version, vote.members.len()))
+}
+
 /// Whether an override has taken place, and the node is not a voter any more.
 fn is_removed(case: &Case<'_>, node: &NodeView) -> bool {
-    let votes = case.view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.vote));
     !node.non_voting
-        && votes.max_by_key(|vote| vote.voters_version).is_some_and(|vote| {
+        && newest_vote(case).is_some_and(|vote| {
             crate::model::VoterSet::overrides_of(vote.voters_version) > 0
                 && vote.members.iter().all(|voter| voter.node != node.node)
         })
@@ -242,13 +247,17 @@ fn not_voting(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<F
     }
     let id = &node.node;
     let found = Code::NotVoting.about(id);
-    let voters = case.primary().map_or(&[][..], |primary| &primary.get().vote.members);
+    let voters = newest_vote(case).map_or(&[][..], |vote| &vote.members);
     let is_excluded = !voters.is_empty() && !voters.contains(&report.member);
-    if !is_excluded || *own_reason(node) != NodeReason::Empty {
+    if !is_excluded || !report.is_blank() {
         return (report.vote.voters > 0).then(|| found.by(Action::Recover));
     }
     let found = found.at(Severity::Warning);
     Some(match voters.iter().any(|voter| voter.node == *id) {
+        // Only a primary can readmit it.
+        true if case.primary().is_none() => found
+            .saying(format!("{id} was reinstalled, and has no vote or data"))
+            .by(Action::Recover),
         true => found
             .saying(format!("{id} was reinstalled, and has no vote or data"))
             .remedied(format!("readmit {id}; it is then cloned"))
@@ -285,9 +294,9 @@ fn defects(case: &Case<'_>, report: &NodeReport) -> impl Iterator<Item = Finding
         let found = Code::DataCorrupt.about(id).saying(format!("{id} is damaged: {what}"));
         let is_sound = |primary: Fresh<&NodeReport>| primary.get().resource.corruption.is_none();
         match case.primary().map(is_sound) {
-            _ if is_primary => {
-                found.remedied(format!("switch over to a sound standby, then rebuild {id}"))
-            }
+            _ if is_primary => found
+                .remedied(format!("switch over to a sound standby, then rebuild {id}"))
+                .by(Action::SwitchOver),
             _ if server.state == ResourceState::Rebuilding || is_just_rebuilt(case, id) => {
                 found.remedied(format!("wait for the new copy of {id}")).by(Action::Wait)
             }
@@ -324,7 +333,8 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         return None;
     }
     let is_serving = matches!(server.state, ResourceState::Standby | ResourceState::Primary);
-    if let Some(setback) = server.setback.as_ref().filter(|_| !is_serving) {
+    let has_no_server = !is_serving && server.state != ResourceState::Hung;
+    if let Some(setback) = server.setback.as_ref().filter(|_| has_no_server) {
         let summary =
             format!("{id} has failed to recover {}", counted(setback.times as usize, "time"));
         let last = setback.what.clone().about("the last error");

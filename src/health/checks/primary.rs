@@ -213,6 +213,10 @@ fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
         let found = Code::PrimaryFailed.about(node).saying(format!("{server} on {node} crashed"));
         return found.ending(&format!(": {}", crate::model::text::shortened(cause, 120)));
     }
+    if report.is_some_and(|report| report.is_blank()) {
+        let summary = format!("primary {node} was reinstalled, and has no vote or data");
+        return Code::PrimaryFailed.about(node).saying(summary).remedied("fail over");
+    }
     let has_lost_agent = case.history.is_some_and(|history| history.has_lost_agent(node));
     let (summary, end) = match (report.map(|report| &report.resource.state), own_reason(primary)) {
         (None, _) if has_lost_agent => {

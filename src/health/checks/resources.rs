@@ -128,7 +128,9 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
             match droppable(name) {
                 Some(slot) => dropping(found, node, slot),
                 None if is_of_standby(name) => found,
-                None => found.remedied(format!("let the consumer of {name} catch up")),
+                None => found.remedied(format!(
+                    "let the consumer of {name} catch up, or add disk space on {node}"
+                )),
             }
         }
         (_, Some(bytes)) => found

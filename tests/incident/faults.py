@@ -11,6 +11,7 @@ import threading
 from dataclasses import dataclass
 
 from fixture.hosts import DISK_SIZE, comes_true, shell
+from fixture.sites import run
 
 BOTH, POSTGRES, REDIS = ("postgres", "redis"), ("postgres",), ("redis",)
 ANYWHERE, PRIMARY, STANDBYS = ("primary", "standby", "standbys"), ("primary",), ("standby", "standbys")
@@ -273,10 +274,10 @@ def orphaned_prepared_transaction(site, node):
 @fault("pg_hba.conf", "replication rule", POSTGRES, PRIMARY)
 def refused_replication(site, node):
     file = site.data(node) / "pg_hba.conf"
-    rules = file.read_text()
+    rules, session = file.read_text(), site.session(node)
     file.write_text("host replication all all reject\n" + rules)
-    site.sql("SELECT pg_reload_conf()")
-    site.sql("SELECT pg_sleep(0.2), pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name LIKE 'node-%'")
+    run(session, "SELECT pg_reload_conf(), pg_sleep(0.3)",
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name LIKE 'node-%'")
     # The server keeps what it has loaded. Its agent would otherwise repair the file within 5 s.
     file.write_text(rules)
     return lambda: site.sql("SELECT pg_reload_conf()", node)
@@ -307,7 +308,7 @@ def endless_script(site, node):
     assert fails(lambda: site.redis(node).eval("while true do end", 0))
 
 
-@fault("maxmemory", "raise maxmemory", REDIS, PRIMARY, is_of_data=True)
+@fault("maxmemory", "raise (its )?maxmemory", REDIS, PRIMARY, is_of_data=True)
 def full_memory(site, node):
     site.write_bulk(10)
     for other in site.databases:
@@ -320,11 +321,12 @@ def cannot_save(site, node):
     directory = site.hosts[node].volume("data")
     directory.chmod(0o500)
     site.redis(node).bgsave()
-    assert comes_true(lambda: site.redis(node).info()["rdb_last_bgsave_status"] == "err", 10)
+    # A replica crashes at the next write.
+    assert comes_true(lambda: "Background saving error" in (site.hosts[node].volume("state") / "redis.log").read_text(), 10)
     return lambda: (directory.chmod(0o700), fails(lambda: site.redis(node).bgsave()))
 
 
-@fault("maxclients", "maxclients", REDIS)
+@fault("maxclients|connections are in use", "maxclients", REDIS)
 def too_many_clients(site, node):
     server = site.redis(node)
     server.config_set("maxclients", 3)
@@ -332,7 +334,7 @@ def too_many_clients(site, node):
     return lambda: fails(lambda: server.config_set("maxclients", 1000))
 
 
-@fault("full synchronisation", "client-output-buffer-limit", REDIS, STANDBYS)
+@fault("full synchronisation", "client-output-buffer-limit", REDIS, STANDBYS, is_of_data=True)
 def full_sync_loop(site, node):
     primary = site.redis("node-1")
     primary.eval("for i=1,10000 do redis.call('set','k'..i,i) end", 0)

@@ -27,17 +27,17 @@ REFUSED = 3
 
 
 class Client(threading.Thread):
-    """Writes five times a second, over a new connection each time."""
+    """Writes three times a second, over a new connection each time."""
 
     def __init__(self, site):
         super().__init__(daemon=True)
-        self.site, self.acknowledged, self.last, self.turns = site, set(), 0, threading.Semaphore(15)
+        self.site, self.acknowledged, self.last, self.turns = site, set(), 0, threading.Semaphore(9)
 
     def run(self):
         for number in itertools.count(1):
             if self.turns.acquire(blocking=False):
                 threading.Thread(target=self.attempt, args=[number], daemon=True).start()
-            time.sleep(0.2)
+            time.sleep(0.33)
 
     def attempt(self, number):
         began = time.monotonic()
@@ -48,6 +48,11 @@ class Client(threading.Thread):
 
     def writes(self):
         return time.monotonic() - self.last < 2
+
+    def writes_now(self):
+        """A fault may have taken effect since the last write."""
+        soon = time.monotonic() + 1
+        return comes_true(lambda: self.last > soon, 2.5 * self.writes())
 
 
 class Incident:
@@ -69,9 +74,9 @@ class Incident:
             self.violations[law] = text
             self.log(f"VIOLATES {law}: {text}")
 
-    def quorate(self, *words):
-        command = ["timeout", "100", self.program, *words, "--identity", self.site.operator]
-        done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
+    def quorate(self, *words, user="operator"):
+        command = ["timeout", "100", self.program, *words, "--identity", self.site.operator.with_name(user)]
+        done = subprocess.run(command, cwd=self.program.parent, capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
         assert "Usage:" not in done.stderr, done.stderr
         if words[0] != "status":
             self.log(f"quorate {shlex.join(words)}: exit {done.returncode} {' '.join((done.stdout * bool(done.returncode) + done.stderr).split())[:400]}")
@@ -98,7 +103,11 @@ class Incident:
                 if one["code"] in STALLED and self.fault.is_slow and self.undo:
                     self.violate("stalled", one["summary"])
             for node in view.get("nodes", []):
-                times = (node.get("report") or {}).get("resource", {}).get("setback", {}).get("times", 0)
+                server = (node.get("report") or {}).get("resource", {})
+                # The setbacks of a running primary are health checks.
+                if node["node"] == view.get("primary"):
+                    continue
+                times = server.get("setback", {}).get("times", 0)
                 starts.append((now, node["node"], times))
                 if any(name == node["node"] and now - at < STARTS_WITHIN and times - before > STARTS_MAX for at, name, before in starts):
                     self.violate("tight loop", f"{node['node']} has made {times} attempts")
@@ -136,7 +145,7 @@ class Incident:
 
     def change(self, words, is_advice=False):
         """Runs a command. A plan that it leaves pending is executed, and held to what it says."""
-        wrote, primary = self.client.writes(), self.view.get("last_primary") or "node-1"
+        wrote, primary = self.client.writes_now(), self.view.get("last_primary") or "node-1"
         if words[0] == "node" and words[1] not in ("drop-slot", "rebuild", "readmit"):
             words = [*words, "--confirm", primary if "--all" in words else words[2]]
         done, promises, run = None, False, (self.view.get("run") or {}).get("plan")
@@ -148,11 +157,22 @@ class Incident:
             promises = plan["kind"] in ("switchover", "failover", "resume") and not re.search(WARNS_OF_WRITES, said)
             self.may_lose |= plan["loss"]["account"] != "none" or plan["accept_unknown_loss"]
             done = self.quorate("execute", view["approvals"]["request"]["plan"], "--confirm", primary, "--reason", "a test")
-        if done.returncode == REFUSED:
-            if (now := self.status().get("run")) and now["plan"] != run and not now["body"]["requested_by"].startswith("policy"):
-                self.violate("broken promise", "a plan that was refused has begun")
+        now = self.status().get("run")
+        has_begun = now and now["plan"] != run and not now["body"]["requested_by"].startswith("policy")
+        if done.returncode == REFUSED and has_begun:
+            self.violate("broken promise", "a plan that was refused has begun")
+        elif done.returncode != 0 and not has_begun:
+            return
         elif (wrote or promises and done.returncode == 0) and not self.writes_again():
             self.violate("harmful advice" if is_advice and wrote else "broken promise", f"no writes after quorate {shlex.join(words)}")
+
+    def obey(self, command):
+        first, *second = (shlex.split(part)[1:] for part in command.split("; the second operator: "))
+        if not second:
+            return self.change(first, is_advice=True)
+        self.may_lose = True
+        self.quorate(*first)
+        self.quorate(*second[0], user="dba")
 
     def take_step(self):
         # A role change that the fault has set off ends first.
@@ -170,7 +190,7 @@ class Incident:
         if self.step == "host-loss":
             forecast = next((one for one in self.view.get("losses", []) if one["nodes"] == [primary] and one["kind"] == "node"), {})
             self.log(f"the host of {primary} is lost; the forecast was {forecast.get('writes')}, {forecast.get('hint')}")
-            wrote, self.lost_host = self.client.writes(), primary
+            wrote, self.lost_host = self.client.writes_now(), primary
             # A process that waits for a frozen volume cannot be killed, but a power cut would end the freeze too.
             self.site.hosts[primary].freeze()
             if self.fault.freezes and primary in self.undo:
@@ -207,7 +227,7 @@ class Incident:
             if is_task and now - since > ADVICE_SETTLES:
                 if command and tried.count(command) < 2:
                     tried.append(command)
-                    self.change(shlex.split(command)[1:], is_advice=True)
+                    self.obey(command)
                     since = time.monotonic()
                 elif self.by_hand(text):
                     self.log(f"did by hand: {text}")

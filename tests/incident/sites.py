@@ -12,6 +12,7 @@ from fixture.installation import Installation, write
 from fixture.layout import Setup
 from fixture.production import Production, production
 from fixture.sites import LEASE_S, Hosts
+from incident.faults import fails
 
 NODES = ["node-1", "node-2", "node-3"]
 PASSWORD = "first password"
@@ -111,6 +112,12 @@ class Redis(Hosts):
         self.hosts, self.operator = self.installation.hosts, self.installation.identity
         self.passwords, self.turns, self.last_node = dict.fromkeys(NODES, PASSWORD), itertools.count(), None
         assert comes_true(lambda: self.write(0, False), 60), "no first write"
+        # A replica rewrites its AOF after the first synchronisation.
+        assert comes_true(lambda: not fails(self.require_steady_replicas), 60), "the replicas do not catch up"
+
+    def require_steady_replicas(self):
+        for info in (self.redis(node).info() for node in NODES[1:]):
+            assert info["master_link_status"] == "up" and not info["aof_rewrite_in_progress"] and not info["aof_rewrite_scheduled"]
 
     def redis(self, node):
         return redis.Redis(self.hosts[node].address, password=self.passwords[node], socket_timeout=2, socket_connect_timeout=2)
@@ -118,7 +125,12 @@ class Redis(Hosts):
     def write(self, number, is_served):
         node = self.last_node if is_served else NODES[next(self.turns) % len(NODES)]
         with contextlib.suppress(redis.RedisError, OSError), self.redis(node) as server:
-            server.set(f"order:{number}", "x" * 1000)
+            try:
+                server.set(f"order:{number}", "x" * 1000)
+            except redis.AuthenticationError:
+                # A restart has brought back the password of the file.
+                self.passwords[node] = PASSWORD
+                raise
             self.last_node = node
             return True
         return False

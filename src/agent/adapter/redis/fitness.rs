@@ -95,7 +95,7 @@ pub(super) struct Fitness {
     checked: Option<(String, crate::model::Timestamp)>,
     problems: Vec<Message>,
     stops_on_failed_save: bool,
-    /// When the configuration file was last read, and its time of modification then.
+    /// The configuration file's time of modification when it was last read, and when it is read again.
     files_checked: Option<(Option<std::time::SystemTime>, crate::model::Timestamp)>,
     /// The limit that the primary last had, and when it was last asked.
     primary_limit: Option<MemoryLimit>,
@@ -159,11 +159,14 @@ impl Driver {
     pub(super) async fn check_files(&mut self) {
         let Some(file) = self.setup.config.config_file.clone() else { return };
         let modified = file.metadata().and_then(|found| found.modified()).ok();
-        let is_current =
-            |(then, at): &(_, _)| *then == modified && os::now().since(*at) < FILES_INTERVAL;
+        let is_current = |(then, due): &(_, _)| *then == modified && os::now() < *due;
         if !self.fitness.files_checked.as_ref().is_some_and(is_current) {
-            self.fitness.files_checked = Some((modified, os::now()));
-            self.facts.start_problem = super::server::rejected_line(&self.setup, &file).await;
+            let found = super::server::rejected_line(&self.setup, &file).await;
+            let pause = if found.is_ok() { FILES_INTERVAL } else { Span::secs(5) };
+            self.fitness.files_checked = Some((modified, os::now() + pause));
+            if let Ok(problem) = found {
+                self.facts.start_problem = problem;
+            }
         }
     }
 

@@ -127,20 +127,22 @@ fn overrides(setup: &Setup, owners: &BTreeSet<String>) -> Result<String, std::fm
 
 /// The line of `file` that would end a start. Redis has no way to only check a file, so a directive that it cannot know
 /// ends it once it has read the file, before it opens a port or its data.
-pub(super) async fn rejected_line(setup: &Setup, file: &Path) -> Option<Message> {
+///
+/// # Errors
+/// If Redis could not be run, or was late.
+pub(super) async fn rejected_line(setup: &Setup, file: &Path) -> std::io::Result<Option<Message>> {
     const END: &str = "quorate-end-of-check";
     let mut command =
         tokio::process::Command::from(crate::os::child::without_secrets(&setup.program));
     command.arg(file).arg(format!("--{END}")).current_dir(&setup.config.data_dir);
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    let output =
-        tokio::time::timeout(std::time::Duration::from_millis(500), output).await.ok()?.ok()?;
+    let output = tokio::time::timeout(std::time::Duration::from_millis(500), output).await??;
     let text = String::from_utf8_lossy(&output.stderr);
-    config_error(&text).filter(|_| !text.contains(END)).map(|error| {
+    Ok(config_error(&text).filter(|_| !text.contains(END)).map(|error| {
         message!("Redis would not start again with {}", file.display())
             .because(error)
             .hint(format!("correct that line on {}", setup.node.node_id))
-    })
+    }))
 }
 
 /// Redis's complaint about a line, with the name of its directive. The rest of the line may be a password.

@@ -94,7 +94,7 @@ const TABLE: &[Row] = &[
     causes(NO_PRIMARY, Scope::Primary, &[NotStreaming, Partitioned, LagUnknown, BackupUnknown, LinkUnknown]),
     causes(&[LockWaits], Scope::Primary, &[ReadsBlocked]),
     causes(&[Overloaded, ServerBusy, ScriptBusy], Scope::Primary, &[NotStreaming, DurabilityWarning]),
-    causes(&[VolumeFrozen, DiskSlow], Scope::Primary, &[DurabilityWarning]),
+    causes(&[VolumeFrozen, DiskSlow, CommitsBlocked], Scope::Primary, &[DurabilityWarning]),
 
     // From the standbys to the commits. A host that answers is easier to repair than one that is gone.
     causes(&[RecoveryFailing, FullSyncLoop, NotVoting], Scope::Standby, &[CommitsBlocked]),

@@ -4,6 +4,7 @@
 use crate::engine::handlers::Planner;
 use crate::model::error::ErrorKind;
 use crate::model::finding::Code;
+use crate::model::message::message;
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::{ClusterId, NodeId};
 
@@ -162,7 +163,8 @@ impl<'a> Planner<'a> {
             true => format!("without {node}"),
             false => format!("while {node} restarts"),
         };
-        Some(format!("commits would wait {when}, because too few other standbys stream"))
+        let why = message!("commits would wait {when}, because too few other standbys stream");
+        Some(why.hint("add a standby, or set synchronous_fallback: alone for that time").into())
     }
 
     /// Whether commits would wait on a new primary that only these nodes follow.

@@ -26,6 +26,11 @@ impl Engine {
     pub(crate) fn would_restart(&self, node: &NodeId) -> Result<(), NotDone> {
         self.admission().would_restart(node)
     }
+
+    /// Whether commits would wait while this standby is out.
+    pub(crate) fn needs_standby(&self, node: &NodeId) -> bool {
+        self.planner().would_block_commits(node)
+    }
 }
 
 impl Ranking<'_> {

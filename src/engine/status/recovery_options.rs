@@ -114,7 +114,7 @@ impl Recovery<'_> {
             Act::Propose(what) if is_volatile && !what.resume => 0,
             Act::Mend { .. } | Act::Start { .. } if is_volatile => 1,
             Act::Propose(what) if what.accept_unknown_loss => 1,
-            Act::Override { .. } => 1,
+            Act::Override { .. } if is_volatile => 1,
             _ if matches!(w.ground, Ground::Alone { .. }) => 1,
             Act::Dismiss { .. } if self.evidence().fresh_reports().all(|r| r.holding.is_none()) => {
                 2

@@ -300,6 +300,8 @@ fn defects(case: &Case<'_>, report: &NodeReport) -> impl Iterator<Item = Finding
             _ if server.state == ResourceState::Rebuilding || is_just_rebuilt(case, id) => {
                 found.remedied(format!("wait for the new copy of {id}")).by(Action::Wait)
             }
+            Some(true) if case.engine.is_some_and(|engine| engine.needs_standby(id)) => found
+                .remedied(format!("set synchronous_fallback: alone, so that {id} can be rebuilt")),
             Some(true) => found.by(Action::Rebuild { node: id.clone() }),
             _ => found.remedied(format!("rebuild {id} once there is a sound primary")),
         }

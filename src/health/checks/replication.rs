@@ -59,6 +59,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         holding.map(|holding| &holding.doubt).zip(case.view.primary.as_ref())
         && let Some(why) = doubt.why.clone()
     {
+        let is_cancelled = why.is(crate::model::message::Kind::CancelledWait);
         let found = Code::DurabilityWarning
             .about(node)
             .quoting(Unaccounted { node: node.clone(), why }.message());
@@ -70,7 +71,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
             }
             false => found,
         };
-        answers.add(Part::Replication, found.self_explained(!is_late_poll));
+        answers.add(Part::Replication, found.self_explained(!is_late_poll && !is_cancelled));
     }
 }
 

@@ -146,7 +146,7 @@ def configuration(site, node):
     return site.hosts[node].files / "redis.conf" if site.engine == "redis" else site.data(node) / "postgresql.conf"
 
 
-@fault("pg_hba.conf|redis.conf|configuration", "correct")
+@fault("pg_hba.conf|redis.conf|configuration", "correct|remove that cause")
 def typing_error(site, node):
     """The server runs on, but could not start again."""
     if site.engine == "redis":
@@ -339,6 +339,6 @@ def full_sync_loop(site, node):
     primary = site.redis("node-1")
     primary.eval("for i=1,10000 do redis.call('set','k'..i,i) end", 0)
     # The delay stands in for a large data set.
-    primary.config_set("repl-backlog-size", "16kb", "client-output-buffer-limit", "replica 64kb 0 0", "rdb-key-save-delay", 1000)
+    primary.config_set("repl-backlog-size", "16kb", "client-output-buffer-limit", "replica 16kb 0 0", "rdb-key-save-delay", 1000)
     site.hosts[node].kill(site.server)
     return lambda: fails(lambda: primary.config_set("client-output-buffer-limit", "replica 64mb 0 0"))

@@ -22,9 +22,14 @@ POLICY = {"silence": [{"code": "overloaded", "subject": node, "reason": "all hos
 class Volumes:
     """Only a real file system can be frozen, so the volume named by `freezable` is one."""
     freezable = None
+    # With a higher priority, the services of one incident would starve the backends of another.
+    service_prefix = ()
 
     def volume(self, name):
         return self.files / dict(self.volumes)[name]
+
+    def restore_disk_space(self):
+        """A host comes back with its volumes as full as they were."""
 
     def create_disk(self):
         super().create_disk()
@@ -46,7 +51,6 @@ class PostgresHost(Volumes, DebianHost):
 class RedisHost(Volumes, Host):
     volumes = (("data", "disk/redis"), ("state", "disk/agent"))
     contents = ("disk/redis", "disk/agent")
-    service_prefix = DebianHost.service_prefix
 
 
 class PostgresInstallation(Production):
@@ -127,9 +131,10 @@ class Redis(Hosts):
         with contextlib.suppress(redis.RedisError, OSError), self.redis(node) as server:
             try:
                 server.set(f"order:{number}", "x" * 1000)
-            except redis.AuthenticationError:
+            except redis.RedisError as error:
                 # A restart has brought back the password of the file.
-                self.passwords[node] = PASSWORD
+                if "invalid username-password" in str(error):
+                    self.passwords[node] = PASSWORD
                 raise
             self.last_node = node
             return True

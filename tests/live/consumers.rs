@@ -9,21 +9,27 @@ use quorate::model::words::{PartName, joined};
 use crate::harness::{Cluster, Killed, comes_true, quick};
 use crate::slots::programs_that_carry;
 
-/// A cluster with the slot `feed`, and its consumer, which reconnects to whichever node is primary.
-fn start(options: Options) -> (Cluster, Killed) {
-    let mut cluster = Cluster::start(options);
+fn with_logical_wal(options: Options) -> Cluster {
+    let cluster = Cluster::start(options);
     // The later clone may not have joined the synchronous set yet.
     comes_true("the restart is accepted", 90, || {
         let (code, output, error) = cluster.quorate(&[
             "settings",
             "set",
             "wal_level=logical",
+            "max_prepared_transactions=2",
             "--confirm",
             &cluster.primary(),
         ]);
         assert!(code == 0 || error.contains("commits would wait"), "{output}{error}");
         code == 0
     });
+    cluster
+}
+
+/// A cluster with the slot `feed`, and its consumer, which reconnects to whichever node is primary.
+fn start(options: Options) -> (Cluster, Killed) {
+    let mut cluster = with_logical_wal(options);
     let primary = cluster.others().0;
     let is_new = cluster.ok(&primary, "SHOW server_version")[0].as_str() >= "17";
     let failover = if is_new { ", failover => true" } else { "" };
@@ -103,6 +109,39 @@ fn a_consumer_misses_nothing_across_a_switchover() {
         "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'feed'",
         "0",
     );
+}
+
+#[test]
+fn a_new_copy_decodes_a_transaction_that_was_open_when_it_was_made() {
+    const CHANGES: &str = "SELECT data FROM pg_logical_slot_get_changes('feed', NULL, NULL)";
+    let mut cluster = with_logical_wal(quick());
+    let (primary, [target, _]) = cluster.others();
+    let is_new = cluster.ok(&primary, "SHOW server_version")[0].as_str() >= "17";
+    let failover = if is_new { ", failover => true" } else { "" };
+    cluster.lab().kill(&target, What::Host).unwrap();
+    // The transactions overlap, so the slot restarts at a record from which no snapshot can be built at once.
+    let statements = [
+        "CREATE TABLE orders (n int)",
+        &format!(
+            "SELECT pg_create_logical_replication_slot('feed', 'test_decoding'{failover})::text"
+        ),
+        "BEGIN; INSERT INTO orders VALUES (1); PREPARE TRANSACTION 'first'",
+        "CHECKPOINT",
+        CHANGES,
+        "BEGIN; INSERT INTO orders VALUES (2); PREPARE TRANSACTION 'second'",
+        "COMMIT PREPARED 'first'",
+        "CHECKPOINT",
+        CHANGES,
+        "CHECKPOINT",
+        CHANGES,
+    ];
+    cluster.sql(&primary, &statements).unwrap();
+    cluster.lab().heal(&target).unwrap();
+    cluster.until_copied();
+    cluster.sql(&primary, &["COMMIT PREPARED 'second'"]).unwrap();
+    cluster.runs(&["switchover", "--to", &target, "--confirm", &primary]);
+    let changes = cluster.ok(&target, CHANGES);
+    assert!(changes.iter().any(|line| line.ends_with("n[integer]:2")), "{changes:?}");
 }
 
 #[test]

@@ -82,9 +82,13 @@ impl<'a> Backups<'a> {
         let is_empty = |read: &Result<Repository, _>| {
             read.as_ref().is_ok_and(|it| it.newest.is_none() && it.fault.is_none())
         };
+        let age = |node: &NodeId| self.age_on(node, self.backup_report(node)?.read_at?);
         let current = match readings().next() {
             Some(first) if is_empty(first.1) => {
-                readings().find(|(_, read)| read.is_ok() && !is_empty(read)).or(Some(first))
+                let is_newer = |node| age(node).zip(age(first.0)).is_some_and(|(it, own)| it < own);
+                readings()
+                    .find(|(node, read)| read.is_ok() && !is_empty(read) && is_newer(node))
+                    .or(Some(first))
             }
             first => first,
         };

@@ -25,11 +25,22 @@ fn a_primary_that_has_not_read_the_first_backup_yet_does_not_say_that_there_is_n
     let newest = Backup { label: "1".into(), kind: "full".into(), ended: now, bytes: 1 };
     let read =
         Repository { newest: Some(newest), recoverable: Some((now, now)), ..Default::default() };
-    for (node, repository) in [("n1", Repository::default()), ("n2", read)] {
-        let backup = BackupReport { repository: Some(Ok(repository)), ..Default::default() };
-        world.receive(NodeReport { backup: Some(Box::new(backup)), ..report(node) });
-    }
-    assert_eq!(world.engine.backups().backup_status().unwrap().is_current(), Some(true));
+    let mut is_current = |ages_s: [i64; 2]| {
+        let readings = [("n1", Repository::default()), ("n2", read.clone())];
+        for ((node, repository), age_s) in readings.into_iter().zip(ages_s) {
+            let (repository, read_at) =
+                (Some(Ok(repository)), Some(WallTime(100_000 - age_s * 1_000)));
+            let backup = BackupReport { repository, read_at, ..Default::default() };
+            world.receive(NodeReport {
+                backup: Some(Box::new(backup)),
+                sent: WallTime(100_000),
+                ..report(node)
+            });
+        }
+        world.engine.backups().backup_status().unwrap().is_current()
+    };
+    assert_eq!(is_current([60, 10]), Some(true));
+    assert_eq!(is_current([10, 60]), Some(false), "the repository has been emptied since");
 }
 
 /// Two seconds in which these nodes report these stages. Without n1, the others receive no WAL.

@@ -215,7 +215,8 @@ fn a_damaged_standby_is_rebuilt_only_from_a_sound_primary() {
         Vec::from_iter(view.problems().filter_map(|one| one.action.command()))
     };
     assert_eq!(damaged(&[2]), ["quorate node rebuild n2"]);
-    assert!(damaged(&[1, 2]).is_empty());
+    assert_eq!(damaged(&[1, 2]), ["quorate switchover"]);
+    assert!(damaged(&[1, 2, 3]).is_empty());
 }
 
 #[test]

@@ -217,12 +217,12 @@ fn every_kind_of_plan_states_its_costs_or_is_refused() {
     use State::{Busy, Defective, Forbidden, Sound, StandbyDown, Witness};
     let states = [Sound, Witness, StandbyDown, Defective, Forbidden, Busy];
     let expected = [
-        (Kind::Switchover, ["", "wait", "wait", "defect", "refused", "work"]),
-        (Kind::Failback, ["", "wait", "wait", "defect", "refused", "work"]),
+        (Kind::Switchover, ["", "wait", "wait", "refused", "refused", "work"]),
+        (Kind::Failback, ["", "wait", "wait", "refused", "refused", "work"]),
         (Kind::Failover, ["", "one wait", "refused", "defect one", "refused", ""]),
         (Kind::Resume, ["", "", "", "", "", ""]),
         (Kind::Reload, ["", "", "", "", "", ""]),
-        (Kind::Restart, ["", "refused", "refused", "defect", "refused", "work reads"]),
+        (Kind::Restart, ["", "refused", "refused", "refused", "refused", "work reads"]),
         (Kind::Rebuild, ["", "refused", "refused", "", "refused", "reads"]),
         (Kind::Restore, ["one", "one", "refused", "one", "refused", "work reads one"]),
         (Kind::Upgrade, ["one", "one abort:wait", "refused", "one", "refused", "work reads one"]),

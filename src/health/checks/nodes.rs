@@ -294,9 +294,15 @@ fn defects(case: &Case<'_>, report: &NodeReport) -> impl Iterator<Item = Finding
         let found = Code::DataCorrupt.about(id).saying(format!("{id} is damaged: {what}"));
         let is_sound = |primary: Fresh<&NodeReport>| primary.get().resource.corruption.is_none();
         match case.primary().map(is_sound) {
-            _ if is_primary => found
-                .remedied(format!("switch over to a sound standby, then rebuild {id}"))
-                .by(Action::SwitchOver),
+            _ if is_primary => {
+                let found =
+                    found.remedied(format!("switch over to a sound standby, then rebuild {id}"));
+                let mut others = case.view.nodes.iter().filter_map(|node| case.fresh(node));
+                let is_target = |other: Fresh<&NodeReport>| {
+                    other.get().resource.state == ResourceState::Standby && is_sound(other)
+                };
+                if others.any(is_target) { found.by(Action::SwitchOver) } else { found }
+            }
             _ if server.state == ResourceState::Rebuilding || is_just_rebuilt(case, id) => {
                 found.remedied(format!("wait for the new copy of {id}")).by(Action::Wait)
             }

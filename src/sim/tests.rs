@@ -345,7 +345,7 @@ fn planted_bugs_are_found() {
     patient();
     let places = [
         (Bug::NoCut, Place::Scenario("data_corruption")),
-        (Bug::NoFence, Place::Scenario("database_hung_under_a_live_agent")),
+        (Bug::NoFence, Place::Scenario("agent_of_a_standby_is_silent")),
         (Bug::StaysStopped, Place::Scenario("stopped_former_primary_has_a_word")),
         (Bug::NoBlackout, Place::Scenario("voters_restart_together")),
         (Bug::ReclaimsAtAnyLoss, Place::Scenario("successor_gave_back_and_is_gone")),

@@ -4,13 +4,12 @@ use super::super::footprint::Destination;
 use super::super::plans::PlanRequest;
 use super::*;
 use crate::engine::tests::{World, report, stepped_down};
+use crate::model::WallTime;
 use crate::model::observation::Setback;
 use crate::model::plan::{PlanKind, Proposal};
 use crate::model::resilience::Returns;
 use crate::model::strain::{VolumeFault, VolumeState};
 use crate::model::topology::Strategy;
-use crate::model::{Span, WallTime};
-use crate::presentation::next_step::{User, of_cluster};
 
 /// Each kind of plan with its footprint, and what it needs of the primary `a` and of its only standby `b`.
 fn plans() -> Vec<(PlanKind, Footprint, [&'static [Ability]; 2])> {
@@ -138,8 +137,8 @@ fn a_switchover_to_a_standby_that_cannot_follow_is_refused() {
     assert!(refusal.contains("n2 cannot catch up"), "{refusal}");
 }
 
-/// What the plane forecasts for the loss of n1, and what NEXT says once it is lost.
-fn forecast_and_next(change: impl Fn(&mut NodeReport)) -> (Returns, String) {
+/// What the plane forecasts for the loss of n1, and the obstacle once it is lost.
+fn forecast_and_obstacle(change: impl Fn(&mut NodeReport)) -> (Returns, Option<FindingId>) {
     let mut world = World::steady(Strategy::Automatic);
     let run = |world: &mut World, nodes: &[&str]| {
         for _ in 0..100 {
@@ -156,11 +155,11 @@ fn forecast_and_next(change: impl Fn(&mut NodeReport)) -> (Returns, String) {
     let losses = world.engine.domain_losses(&Default::default());
     let forecast = losses.iter().find(|loss| loss.name == "n1").unwrap().writes;
     run(&mut world, &["n2", "n3"]);
-    (forecast, of_cluster(world.engine.view(), User::ANY, Span::ZERO).text)
+    (forecast, world.engine.view().phase.obstacle.clone())
 }
 
 #[test]
-fn any_stuck_volume_of_the_other_standby_is_foretold_and_is_what_next_asks_to_repair() {
+fn any_stuck_volume_of_the_other_standby_is_foretold_and_is_then_the_obstacle() {
     let stuck = |is_tablespace| {
         vec![VolumeFault { path: "/v".into(), is_tablespace, state: VolumeState::Stalled }]
     };
@@ -170,10 +169,10 @@ fn any_stuck_volume_of_the_other_standby_is_foretold_and_is_what_next_asks_to_re
         &|own| own.resource.strain.other_volumes = stuck(false),
     ];
     for change in changes {
-        let expected = (Returns::Operator, "You: thaw or repair that volume on n2".into());
-        assert_eq!(forecast_and_next(change), expected);
+        let expected = (Returns::Operator, Some(Code::VolumeFrozen.about("n2").id()));
+        assert_eq!(forecast_and_obstacle(change), expected);
     }
-    assert!(!forecast_and_next(|_| {}).1.contains("thaw"));
+    assert_eq!(forecast_and_obstacle(|_| {}).1, None);
 }
 
 #[test]

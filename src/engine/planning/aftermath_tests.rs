@@ -140,7 +140,7 @@ fn a_switchover_to_a_standby_that_cannot_follow_is_refused() {
 /// What the plane forecasts for the loss of n1, and the obstacle once it is lost.
 fn forecast_and_obstacle(change: impl Fn(&mut NodeReport)) -> (Returns, Option<FindingId>) {
     let mut world = World::steady(Strategy::Automatic);
-    let run = |world: &mut World, nodes: &[&str]| {
+    let run = |world: &mut World, nodes: &[&str], report: fn(&str) -> NodeReport| {
         for _ in 0..100 {
             for mut own in nodes.iter().map(|node| report(node)) {
                 if own.member.node.as_str() == "n2" {
@@ -151,10 +151,10 @@ fn forecast_and_obstacle(change: impl Fn(&mut NodeReport)) -> (Returns, Option<F
             world.pass(100);
         }
     };
-    run(&mut world, &["n1", "n2", "n3"]);
+    run(&mut world, &["n1", "n2", "n3"], report);
     let losses = world.engine.domain_losses(&Default::default());
     let forecast = losses.iter().find(|loss| loss.name == "n1").unwrap().writes;
-    run(&mut world, &["n2", "n3"]);
+    run(&mut world, &["n2", "n3"], stepped_down);
     (forecast, world.engine.view().phase.obstacle.clone())
 }
 

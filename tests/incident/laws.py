@@ -207,9 +207,11 @@ class Incident:
             self.site.hosts[self.lost_host].heal()
             self.lost_host = None
             return True
-        if setting := re.search(r"set (synchronous_\w+): (\w+)", text):
-            append(self.site.installation.shared / "cluster.yaml", f"{setting[1]}: {setting[2]}\n")
-            return self.quorate("config", "apply", str(self.site.installation.shared), "--reason", "a test").returncode == 0
+        setting = re.search(r"set (synchronous_\w+: \w+)", text)
+        file = self.site.installation.shared / "cluster.yaml"
+        if setting and setting[1] not in file.read_text():
+            append(file, f"{setting[1]}\n")
+            return self.quorate("config", "apply", str(file.parent), "--reason", "a test").returncode == 0
         nodes = [node for node in self.undo if node in named or not named or self.fault.is_of_data]
         if not (self.fault.advice and nodes and re.search(self.fault.advice, text)):
             return False

@@ -226,8 +226,8 @@ fn a_partitioned_primary_without_a_guard_is_fenced_in_time() {
     cluster.steady();
 }
 
-/// The store hangs and blocks the agent's loop, and there is no guard: only the self-fencing thread
-/// is left to enforce the deadline.
+/// The store hangs and holds up the agent's loop for a while, and there is no guard: the self-fencing
+/// thread enforces the deadline.
 #[test]
 fn a_store_that_hangs_keeps_no_server_beyond_its_lease() {
     let mut cluster = Cluster::start(asynchronous());

@@ -1,4 +1,5 @@
-//! The durable store of the voter's record. *Saved* means what a process starting now would read.
+//! The durable store of the voter's record. *Saved* means known to be durable: a process starting
+//! now would read that record, or the newer one of a write that is late.
 //! No message is sent and no action taken that depends on anything newer.
 //!
 //! If the disk is full or frozen, the write is retried, and the agent has no vote until it succeeds. If the
@@ -75,7 +76,7 @@ impl Record {
         Ok(record)
     }
 
-    /// What a process that starts now would read.
+    /// The last record that is known to be durable.
     pub(crate) fn saved(&self) -> &VoterRecord {
         &self.saved
     }

@@ -245,6 +245,7 @@ fn a_new_path_command_or_query_needs_the_hosts_permission() {
         (pooler("routes/a.ini", "password = x"), Err("never delivered")),
         ("backup: {stanza: s}".into(), Ok("")),
         ("backup: {stanza: s, verify_query: x}".into(), Err("SQL")),
+        ("synchronous_fallback: none".into(), Ok("")),
         ("lease_ms: 9000".into(), Ok("lease_ms")),
     ] {
         let (host, revision) = (

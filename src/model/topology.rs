@@ -309,7 +309,6 @@ impl Cluster {
             ),
             ("synchronous_standbys", *synchronous_standbys != new.synchronous_standbys),
             ("synchronous_across", protection.across != new.protection.across),
-            ("synchronous_fallback", protection.fallback != new.protection.fallback),
             ("pattern", (pattern, conflicts) != (&new.pattern, &new.conflicts)),
             ("logical_slots", discards(*logical_slots) != discards(new.logical_slots)),
             ("lease_ms", *lease != new.lease),

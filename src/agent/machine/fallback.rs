@@ -13,7 +13,7 @@
 
 use super::{Attempt, Goal, LeaseState, Machine, Output, Reason};
 use crate::model::command::AloneOrder;
-use crate::model::protection::{Domain, stall_limit};
+use crate::model::protection::{Domain, Fallback, stall_limit};
 use crate::model::{Member, Members, Span, SyncSet, Timestamp};
 
 /// A claim counts on a standby whose agent answered within this. It exceeds the interval of hellos in an
@@ -69,6 +69,11 @@ impl Machine {
         let limit = stall_limit(self.setup.terms.duration);
         let limit = if grants { limit } else { Span(limit.0 / 2) };
         self.stall(member).is_some_and(|stall| stall >= limit)
+    }
+
+    /// Nodes need not agree on this value, because a claim is judged by the stored sets alone.
+    pub(crate) fn adopt_fallback(&mut self, fallback: Fallback) {
+        self.setup.protection.fallback = fallback;
     }
 
     pub(super) fn falls_back(&self) -> bool {

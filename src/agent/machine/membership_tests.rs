@@ -231,6 +231,23 @@ fn a_standby_is_reported_as_synchronous_while_the_server_still_counts_it() {
     assert_eq!(reported(&machine), smaller);
 }
 
+#[test]
+fn a_reloaded_fallback_lets_waiting_commits_go_on() {
+    let mut machine = holding();
+    let poll = |machine: &mut Machine, ms| {
+        renewed(machine, ms);
+        let stalls = ["n2", "n3"].map(|node| (node.into(), Span::secs(5))).into();
+        let stalled =
+            Resource { stalls, followers: vec![], write_ok: Some(at(ms)), ..writable(machine) };
+        drop(machine.observed(at(ms), stalled));
+        let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!() };
+        holder.sync_set().k
+    };
+    assert_eq!(poll(&mut machine, 10), 1);
+    machine.adopt_fallback(crate::model::protection::Fallback::Alone);
+    assert_eq!(poll(&mut machine, 20), 0);
+}
+
 /// The seconds after which n3 leaves the set, each time that it fails for 8 s.
 fn departures(is_streaming: bool, agent: Option<bool>, stalled: &[&str]) -> [Option<u64>; 2] {
     let mut machine = holding();

@@ -247,6 +247,8 @@ impl Agent {
         self.machine.adopt_policy(policy.strategy, policy.reclaim_after);
         self.setup.lag_limits = self.config.cluster.accept_estimated_loss;
         self.machine.adopt_lag_limits(self.setup.lag_limits);
+        self.setup.protection.fallback = self.config.cluster.protection.fallback;
+        self.machine.adopt_fallback(self.setup.protection.fallback);
         self.adapter.unsynchronised.send_replace(Some(policy.unsynchronised.clone()));
         self.database.adopt(&self.config);
         self.adapter.backup.send_replace(self.config.cluster.backup.clone());

@@ -223,11 +223,12 @@ impl Standby<'_> {
     /// Writes the files of a new copy, after `earlier` others that also wait for the next start.
     pub(in crate::agent) async fn fetch(&self, name: &str, earlier: usize) -> Result {
         let read = format!("SELECT encode(pg_read_binary_file('pg_replslot/{name}/state'), 'hex')");
+        let original = |all: Vec<Slot>| all.into_iter().find(|slot| slot.name == name);
+        // The slot advances meanwhile. The positions in its file lie between these two.
+        let restart = original(self.originals().await?).and_then(|slot| slot.restart);
         let state = hex::decode(self.ask_primary(&read).await?.concat())?;
-        let original = self.originals().await?.into_iter().find(|slot| slot.name == name);
-        let (restart, confirmed) = original
-            .and_then(|slot| slot.restart.zip(slot.confirmed))
-            .ok_or("a slot was dropped")?;
+        let confirmed = original(self.originals().await?).and_then(|slot| slot.confirmed);
+        let (restart, confirmed) = restart.zip(confirmed).ok_or("a slot was dropped")?;
         // Ahead of this server's WAL, the copy would skip changes after a failover.
         let has_replayed = format!("pg_last_wal_replay_lsn() >= '{}'", Lsn(confirmed));
         let until = os::now() + REPLAY_WAIT;

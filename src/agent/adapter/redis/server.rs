@@ -139,9 +139,9 @@ pub(super) async fn rejected_line(setup: &Setup, file: &Path) -> std::io::Result
     let output = tokio::time::timeout(std::time::Duration::from_millis(500), output).await??;
     let text = String::from_utf8_lossy(&output.stderr);
     Ok(config_error(&text).filter(|_| !text.contains(END)).map(|error| {
-        message!("Redis would not start again with {}", file.display())
-            .because(error)
-            .hint(format!("correct that line on {}", setup.node.node_id))
+        let name = file.file_name().unwrap_or_default().display();
+        let hint = format!("correct that line of {} on {}", file.display(), setup.node.node_id);
+        message!("Redis would not start again with {name}").because(error).hint(hint)
     }))
 }
 
@@ -151,7 +151,7 @@ pub(super) fn config_error(output: &str) -> Option<String> {
         output.lines().skip_while(|line| !line.starts_with("Reading the configuration file"));
     let number = lines.next()?.rsplit(' ').next()?;
     let directive = lines.next()?.trim_start_matches(['>', ' ', '\'']).split([' ', '\'']).next()?;
-    Some(format!("{} ({directive}, line {number})", lines.next()?))
+    Some(format!("{directive}, line {number}: {}", lines.next()?))
 }
 
 /// Moves the snapshot and the append-only files to a new directory beside them, which it returns.
@@ -276,7 +276,7 @@ mod tests {
     fn a_rejected_line_is_named_without_its_value() {
         let output = "\n*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***\nReading the configuration file, at line 3\n\
             >>> 'requirepas secret'\nBad directive or wrong number of arguments\n";
-        let expected = "Bad directive or wrong number of arguments (requirepas, line 3)";
+        let expected = "requirepas, line 3: Bad directive or wrong number of arguments";
         assert_eq!(config_error(output).as_deref(), Some(expected));
     }
 

@@ -86,7 +86,7 @@ async fn collect(
         }
         let others = async {
             if let Some(own) = config.redis.as_ref().filter(|_| server.redis().is_some()) {
-                redis::vitals::read(own, &mut vitals).await;
+                redis::vitals::read(own, &mut vitals, &mut errors.redis).await;
             }
             add_pools(&config, &report, &mut vitals).await;
         };

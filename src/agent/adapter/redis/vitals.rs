@@ -5,10 +5,15 @@ use crate::model::client_errors::Repeats;
 use crate::model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, Vitals};
 use crate::wire::redis::Info;
 
-pub(in crate::agent) async fn read(config: &RedisConfig, vitals: &mut Vitals) -> Option<()> {
+pub(in crate::agent) async fn read(
+    config: &RedisConfig,
+    vitals: &mut Vitals,
+    denials: &mut Denials,
+) -> Option<()> {
     let mut server = super::clients::connect(config).await.ok()?;
     let info = server.info().await.ok()?;
     add(&info, vitals);
+    denials.note_handshakes(&info);
     if vitals.get(Vital::TestWrite) >= Some(SLOW_REPLY_US) {
         let log: Vec<redis::Value> = server.call(super::clients::RECENT_SLOW).await.ok()?;
         vitals.name(Vital::RedisCommands, super::clients::slowest(&log));
@@ -44,15 +49,23 @@ fn add(info: &Info, vitals: &mut Vitals) {
 #[derive(Default)]
 pub(in crate::agent) struct Denials {
     before: Option<Vitals>,
+    /// How often replicas have connected: now, and at the time of `before`.
+    handshakes: u64,
+    handshakes_before: u64,
     repeats: Repeats,
 }
 
 impl Denials {
+    fn note_handshakes(&mut self, info: &Info) {
+        let syncs = ["sync_full", "sync_partial_ok"].into_iter();
+        self.handshakes = syncs.filter_map(|name| info.number(name)).sum();
+    }
+
     pub(in crate::agent) fn see(&mut self, now: &Vitals) -> Option<String> {
         let commands = now.get(Vital::RedisCommands)?.saturating_mul(INTERVAL.std().as_secs());
+        let earlier = std::mem::replace(&mut self.handshakes_before, self.handshakes);
+        let handshakes = self.handshakes.saturating_sub(earlier);
         let before = self.before.replace(now.clone())?;
-        let syncs = |vitals: &Vitals| vitals.get(Vital::RedisFullSyncs).unwrap_or(0);
-        let handshakes = syncs(now).saturating_sub(syncs(&before));
         let new = now.each(Vital::RedisErrors).map(|(code, count)| {
             let earlier = before.of(Vital::RedisErrors, code).unwrap_or(0);
             // A replica sends PING before it logs in.
@@ -60,5 +73,33 @@ impl Denials {
             (format!("{code} from Redis"), count.saturating_sub(earlier + own))
         });
         self.repeats.see(new.collect(), commands)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What lasts after ten intervals with 20 denials each, of which `resumed` are of replicas.
+    fn lasting(resumed: u64) -> Option<String> {
+        let mut denials = Denials::default();
+        let see = |interval: u64| {
+            let info = Info::parse(&format!(
+                "instantaneous_ops_per_sec:3\nsync_full:1\nsync_partial_ok:{}\nerrorstat_NOAUTH:count={}",
+                interval * resumed,
+                interval * 20
+            ));
+            let mut vitals = Vitals::default();
+            add(&info, &mut vitals);
+            denials.note_handshakes(&info);
+            denials.see(&vitals)
+        };
+        Vec::from_iter((0..10).map(see)).pop().flatten()
+    }
+
+    #[test]
+    fn a_replica_that_keeps_reconnecting_is_no_denied_client() {
+        assert_eq!(lasting(20), None);
+        assert_eq!(lasting(0).as_deref(), Some("NOAUTH from Redis"));
     }
 }

@@ -96,6 +96,9 @@ const TABLE: &[Row] = &[
     causes(&[Overloaded, ServerBusy, ScriptBusy], Scope::Primary, &[NotStreaming, DurabilityWarning]),
     causes(&[VolumeFrozen, DiskSlow, CommitsBlocked], Scope::Primary, &[DurabilityWarning]),
 
+    // The limit that ends one replica's synchronisation disconnects the others too.
+    causes(&[FullSyncLoop], Scope::Any, &[NotStreaming, Flapping]),
+
     // From the standbys to the commits. A host that answers is easier to repair than one that is gone.
     causes(&[RecoveryFailing, FullSyncLoop, NotVoting], Scope::Standby, &[CommitsBlocked]),
     causes(NODE_OUT, Scope::Standby, &[CommitsBlocked, StandbyLacking, ProtectionReduced]),

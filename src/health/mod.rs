@@ -88,7 +88,9 @@ fn findings(view: &ClusterView, sources: Sources<'_>) -> (Vec<Finding>, Assessme
     sources.engine.iter().for_each(|engine| silence(&mut findings, &engine.policy().silences));
     ignore(&mut findings, sources.ignored);
     findings.sort_by_key(|one| {
-        (Reverse(one.severity), !one.is_problem(), !one.stops_writes(), Code::named(&one.code))
+        let is_symptom = one.rule().is_some_and(|rule| rule.is_symptom);
+        let code = Code::named(&one.code);
+        (Reverse(one.severity), !one.is_problem(), !one.stops_writes(), is_symptom, code)
     });
     causes::link(view, &mut findings);
     for finding in &findings {

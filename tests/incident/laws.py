@@ -20,6 +20,8 @@ NAMED_WITHIN = 75
 WRITES_RETURN_WITHIN = 30
 # Advice counts once it has stood for this long, and is a dead end if it stands on without an operator being able to act.
 ADVICE_SETTLES, DEAD_END_AFTER, WAIT_MAX, ENDS_WITHIN = 3, 40, 75, 210
+# The client tries the hosts in turn, and waits for each that does not answer.
+PAUSE_UNRECORDED_MAX = 10
 STARTS_MAX, STARTS_WITHIN = 45, 45
 STALLED = ("recovery_stalled", "replay_stalled")
 WARNS_OF_WRITES = r"(commits?|writes) (would |will )?(wait|not return|block)"
@@ -32,6 +34,7 @@ class Client(threading.Thread):
     def __init__(self, site):
         super().__init__(daemon=True)
         self.site, self.acknowledged, self.last, self.turns = site, set(), 0, threading.Semaphore(9)
+        self.times = []
 
     def run(self):
         for number in itertools.count(1):
@@ -44,7 +47,11 @@ class Client(threading.Thread):
         if self.site.write(number, began - self.last < 1):
             self.acknowledged.add(number)
             self.last = time.monotonic()
+            self.times.append(self.last)
         self.turns.release()
+
+    def longest_pause(self, since):
+        return max((b - a for a, b in itertools.pairwise([since, *(at for at in self.times if at > since)])), default=0)
 
     def writes(self):
         return time.monotonic() - self.last < 2
@@ -73,6 +80,7 @@ class Incident:
         if law not in self.violations:
             self.violations[law] = text
             self.log(f"VIOLATES {law}: {text}")
+            self.program.with_name(f"status-{len(self.violations)}.json").write_text(json.dumps(self.view))
 
     def quorate(self, *words, user="operator"):
         command = ["timeout", "100", self.program, *words, "--identity", self.site.operator.with_name(user)]
@@ -149,6 +157,7 @@ class Incident:
         if words[0] == "node" and words[1] not in ("drop-slot", "rebuild", "readmit"):
             words = [*words, "--confirm", primary if "--all" in words else words[2]]
         done, promises, run = None, False, (self.view.get("run") or {}).get("plan")
+        began = time.monotonic()
         if not (words[0] in ("approvals", "execute") and self.view.get("plan")):
             done = self.quorate(*(["plan", *words[1:]] if words[0] == "switchover" else words))
         view = self.status()
@@ -165,6 +174,15 @@ class Incident:
             return
         elif (wrote or promises and done.returncode == 0) and not self.writes_again():
             self.violate("harmful advice" if is_advice and wrote else "broken promise", f"no writes after quorate {shlex.join(words)}")
+        elif wrote and has_begun and now.get("outcome") == "verified":
+            self.judge_downtime(now, self.client.longest_pause(began))
+
+    def judge_downtime(self, run, pause):
+        """The client pauses no longer than the plan's time limit, nor much longer than the run records."""
+        limit, recorded = run["body"]["budget"] / 1e9, (run.get("rto") or 0) / 1e9
+        self.log(f"the client paused for {pause:.1f} s, and the run records {recorded:.1f} s")
+        if pause > min(limit, recorded + PAUSE_UNRECORDED_MAX):
+            self.violate("broken promise", f"a pause of {pause:.0f} s; the limit was {limit:.0f} s, and {recorded:.0f} s are recorded")
 
     def obey(self, command):
         first, *second = (shlex.split(part)[1:] for part in command.split("; the second operator: "))

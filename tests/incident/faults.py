@@ -275,11 +275,15 @@ def orphaned_prepared_transaction(site, node):
 def refused_replication(site, node):
     file = site.data(node) / "pg_hba.conf"
     rules, session = file.read_text(), site.session(node)
-    file.write_text("host replication all all reject\n" + rules)
-    run(session, "SELECT pg_reload_conf(), pg_sleep(0.3)",
-        "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name LIKE 'node-%'")
-    # The server keeps what it has loaded. Its agent would otherwise repair the file within 5 s.
-    file.write_text(rules)
+    standbys = "FROM pg_stat_replication WHERE application_name LIKE 'node-%'"
+
+    def is_refused():
+        file.write_text("host replication all all reject\n" + rules)
+        run(session, "SELECT pg_reload_conf(), pg_sleep(0.3)", f"SELECT pg_terminate_backend(pid, 2000) {standbys}")
+        # The server keeps what it has loaded. Its agent would otherwise repair the file within 5 s.
+        file.write_text(rules)
+        return not comes_true(lambda: site.sql(f"SELECT 1 {standbys}", node), 6)
+    assert comes_true(is_refused, 30)
     return lambda: site.sql("SELECT pg_reload_conf()", node)
 
 
@@ -342,3 +346,17 @@ def full_sync_loop(site, node):
     primary.config_set("repl-backlog-size", "16kb", "client-output-buffer-limit", "replica 16kb 0 0", "rdb-key-save-delay", 1000)
     site.hosts[node].kill(site.server)
     return lambda: fails(lambda: primary.config_set("client-output-buffer-limit", "replica 64mb 0 0"))
+
+
+@fault("snapshot|rebuilding", engines=REDIS, places=STANDBYS, is_slow=True, is_brief=True)
+def slow_snapshot(site, node):
+    """The replica needs a full synchronisation while the primary saves. The delay stands in for a large data set."""
+    primary = site.redis("node-1")
+    if not primary.info()["rdb_bgsave_in_progress"]:
+        primary.eval("for i=1,100 do redis.call('set','k'..i,i) end", 0)
+        primary.config_set("rdb-key-save-delay", 20_000_000 // primary.dbsize())
+        primary.bgsave()
+        primary.config_set("rdb-key-save-delay", 0)
+    site.hosts[node].kill(site.server)
+    assert comes_true(lambda: "wait_bgsave" in str(primary.info("replication")), 15)
+    return lambda: None

@@ -16,8 +16,10 @@ use crate::model::error::{ErrorKind, ServerError};
 use crate::model::message::{Message, message};
 use crate::model::{Epoch, NodeId, Span};
 use crate::os;
-use crate::wire::redis::{Connection, Error, Info, host_and_port};
+use crate::wire::redis::{Connection, Error, Info, Replica, host_and_port};
 
+/// A replica that has not begun to synchronise by then is detached, unless the primary has queued it.
+const CONNECTS_WITHIN: Span = Span::secs(5);
 /// How long clients wait for a successor that is behind, before the switchover is cancelled.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The length of the pause in ms. It ends even if the agent dies.
@@ -222,10 +224,12 @@ impl Driver {
             if info.is_syncing() {
                 self.full_syncs.note_syncing();
             }
-            let connects = !following.was_linked
-                && !self.full_syncs.has_begun()
-                && os::now().since(following.since) < Span::secs(5);
-            if info.is_syncing() || connects {
+            let is_first = !following.was_linked && !self.full_syncs.has_begun();
+            if info.is_syncing() || is_first && os::now().since(following.since) < CONNECTS_WITHIN {
+                return Ok(());
+            }
+            if is_first && self.awaits_snapshot(&peer).await {
+                self.following.iter_mut().for_each(|following| following.since = os::now());
                 return Ok(());
             }
         }
@@ -276,6 +280,17 @@ impl Driver {
         self.following =
             Some(Following { node: node.clone(), tls_port, since: os::now(), was_linked: false });
         Ok(())
+    }
+
+    /// Whether the primary has queued this replica behind another snapshot, which the replica cannot tell.
+    async fn awaits_snapshot(&mut self, peer: &Peer) -> bool {
+        let read = async { Done::Ok(self.peer(peer).await?.info().await?) };
+        let Ok(primary) = read.await else { return false };
+        let own = &self.setup.node;
+        let is_own = |it: &Replica| it.host == own.hostname && Some(it.port) == own.redis_port;
+        primary.is_primary()
+            && self.lineage.find(primary.replid()).is_some()
+            && primary.replicas().iter().any(|replica| is_own(replica) && !replica.online)
     }
 
     /// Learns a replication ID that changed, and notes when a restarted replica has caught up.

@@ -181,6 +181,12 @@ fn a_full_sync_loop_is_the_replicas_that_never_links() {
     });
     assert!(looping[1].is_empty());
     assert_eq!(looping[4], ["n3"]);
+
+    let loops = ["replica 1 0 0", "replica 0 0 0"].map(|limit| {
+        vitals(&mut evidence).name(Vital::RedisFullSyncs, Some(limit.into()));
+        plane.pass(&evidence, Span::secs(10)).finding(Code::FullSyncLoop).is_some()
+    });
+    assert_eq!(loops, [true, false], "a new limit has had no attempt yet");
 }
 
 #[test]

@@ -72,6 +72,7 @@ const TABLE: &[Row] = &[
     // On one node.
     causes(&[DiskFull, VolumeFrozen], Scope::Same, &[
         RecoveryFailing, ServerDown, ServerHung, NotStreaming, ReplayStalled, StandbyLagging, CannotVote,
+        FullSyncLoop,
     ]),
     causes(&[DiskLow], Scope::Same, &[CannotVote]),
     causes(&[ConfigurationInvalid], Scope::Any, &[PoolerAccessGap]),
@@ -125,8 +126,8 @@ const TABLE: &[Row] = &[
     causes(NO_PRIMARY, Scope::Primary, &[RouteFailed, RouteUntested, ProbeFailing, ProbeSlow]),
     causes(&[PoolWaiting], Scope::Same, &[RouteFailed, RouteUntested]),
     causes(HOST_LOST, Scope::Any, &[RouteUntested]),
-    // Such a node learns of no new primary, so its own route waits.
-    causes(&[NotVoting, CannotVote], Scope::Any, &[RouteUntested]),
+    // Such a node gets no renewals, so it cannot update or test its own route.
+    causes(&[NotVoting, CannotVote], Scope::Any, &[RouteUntested, RouteFailed]),
 
     // From the archive.
     causes(&[ArchiveFailing], Scope::Same, &[DiskFull, DiskLow, DiskFilling]),

@@ -28,6 +28,11 @@ impl Trends {
     pub(crate) fn note(&mut self, node: NodeId, at: WallTime, vitals: Vitals) {
         let trend = self.0.entry(node).or_default();
         let mut before = std::mem::take(&mut trend.series);
+        // Attempts under another client-output-buffer-limit say nothing about the present one.
+        let [old, new] = [&trend.now, &vitals].map(|all| all.subject(Vital::RedisFullSyncs));
+        if old.zip(new).is_some_and(|(old, new)| old != new) {
+            before.remove(&(Vital::RedisFullSyncs, String::new()));
+        }
         for vital in Vital::ALL.iter().copied() {
             for (label, value) in vitals.each(vital) {
                 // A value that was absent begins a new series.

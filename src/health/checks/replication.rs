@@ -2,7 +2,7 @@
 
 use super::{Case, own_reason, upstream};
 use crate::health::answers::{Answers, Fresh, Missing};
-use crate::model::error::ErrorKind;
+use crate::model::error::{ErrorKind, ServerError};
 use crate::model::finding::{Action, Code, Finding, Part};
 use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
 use crate::model::protection::Domain;
@@ -129,10 +129,24 @@ fn standby(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Option<F
     }
 }
 
+/// Whether a Redis primary lists the replica, but has not sent it the data yet.
+fn awaits_snapshot(case: &Case<'_>, node: &NodeView) -> bool {
+    let mut replicas = case.primary().into_iter().flat_map(|own| &own.get().resource.standbys);
+    case.view.engine == DatabaseKind::Redis
+        && replicas.any(|replica| replica.node == node.node && replica.state == "catchup")
+}
+
 fn not_streaming(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Finding {
     let id = &node.node;
     let role = super::role(case.view, node);
     let found = Code::NotStreaming.about(id).by(Action::RestartServer { node: id.clone() });
+    if awaits_snapshot(case, node) {
+        let summary = format!("{role} {id} waits for a snapshot of the primary");
+        return found
+            .saying(summary)
+            .remedied(format!("wait for {id} to be filled"))
+            .by(Action::Wait);
+    }
     let Some(error) = server.last_error() else {
         if case.view.engine == DatabaseKind::Redis {
             let found = found.saying(format!("{role} {id} is not connected to the primary"));
@@ -159,15 +173,7 @@ fn not_streaming(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Fi
                 .remedied(format!("make pg_wal writable on {id}"))
                 .by(Action::Manual)
         }
-        (None, ErrorKind::DiskFull | ErrorKind::PermissionDenied) => found
-            .saying(format!("{role} {id} cannot write its files"))
-            .self_explained(error.kind != ErrorKind::DiskFull)
-            .remedied(match error.kind {
-                ErrorKind::DiskFull => format!("free disk space on {id}"),
-                _ => format!("make the directory of Redis writable on {id}"),
-            })
-            .with_error(error)
-            .by(Action::Manual),
+        (None, ErrorKind::DiskFull | ErrorKind::PermissionDenied) => cannot_write(found, error),
         (None, _) => {
             let found = (found.saying(format!("{role} {id} is not streaming")))
                 .remedied(format!("read the server's log on {id}"))
@@ -175,6 +181,20 @@ fn not_streaming(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Fi
             Finding { error: Some(error), ..found.of_several("{} are not streaming") }
         }
     }
+}
+
+/// Words the finding about a Redis replica that has no space, or no permission.
+pub(super) fn cannot_write(found: Finding, error: ServerError) -> Finding {
+    let id = found.subject.clone();
+    found
+        .saying(format!("replica {id} cannot write its files"))
+        .self_explained(error.kind != ErrorKind::DiskFull)
+        .remedied(match error.kind {
+            ErrorKind::DiskFull => format!("free disk space on {id}"),
+            _ => format!("make the directory of Redis writable on {id}"),
+        })
+        .with_error(error)
+        .by(Action::Manual)
 }
 
 fn lagging(case: &Case<'_>, node: &NodeView, lag: u64) -> Option<Finding> {

@@ -373,6 +373,11 @@ pub(super) fn full_sync_loop(
     let limit = trend.now.subject(Vital::RedisFullSyncs).map(|limit| format!(" (now {limit})"));
     let id = &node.node;
     let found = Code::FullSyncLoop.about(id);
+    if let Some(error) = replica.last_error()
+        && matches!(error.kind, ErrorKind::DiskFull | ErrorKind::PermissionDenied)
+    {
+        return Some(super::replication::cannot_write(found, error));
+    }
     Some(
         found
             .saying(format!("{id} has begun {attempts} full synchronisations, and completed none"))

@@ -98,6 +98,10 @@ impl LogErrors {
                 task.error(&log)
             }));
         }
+        self.last()
+    }
+
+    pub(super) fn last(&self) -> Option<ServerError> {
         self.found.clone()
     }
 }

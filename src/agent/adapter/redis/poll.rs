@@ -83,6 +83,8 @@ impl Driver {
     fn note_failure(&mut self, error: &Error, began: Timestamp) {
         self.facts.error = match error {
             Error::Refused(reply) => Some(ServerError::of_redis(reply)),
+            // A replica that cannot open its file for a snapshot answers nothing for seconds.
+            Error::Unreachable(_) if !self.resource.writable => self.log_errors.last(),
             Error::Unreachable(_) => None,
         };
         let is_alive = matches!(error, Error::Refused(_)) && !error.is("BUSY");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use super::answers::Unknown;
-use crate::model::finding::{Answer, Code, Finding, Part};
+use crate::model::finding::{Action, Answer, Code, Finding, Part};
 use crate::model::notification::Severity;
 use crate::model::observation::ResourceState;
 use crate::model::view::{ClusterView, NodeView, RunView, Verdict};
@@ -16,6 +16,8 @@ use crate::model::{Lsn, NodeId, Span, WallTime};
 const FLAPS: (usize, Span) = (3, Span::secs(300));
 /// It has stopped flapping once it has worked for this long.
 const STEADY_AFTER: Span = Span::secs(60);
+/// After this long without a failure, it has probably been repaired.
+const REPAIRED_AFTER: Span = Span::secs(20);
 /// A failure after a shorter recovery belongs to the previous one.
 const RECOVERY_MIN: Span = Span::secs(2);
 /// The nodes, routes and links have followed a role change after this long.
@@ -234,7 +236,11 @@ impl History {
                 if minutes <= 1 { "a minute".into() } else { format!("{minutes} minutes") };
             let summary = format!("{subject} failed {} times in {within}", began.len());
             let found = Code::Flapping.about(subject).saying(summary);
-            let found = found.adding(format!("the last time: {}", last.detail));
+            let mut found = found.adding(format!("the last time: {}", last.detail));
+            if seen.until(now) >= REPAIRED_AFTER {
+                let wait = format!("wait until {subject} has worked for a minute");
+                found = found.remedied(wait).by(Action::Wait);
+            }
             Some(Finding { part: last.part.clone(), since: Some(began[0]), ..found })
         })
     }

@@ -6,7 +6,7 @@ use crate::model::error::ErrorKind;
 use crate::model::finding::Code;
 use crate::model::message::message;
 use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::{ClusterId, NodeId};
+use crate::model::{ClusterId, NodeId, VoterSet};
 
 /// There is no default, so that every procedure answers every question.
 #[derive(Clone, Debug)]
@@ -172,8 +172,22 @@ impl<'a> Planner<'a> {
         let voting = standbys.iter().filter(|node| !self.cluster.is_non_voting(node));
         let is_distant =
             |node: &&&NodeId| self.cluster.neighbours(primary).all(|near| near != **node);
-        voting.clone().filter(is_distant).count() < self.cluster.synchronous_standbys
+        voting.clone().filter(is_distant).count() < self.standbys_needed_by(primary)
             && !self.cluster.protection.allows_fallback_to(voting.count())
+    }
+
+    /// A primary waits only for voters, and an override may have left too few of those.
+    fn standbys_needed_by(&self, primary: &NodeId) -> usize {
+        let votes = self.evidence().fresh_reports().map(|report| &report.vote);
+        let newest = votes.max_by_key(|vote| vote.voters_version);
+        let wanted = self.cluster.synchronous_standbys;
+        match newest.filter(|vote| VoterSet::overrides_of(vote.voters_version) > 0) {
+            Some(vote) => {
+                let others = vote.members.iter().filter(|voter| voter.node != *primary);
+                others.filter(|voter| self.evidence().is_data(&voter.node)).count().min(wanted)
+            }
+            None => wanted,
+        }
     }
 
     pub(crate) fn streams(&self, node: &NodeId) -> bool {

@@ -111,6 +111,8 @@ impl Recovery<'_> {
         // A Redis that has stopped has lost its data, so its return is no alternative to a failover.
         let is_volatile = !self.evidence().database().durable_writes;
         options.sort_by_key(|w| match &w.act {
+            // A copy needs a primary, so that wait ends no outage.
+            _ if matches!(w.ground, Ground::Copied { .. }) => 3,
             Act::Propose(what) if is_volatile && !what.resume => 0,
             Act::Mend { .. } | Act::Start { .. } if is_volatile => 1,
             Act::Propose(what) if what.accept_unknown_loss => 1,

@@ -11,6 +11,7 @@ use crate::model::finding::{Code, FindingId};
 use crate::model::message::{Kind, Message, message};
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
 use crate::model::plan::Plan;
+use crate::model::strain::VolumeState;
 use crate::model::view::Verdict;
 
 /// A server that has failed to start or to follow this often is assumed to need an operator.
@@ -80,6 +81,14 @@ pub(super) fn judge(
     }
 }
 
+/// A clean stop needs a checkpoint, which waits for every volume of the database.
+fn cannot_stop_cleanly(report: &NodeReport) -> Option<Message> {
+    let node = &report.member.node;
+    report.resource.strain.worst_volume().filter(|fault| fault.state > VolumeState::Slow)?;
+    let stuck = Impairment::new(Code::VolumeFrozen, node, "");
+    Some(message!("the checkpoint of {node} would not end").because(stuck.message))
+}
+
 impl Planner<'_> {
     /// The lasting problems that a node's own report shows.
     pub(crate) fn impairments(&self, report: &NodeReport) -> Vec<Impairment> {
@@ -92,8 +101,19 @@ impl Planner<'_> {
         if server.strain.stuck_volume().is_some() {
             add(Code::VolumeFrozen, Message::default());
         }
+        // A primary that hangs is killed by the role change, and then starts afresh.
+        if server.state == ResourceState::Hung && self.evidence().primary().as_ref() != Some(node) {
+            add(Code::ServerHung, Message::default());
+        }
         let runs = matches!(server.state, ResourceState::Standby | ResourceState::Primary);
-        if !runs && server.setback.as_ref().is_some_and(|setback| setback.times >= SETBACKS_MIN) {
+        let setbacks = server.setback.as_ref().map_or(0, |setback| setback.times);
+        let is_cut_off = server.state == ResourceState::Standby && server.receiving_from.is_none();
+        let cannot_write =
+            |error: &ServerError| error.host.is_none() && error.kind == ErrorKind::PermissionDenied;
+        if is_cut_off && let Some(error) = server.last_error().filter(cannot_write) {
+            add(Code::RecoveryFailing, error.reason.into());
+        }
+        if !runs && setbacks >= SETBACKS_MIN {
             // Without a primary, a standby fails to connect. The step ends that.
             let is_own =
                 |error: &ServerError| error.host.is_none() && !error.kind.is_of_connection();
@@ -238,6 +258,12 @@ impl Planner<'_> {
             && self.aftermath(&Footprint::none(), &[]).warning().is_none();
         let footprint = self.evidence().procedure(plan).footprint(self, plan);
         let is_chosen = plan.kind.is_planned() && !footprint.stops.is_empty();
+        let is_stopped = |own: &&NodeReport| {
+            is_chosen && footprint.stops(&own.member.node) && !footprint.replaces_all()
+        };
+        if let Some(why) = primary.filter(is_stopped).and_then(cannot_stop_cleanly) {
+            return Some(why);
+        }
         let successor = footprint.new_primary().filter(|_| is_chosen && works);
         if let Some(why) = successor.and_then(|node| self.cannot_catch_up(node)) {
             return Some(why);

@@ -5,10 +5,11 @@ use super::super::plans::PlanRequest;
 use super::*;
 use crate::engine::tests::{World, report, stepped_down};
 use crate::model::WallTime;
-use crate::model::observation::Setback;
+use crate::model::observation::{Setback, StopEvidence};
 use crate::model::plan::{PlanKind, Proposal};
+use crate::model::recovery::Act;
 use crate::model::resilience::Returns;
-use crate::model::strain::{VolumeFault, VolumeState};
+use crate::model::strain::VolumeFault;
 use crate::model::topology::Strategy;
 
 /// Each kind of plan with its footprint, and what it needs of the primary `a` and of its only standby `b`.
@@ -199,4 +200,55 @@ fn a_switchover_from_a_sound_node_to_a_damaged_one_is_refused() {
     assert!(switchover(&world).unwrap_err().contains("n2 is damaged"));
     world.receive(damaged("n1"));
     assert!(switchover(&world).is_ok());
+}
+
+#[test]
+fn the_only_voter_after_an_override_is_advised_to_resume_and_commits_alone() {
+    let mut world = World::steady(Strategy::Manual);
+    for _ in 0..100 {
+        for mut own in ["n1", "n2", "n3"].map(stepped_down) {
+            own.vote.members.truncate(1);
+            own.vote.voters_version = 1 << 48;
+            if own.member.node.as_str() == "n1" {
+                (own.resource.state, own.data.system) = (ResourceState::Standby, Some(1));
+            } else {
+                let mut stop = stepped_down("n1").resource.state;
+                if let ResourceState::Stopped(evidence) = &mut stop {
+                    evidence.how = StopEvidence::NOTHING.into();
+                }
+                (own.vote, own.resource.state) = (Default::default(), stop);
+            }
+            world.receive(own);
+        }
+        world.pass(100);
+    }
+    let first = &world.engine.view().phase.ways_out[0];
+    assert!(matches!(&first.act, Act::Propose(what) if what.resume), "{first:#?}");
+    assert_eq!(first.needs_first, None);
+}
+
+#[test]
+fn writes_do_not_return_on_a_standby_that_cannot_write_its_wal() {
+    let (forecast, _) = forecast_and_obstacle(|own| {
+        let denied = "FATAL:  could not open file \"pg_wal/08\": Permission denied";
+        own.resource.setback = Some(Setback::after(None, denied, WallTime(0)));
+        own.resource.receiving_from = None;
+    });
+    assert_eq!(forecast, Returns::Operator);
+}
+
+#[test]
+fn a_hung_standby_is_foretold_and_is_then_the_obstacle() {
+    let expected = (Returns::Operator, Some(Code::ServerHung.about("n2").id()));
+    assert_eq!(forecast_and_obstacle(|own| own.resource.state = ResourceState::Hung), expected);
+}
+
+#[test]
+fn a_switchover_from_a_primary_whose_checkpoint_would_not_end_is_refused() {
+    let mut world = World::steady(Strategy::Manual);
+    let mut own = report("n1");
+    let fault = VolumeFault { path: "/v".into(), is_tablespace: true, state: VolumeState::Stalled };
+    own.resource.strain.volumes = Some(vec![fault]);
+    world.receive(own);
+    assert!(switchover(&world).unwrap_err().contains("the checkpoint of n1 would not end"));
 }

@@ -180,7 +180,7 @@ codes! {
         warning("the recovery of {} shows no progress", "read the server's and the agent's logs on {}").weakens().engine().symptom(),
     ServerDown "server_down" Nodes [] =>
         warning("the server of {} is stopped", "read the server's log on {} if its agent does not restart it").weakens().engine().failure(),
-    ServerHung "server_hung" Nodes [Promote] =>
+    ServerHung "server_hung" Nodes [Promote Follow Acknowledge] =>
         warning("the server of {} does not respond", "check the disk and the load of {}").weakens().engine().failure(),
     ScriptBusy "script_busy" Nodes [Promote Follow] =>
         warning("Redis on {} is busy with a script", "kill the script on {}").engine(),

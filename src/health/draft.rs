@@ -122,7 +122,7 @@ impl Finding {
             | Action::FinishPrepared { .. }
             | Action::Rebuild { .. } => Some(Privilege::GeneratePlan),
             Action::Reload => Some(Privilege::ConfigurePolicy),
-            Action::Readmit { .. } => Some(Privilege::ManageCluster),
+            Action::Readmit { .. } | Action::AddVoter { .. } => Some(Privilege::ManageCluster),
             Action::RestartServer { .. }
             | Action::ResumeReplay { .. }
             | Action::TerminateSession { .. }

@@ -8,7 +8,7 @@ use super::{recovery_options, role_change};
 use crate::access::permissions::{Permission, Permissions};
 use crate::model::approval::RequestView;
 use crate::model::error::ErrorKind;
-use crate::model::finding::{Action, Cause, Code, Finding};
+use crate::model::finding::{Action, Cause, Code, Finding, FindingId};
 use crate::model::inspection::{Intervention, Remedy};
 use crate::model::maintenance::{Repair, Task};
 use crate::model::plan::{Plan, PlanKind};
@@ -42,6 +42,7 @@ pub(crate) enum Target {
     Restart(NodeId),
     Undrain(NodeId),
     Readmit(NodeId),
+    AddVoter(NodeId),
     /// A node's activity, with a remedy's form open.
     Offer(NodeId, Offer),
     Activity(NodeId),
@@ -152,13 +153,23 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         return NextStep::task(operates, &root(absent).remedy, None);
     }
     let obstacle = view.phase.obstacle.as_ref().filter(|_| view.drill.is_none());
-    if let Some(obstacle) = obstacle.and_then(|id| view.problems().find(|one| one.has_id(id)))
+    // A finding may have a more precise code than the engine knows.
+    let finding_of = |id: &FindingId| {
+        let of_node = || view.problems().filter(|one| one.subject == id.subject);
+        of_node().find(|one| one.has_id(id)).or_else(|| of_node().find(|one| one.degrades()))
+    };
+    if let Some(obstacle) = obstacle.and_then(finding_of)
         && !matches!(root(obstacle).action, Action::Recover | Action::Wait)
         && view.plan.as_ref().is_none_or(|plan| plan.repair().is_none())
     {
         return of_finding(view, root(obstacle), user);
     }
     if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_none()) {
+        // The checkpoint before a switchover waits for such a volume.
+        let has_not_begun = view.phase.ways_out.iter().any(|it| it.ground == Ground::NotBegun);
+        if let Some(volume) = worst.filter(|worst| has_not_begun && worst.is(Code::VolumeFrozen)) {
+            return of_finding(view, volume, user);
+        }
         let mut steps = (1..).zip(&run.steps).filter(|_| run.body.upgrade.is_some());
         if let Some((number, step)) =
             steps.find(|(_, step)| step.state == crate::model::view::StepState::Running)
@@ -211,7 +222,12 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         );
     }
     let helps = |plan: &&Plan| outage.is_none() || has_options || plan.repair().is_some();
-    if let Some(plan) = view.plan.as_ref().filter(helps) {
+    // A plan that cannot run must not hide the remedy of what blocks it.
+    let is_blocked = view.approvals.request.as_ref().is_some_and(|it| it.blocked.is_some())
+        && worst.is_some_and(|one| {
+            one.degrades() && !matches!(one.action, Action::Recover | Action::Wait)
+        });
+    if let Some(plan) = view.plan.as_ref().filter(helps).filter(|_| !is_blocked) {
         return of_plan(view, plan, user).in_shell(Some("quorate approvals".into()));
     }
     match (worst, best_option(view)) {
@@ -283,7 +299,7 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
         // There is no other operator to wait for.
         _ if view.is_attached() => true,
         Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
-        Action::Readmit { .. } => user.may.has(Permission::Manage),
+        Action::Readmit { .. } | Action::AddVoter { .. } => user.may.has(Permission::Manage),
         Action::DropSlot { .. }
         | Action::Rebuild { .. }
         | Action::FinishPrepared { .. }
@@ -334,6 +350,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
         Action::RestartServer { node } => Target::Restart(node),
         Action::Undrain { node } => Target::Undrain(node),
         Action::Readmit { node } => Target::Readmit(node),
+        Action::AddVoter { node } => Target::AddVoter(node),
         Action::ResumeReplay { node } => Target::ResumeReplay(node),
         Action::Evacuate { region } => Target::Region(region),
         Action::SwitchOver => Target::Promote { to: None, accepts_loss: false },

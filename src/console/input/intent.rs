@@ -123,6 +123,7 @@ impl From<Target> for Intent {
             Target::Restart(node) => Action::Restart.on(Subject::Node(node)),
             Target::Undrain(node) => Action::Undrain.on(Subject::Node(node)),
             Target::Readmit(node) => Action::Readmit.on(Subject::Node(node)),
+            Target::AddVoter(node) => Action::Add.on(Subject::Node(node)),
             Target::Offer(node, offer) => Action::Activity.on(Subject::Offer(node, offer)),
             Target::Activity(node) => Action::Open.on(Subject::Tab(node, Tab::Activity)),
             Target::Log(node) => Action::Open.on(Subject::Tab(node, Tab::Log)),

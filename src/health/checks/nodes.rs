@@ -252,19 +252,19 @@ fn not_voting(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<F
     if !is_excluded || !report.is_blank() {
         return (report.vote.voters > 0).then(|| found.by(Action::Recover));
     }
-    let found = found.at(Severity::Warning);
-    Some(match voters.iter().any(|voter| voter.node == *id) {
-        // Only a primary can readmit it.
-        true if case.primary().is_none() => found
-            .saying(format!("{id} was reinstalled, and has no vote or data"))
-            .by(Action::Recover),
-        true => found
-            .saying(format!("{id} was reinstalled, and has no vote or data"))
+    let was_voter = voters.iter().any(|voter| voter.node == *id);
+    let state = if was_voter { "was reinstalled" } else { "is empty" };
+    let found =
+        found.at(Severity::Warning).saying(format!("{id} {state}, and has no vote or data"));
+    Some(match case.primary() {
+        // Only a primary can change the voters.
+        None => found.by(Action::Recover),
+        Some(_) if was_voter => found
             .remedied(format!("readmit {id}; it is then cloned"))
             .by(Action::Readmit { node: id.clone() }),
-        false => found
-            .saying(format!("{id} is new, and has no vote or data"))
-            .remedied(format!("run quorate node add {id}; it is then cloned")),
+        Some(_) => found
+            .remedied(format!("add {id} to the voters; it is then cloned"))
+            .by(Action::AddVoter { node: id.clone() }),
     })
 }
 

@@ -188,6 +188,9 @@ pub(crate) enum Action {
     Readmit {
         node: NodeId,
     },
+    AddVoter {
+        node: NodeId,
+    },
     Evacuate {
         region: String,
     },
@@ -210,6 +213,7 @@ impl Action {
             Self::RestartServer { node } => format!("quorate node restart {node}"),
             Self::Undrain { node } => format!("quorate node undrain {node}"),
             Self::Readmit { node } => format!("quorate node readmit {node}"),
+            Self::AddVoter { node } => format!("quorate node add {node}"),
             Self::Evacuate { region } => {
                 format!("quorate evacuate --leave {}", shell_words::quote(region))
             }

@@ -8,6 +8,7 @@ import threading
 import time
 
 from fixture.hosts import comes_true
+from fixture.production import CREATE_SLOT
 from incident.faults import FAULTS, append, fails
 from incident.status import causes
 
@@ -23,7 +24,7 @@ ADVICE_SETTLES, DEAD_END_AFTER, WAIT_MAX, ENDS_WITHIN = 3, 40, 75, 210
 # The client tries the hosts in turn, and waits for each that does not answer.
 PAUSE_UNRECORDED_MAX = 10
 STARTS_MAX, STARTS_WITHIN = 45, 45
-STALLED = ("recovery_stalled", "replay_stalled")
+STALLED = ("recovery_stalled", "replay_stalled", "full_sync_loop")
 WARNS_OF_WRITES = r"(commits?|writes) (would |will )?(wait|not return|block)"
 REFUSED = 3
 
@@ -154,7 +155,7 @@ class Incident:
     def change(self, words, is_advice=False):
         """Runs a command. A plan that it leaves pending is executed, and held to what it says."""
         wrote, primary = self.client.writes_now(), self.view.get("last_primary") or "node-1"
-        if words[0] == "node" and words[1] not in ("drop-slot", "rebuild", "readmit"):
+        if words[0] == "node" and words[1] not in ("drop-slot", "rebuild", "readmit", "add"):
             words = [*words, "--confirm", primary if "--all" in words else words[2]]
         done, promises, run = None, False, (self.view.get("run") or {}).get("plan")
         began = time.monotonic()
@@ -225,6 +226,9 @@ class Incident:
             self.site.hosts[self.lost_host].heal()
             self.lost_host = None
             return True
+        if text.endswith("set it up again, then run quorate reset-limits"):
+            fails(lambda: self.site.sql(CREATE_SLOT, self.view["primary"], "shop"))
+            return self.quorate("reset-limits", "--reason", "a test").returncode == 0
         setting = re.search(r"set (synchronous_\w+: \w+)", text)
         file = self.site.installation.shared / "cluster.yaml"
         if setting and setting[1] not in file.read_text():

@@ -4,13 +4,13 @@ use super::super::footprint::Destination;
 use super::super::plans::PlanRequest;
 use super::*;
 use crate::engine::tests::{World, report, stepped_down};
-use crate::model::WallTime;
 use crate::model::observation::{Setback, StopEvidence};
 use crate::model::plan::{PlanKind, Proposal};
 use crate::model::recovery::Act;
 use crate::model::resilience::Returns;
 use crate::model::strain::VolumeFault;
 use crate::model::topology::Strategy;
+use crate::model::{Epoch, VoterSet, WallTime};
 
 /// Each kind of plan with its footprint, and what it needs of the primary `a` and of its only standby `b`.
 fn plans() -> Vec<(PlanKind, Footprint, [&'static [Ability]; 2])> {
@@ -208,7 +208,8 @@ fn the_only_voter_after_an_override_is_advised_to_resume_and_commits_alone() {
     for _ in 0..100 {
         for mut own in ["n1", "n2", "n3"].map(stepped_down) {
             own.vote.members.truncate(1);
-            own.vote.voters_version = 1 << 48;
+            let before = VoterSet { version: 1, members: Default::default() };
+            (own.vote.voters, own.vote.voters_version) = (1, before.override_version(Epoch(2)));
             if own.member.node.as_str() == "n1" {
                 (own.resource.state, own.data.system) = (ResourceState::Standby, Some(1));
             } else {
@@ -223,7 +224,10 @@ fn the_only_voter_after_an_override_is_advised_to_resume_and_commits_alone() {
         world.pass(100);
     }
     let first = &world.engine.view().phase.ways_out[0];
-    assert!(matches!(&first.act, Act::Propose(what) if what.resume), "{first:#?}");
+    assert!(
+        matches!(&first.act, Act::Propose(what) if what.resume && what.accept_unknown_loss),
+        "{first:#?}"
+    );
     assert_eq!(first.needs_first, None);
 }
 

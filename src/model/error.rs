@@ -105,6 +105,11 @@ impl ErrorKind {
     }
 }
 
+/// Whether Redis's reply concerns only the user that sent the command.
+pub(crate) fn is_of_redis_login(reply: &str) -> bool {
+    matches!(reply.split(' ').next(), Some("NOAUTH" | "WRONGPASS" | "NOPERM"))
+}
+
 impl ServerError {
     pub(crate) fn new(kind: ErrorKind, reason: &str) -> Self {
         Self { kind, host: None, reason: shortened(reason.trim(), REASON_MAX) }

@@ -2,6 +2,7 @@
 //! and the cause is named only where it is known.
 
 use super::{Case, resources};
+use crate::model::error::is_of_redis_login;
 use crate::model::finding::{Action, Code, Finding};
 use crate::model::message::Kind;
 use crate::model::observation::{Blocked, LockWaits, ResourceFacts};
@@ -84,6 +85,13 @@ fn measured(case: &Case<'_>, node: &NodeId, server: &ResourceFacts) -> Option<Fi
 }
 
 fn refused(case: &Case<'_>, node: &NodeId, error: &str) -> Finding {
+    if is_of_redis_login(error) {
+        return Code::WritesUntested
+            .about(node)
+            .saying(format!("Redis on {node} refuses its agent's test write"))
+            .because(error)
+            .remedied("restore Redis's password and the agent's rights, or change the agent's password and restart it");
+    }
     let quoted = format!("{node} refuses writes: {error}");
     let found = Code::WritesRefused.about(node).saying(shortened(&quoted, ERROR_MAX));
     let found = Finding { detail: quoted.clone(), ..found };
@@ -166,6 +174,32 @@ fn locks(case: &Case<'_>, node: &NodeId, waits: &LockWaits) -> Finding {
                 .saying(format!("{waiting} for a lock of a prepared transaction{oldest}"))
                 .remedied("commit it or roll it back, as its coordinator has decided")
                 .by(Action::FinishPrepared { node: node.clone() })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::tests::{World, report};
+    use crate::model::topology::Strategy;
+
+    #[test]
+    fn a_refusal_of_the_agents_own_login_says_nothing_about_clients() {
+        let errors =
+            [("WRONGPASS", Writes::Unknown), ("NOPERM", Writes::Unknown), ("OOM", Writes::No)];
+        for (code, expected) in errors {
+            let mut world = World::steady(Strategy::Manual);
+            let mut primary = report("n1");
+            let refused = Some(format!("{code} the server's words"));
+            primary.resource.writes = Some(WriteRecord { refused, ..WriteRecord::default() });
+            world.receive(primary);
+            world.pass(1);
+            let mut view = world.engine.view().clone();
+            let sources =
+                crate::health::Sources { engine: Some(&world.engine), ..Default::default() };
+            crate::health::assess(&mut view, sources);
+            assert_eq!(view.writes(), expected, "{code}");
         }
     }
 }

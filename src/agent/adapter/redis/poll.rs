@@ -2,7 +2,7 @@
 
 use super::{Done, Driver, Setup, call_on, is_detached};
 use crate::agent::adapter::catch_up::followers;
-use crate::model::error::ServerError;
+use crate::model::error::{ServerError, is_of_redis_login};
 use crate::model::event::{ServerChange, ServerEvent};
 use crate::model::message::{Kind, Message, message};
 use crate::model::observation::{Blocked, CheckTimes, ResourceState, STREAMING, StandbyFacts};
@@ -235,6 +235,8 @@ impl Driver {
             Ok(()) => None,
             // Only the second connection is refused, which `poll` reports.
             Err(error) if is_full(error) => None,
+            // Clients have logins of their own.
+            Err(Error::Refused(error)) if is_of_redis_login(error) => None,
             Err(Error::Refused(error)) => Some(error.clone()),
             Err(error) => Some(format!("a test write got no reply ({error})")),
         };
@@ -257,7 +259,7 @@ fn is_full(error: &Error) -> bool {
 }
 
 pub(super) fn explain(error: &Error) -> Message {
-    if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| error.is(code)) {
+    if matches!(error, Error::Refused(error) if is_of_redis_login(error)) {
         return message!("Redis refuses the agent: {error}").hint(
             "check redis.user and redis.password_file or redis_from in \
              agent.yaml; the user needs +@all ~* &*, and `user` or `requirepass` in \

@@ -175,8 +175,9 @@ fn not_streaming(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Fi
         }
         (None, ErrorKind::DiskFull | ErrorKind::PermissionDenied) => cannot_write(found, error),
         (None, _) => {
+            let read_log = || format!("read the server's log on {id}");
             let found = (found.saying(format!("{role} {id} is not streaming")))
-                .remedied(format!("read the server's log on {id}"))
+                .remedied(message.advice().map_or_else(read_log, str::to_owned))
                 .by(Action::Manual);
             Finding { error: Some(error), ..found.of_several("{} are not streaming") }
         }

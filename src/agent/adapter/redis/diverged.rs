@@ -6,6 +6,7 @@ use std::path::Path;
 use super::{Done, Driver, POLL_INTERVAL};
 use crate::model::NodeId;
 use crate::model::database::ReplicationId;
+use crate::model::message::message;
 use crate::wire::redis::Info;
 
 /// How many snapshots are kept.
@@ -29,7 +30,8 @@ impl Driver {
             return Ok(());
         }
         let failed = |why: String| {
-            format!("cannot save data that {node} may lack, so it is not replaced: {why}")
+            message!("cannot save data that {node} may lack, so it is not replaced: {why}")
+                .hint("make the directory of Redis writable, and free disk space")
         };
         let snapshot = self.snapshot().await.map_err(|why| failed(why.into()))?;
         // Redis replaces its snapshot by a rename, so a link keeps this one.

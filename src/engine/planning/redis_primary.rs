@@ -3,7 +3,7 @@
 
 use crate::engine::handlers::RedisChecks;
 use crate::model::NodeId;
-use crate::model::message::Message;
+use crate::model::message::{Message, message};
 use crate::model::observation::{Blocked, NodeReport, ResourceState};
 
 impl<'a> RedisChecks<'a> {
@@ -20,6 +20,20 @@ impl<'a> RedisChecks<'a> {
         let lasts = u64::try_from(report.sent.0 - redis.since.0).ok()?;
         let hangs = redis.state == ResourceState::Hung && redis.refuses.is_empty();
         (hangs && lasts >= self.cluster.lease.as_millis()).then_some(&redis.trouble)
+    }
+
+    /// Why a replica has to keep running: after a restart it can take over only once it has caught up with a primary.
+    pub(crate) fn loses_by_restart(&self, node: &NodeId) -> Option<Message> {
+        let primary = self.evidence().primary()?;
+        let upstream = self.holding_report(&primary)?.resource.redis()?;
+        let replica = self.evidence().report(node)?.resource.redis()?;
+        let is_successor = replica.state == ResourceState::Standby && !replica.restarted;
+        (is_successor && upstream.state == ResourceState::Hung).then(|| {
+            message!(
+                "Redis on {primary} does not respond, so {node} could not take over after a restart"
+            )
+            .hint(format!("repair or replace {primary} first"))
+        })
     }
 
     /// Whether the primary's Redis refuses writes for a cause that a switchover would end.
@@ -94,6 +108,23 @@ mod tests {
 
             let plan = view(engine, true, hang).run.unwrap().body;
             assert!(matches!(plan.redis_loss.unwrap_or(plan.loss), LossAccount::Unknown { .. }));
+        }
+    }
+
+    #[test]
+    fn a_replica_is_not_restarted_while_its_primary_hangs() {
+        for (state, is_allowed) in [(ResourceState::Primary, true), (ResourceState::Hung, false)] {
+            let mut world = World::steady(Strategy::Manual);
+            world.engine.cluster.engine = DatabaseKind::Redis;
+            for node in ["n1", "n2", "n3"] {
+                let mut reported = report(node);
+                reported.resource.kind = "redis".into();
+                if node == "n1" {
+                    reported.resource.state = state;
+                }
+                world.receive(reported);
+            }
+            assert_eq!(world.engine.would_restart(&"n3".into()).is_ok(), is_allowed);
         }
     }
 

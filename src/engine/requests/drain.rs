@@ -59,7 +59,11 @@ impl Admission<'_> {
         if self.evidence().supervisor().is_none() && !self.evidence().is_reachable(node) {
             return Err(NotDone::new("restart", format!("the agent of {node} does not report")));
         }
-        self.planner().cannot_restart(node).map_or(Ok(()), |why| Err(NotDone::new("restart", why)))
+        let why = self
+            .planner()
+            .cannot_restart(node)
+            .or_else(|| self.planner().redis().loses_by_restart(node));
+        why.map_or(Ok(()), |why| Err(NotDone::new("restart", why)))
     }
 
     pub(crate) fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {

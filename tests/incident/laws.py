@@ -231,20 +231,25 @@ class Incident:
             return self.quorate("reset-limits", "--reason", "a test").returncode == 0
         setting = re.search(r"set (synchronous_\w+: \w+)", text)
         file = self.site.installation.shared / "cluster.yaml"
-        if setting and setting[1] not in file.read_text():
-            append(file, f"{setting[1]}\n")
+        if setting:
+            if setting[1] not in file.read_text():
+                append(file, f"{setting[1]}\n")
             return self.quorate("config", "apply", str(file.parent), "--reason", "a test").returncode == 0
         nodes = [node for node in self.undo if node in named or not named or self.fault.is_of_data]
         if not (self.fault.advice and nodes and re.search(self.fault.advice, text)):
             return False
         for node in nodes:
-            fails(self.undo.pop(node))
+            # The server may be restarting.
+            undo = self.undo.pop(node)
+            comes_true(lambda undo=undo: not fails(undo), 10, every=1)
         return True
 
     def follow_next(self):
         end, advice, since, tried = time.monotonic() + ENDS_WITHIN, None, 0, []
         while not (self.is_well() and not self.lost_host):
-            now, step = time.monotonic(), self.view.get("next", {})
+            # With every host down, nothing is left to give advice.
+            is_dark = not self.view and not any(host.pids() for host in self.site.hosts.values())
+            now, step = time.monotonic(), {"text": "You: bring a host back"} if is_dark else self.view.get("next", {})
             text, command = step.get("text", ""), step.get("command")
             if advice != (advice := re.sub(r"\d{2,}|\d+\.\d", "", text)):
                 since = now

@@ -149,7 +149,9 @@ fn home(data_dir: &Path, oid: &str, there: &Path, volumes: &Volumes) -> Result<H
         return Ok(Home { inside: Some(inside), ..at(place) });
     }
     let empty = std::fs::read_dir(&place).map_or(true, |mut entries| {
-        entries.all(|e| e.is_ok_and(|e| is_left_alone(&e.file_name().to_string_lossy())))
+        // A clone that failed leaves its staging directory behind.
+        let is_harmless = |name: &str| name == NEXT || is_left_alone(name);
+        entries.all(|e| e.is_ok_and(|e| is_harmless(&e.file_name().to_string_lossy())))
     });
     if here.is_none() && !empty {
         return failed(format!(
@@ -324,6 +326,8 @@ pub(crate) mod tests {
         assert_eq!(own_place(&data, "2", &there).unwrap(), here);
         std::fs::create_dir_all(there.join("lost+found")).unwrap();
         assert_eq!(own_place(&data, "1", &there).unwrap(), there);
+        std::fs::create_dir_all(there.join(NEXT).join("PG_15")).unwrap();
+        assert_eq!(own_place(&data, "1", &there).unwrap(), there, "a failed clone is tried again");
         std::fs::create_dir(there.join("PG_15")).unwrap();
         assert!(own_place(&data, "1", &there).unwrap_err().0.contains("is not empty"));
     }

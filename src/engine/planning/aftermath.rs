@@ -180,9 +180,15 @@ impl Planner<'_> {
             impairments.push(Impairment::new(code, node, ""));
         }
         let serving = report.and_then(|report| report.resource.serving.as_ref());
-        let reach = serving.and_then(|own| own.reaches.iter().find(|it| it.node == *primary));
-        let refusal = reach.map(|reach| ServerError::of_text(&reach.refused));
-        if let Some(error) = refusal.filter(|error| error.kind == ErrorKind::LoginRefused) {
+        // Each peer is tried at its own pace, and a successor has the roles of the present primary.
+        let present = self.evidence().primary();
+        let reaches = serving.iter().flat_map(|own| &own.reaches);
+        let mut refusals = reaches
+            .filter(|it| {
+                it.node == *primary || node != primary && Some(&it.node) == present.as_ref()
+            })
+            .map(|reach| ServerError::of_text(&reach.refused));
+        if let Some(error) = refusals.find(|error| error.kind == ErrorKind::LoginRefused) {
             impairments.push(Impairment::new(Code::PasswordStale, node, error.reason));
         }
         let is_standby = report.is_some_and(|it| it.resource.state == ResourceState::Standby);
@@ -224,6 +230,11 @@ impl Planner<'_> {
         };
         if reports().any(serves) {
             return None;
+        }
+        let voters = reports().filter(|report| report.vote.votes).count();
+        let unable = reports().find(|report| report.cannot_save());
+        if let Some(report) = unable.filter(|_| voters < self.evidence().quorum()) {
+            return Some(Code::CannotVote.about(&report.member.node).id());
         }
         let targets = self.cluster.voting_data_nodes().map(|node| &node.node_id);
         let mut obstacles = vec![];

@@ -256,3 +256,33 @@ fn a_switchover_from_a_primary_whose_checkpoint_would_not_end_is_refused() {
     world.receive(own);
     assert!(switchover(&world).unwrap_err().contains("the checkpoint of n1 would not end"));
 }
+
+#[test]
+fn a_login_that_the_primary_refuses_is_foretold_for_its_successor() {
+    use crate::model::readiness::{Reach, Serving};
+    let mut world = World::steady(Strategy::Automatic);
+    let mut own = report("n3");
+    let refused = "FATAL:  password authentication failed for user \"r\"".into();
+    let reach =
+        Reach { node: "n1".into(), age: Default::default(), refused, no_session: String::new() };
+    own.resource.serving = Some(Serving { reaches: vec![reach], ..Serving::default() });
+    world.receive(own);
+    let footprint = Footprint::of_failover(&"n2".into());
+    assert!(world.engine.planner().aftermath(&footprint, &["n1".into()]).warning().is_some());
+}
+
+#[test]
+fn voters_that_cannot_save_are_the_obstacle_once_the_quorum_needs_them() {
+    for (unable, expected) in
+        [(&["n2"][..], None), (&["n2", "n3"], Some(Code::CannotVote.about("n2").id()))]
+    {
+        let mut world = World::steady(Strategy::Manual);
+        world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
+        for mut own in ["n1", "n2", "n3"].map(stepped_down) {
+            own.vote.votes = !unable.contains(&own.member.node.as_str());
+            own.resource.kind = "redis".into();
+            world.receive(own);
+        }
+        assert_eq!(world.engine.planner().obstacle_to_recovery(), expected);
+    }
+}

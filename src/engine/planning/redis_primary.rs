@@ -120,7 +120,7 @@ mod tests {
                 let mut reported = report(node);
                 reported.resource.kind = "redis".into();
                 if node == "n1" {
-                    reported.resource.state = state;
+                    reported.resource.state = state.clone();
                 }
                 world.receive(reported);
             }

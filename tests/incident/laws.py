@@ -229,6 +229,8 @@ class Incident:
         if text.endswith("set it up again, then run quorate reset-limits"):
             fails(lambda: self.site.sql(CREATE_SLOT, self.view["primary"], "shop"))
             return self.quorate("reset-limits", "--reason", "a test").returncode == 0
+        if slot := re.search(r"on (\S+), (SELECT pg_drop_replication_slot\(.*\))$", text):
+            return not fails(lambda: self.site.sql(slot[2], slot[1]))
         setting = re.search(r"set (synchronous_\w+: \w+)", text)
         file = self.site.installation.shared / "cluster.yaml"
         if setting:

@@ -139,6 +139,18 @@ impl Resolver {
         name.map_or(vec![], |name| name.addresses.clone())
     }
 
+    /// The last known addresses of a host, for a program that must never wait for the name server. They are looked up
+    /// again in the background.
+    pub(crate) fn known(&self, host: &str) -> Vec<IpAddr> {
+        if host.parse::<IpAddr>().is_ok() {
+            return vec![];
+        }
+        let mut state = self.state();
+        let name = state.names.entry(host.to_owned()).or_default();
+        self.start(host, name, REPEAT_AFTER);
+        name.addresses.clone()
+    }
+
     /// What is wrong with name resolution; empty if nothing is. Calling it also repeats the lookups
     /// that went wrong, so that the problem clears.
     pub(crate) fn problem(&self) -> String {

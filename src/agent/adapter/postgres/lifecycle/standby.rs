@@ -22,6 +22,7 @@ use crate::model::observation::{ResourceState, StopEvidence};
 use crate::model::words::joined;
 use crate::model::{Lsn, NodeId, Position, Span, Timestamp};
 use crate::os;
+use crate::wire::resolver::{self, Resolver};
 
 /// How long to wait for a standby to replay its local WAL before reporting that and retrying.
 const WAL_END_TIMEOUT: Span = Span::secs(10);
@@ -264,7 +265,10 @@ impl Driver {
     pub(crate) fn settings(&self, upstream: Option<&Upstream>) -> Moving {
         let compared = upstream.is_some_and(|u| self.upstream.is_compared(u));
         let name = if compared { self.setup.me.as_str() } else { JOINING };
-        let conninfo = upstream.and_then(|u| self.setup.conninfo(&u.node, name));
+        // A WAL receiver that waits for a name server ignores signals, and so holds up a promotion.
+        let Setup { config, routes, .. } = &self.setup;
+        let conninfo = upstream
+            .and_then(|u| pinned_conninfo(config, routes, (&u.node, name), Resolver::known));
         let mut conninfo = conninfo.unwrap_or_default();
         if !conninfo.is_empty() && self.downstream.slots.is_synchronised(&self.setup) {
             conninfo = in_database(&conninfo, &self.setup.config.database);
@@ -477,6 +481,16 @@ pub(crate) fn conninfo(
     node: &NodeId,
     name: &str,
 ) -> Option<String> {
+    pinned_conninfo(config, routes, (node, name), Resolver::fallback)
+}
+
+/// `addresses` gives those that libpq is to use for a host name, if any.
+fn pinned_conninfo(
+    config: &PostgresConfig,
+    routes: &BTreeMap<NodeId, Route>,
+    (node, name): (&NodeId, &str),
+    addresses: fn(&Resolver, &str) -> Vec<IpAddr>,
+) -> Option<String> {
     let (host, port) = routes.get(node)?.postgres.rsplit_once(':')?;
     // An IPv6 address has brackets before a port, but libpq takes it without them.
     let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
@@ -485,7 +499,7 @@ pub(crate) fn conninfo(
     let passfile = passfile.map(|p| quoted(&p.display().to_string()));
     let passfile = passfile.map(|file| format!(" password='' passfile={file}"));
     let options = config.replication_options.as_ref().map(|o| format!(" {}", o.trim()));
-    let host = host_keywords(host, &crate::wire::resolver::system().fallback(host));
+    let host = host_keywords(host, &addresses(resolver::system(), host));
     let major = files::data_major(&config.data_dir).unwrap_or_default();
     let logins = session::newer_options(major);
     Some(format!(

@@ -170,8 +170,8 @@ impl Driver {
         }
     }
 
-    /// Updates `primary_conninfo` of a standby that is not streaming: the addresses in it change when
-    /// the name server fails or recovers.
+    /// Updates `primary_conninfo` of a standby that is not streaming: the upstream's name may have
+    /// other addresses by now.
     pub(crate) fn refresh_conninfo(&mut self, upstream: &Upstream) -> Done {
         let conninfo = self.settings(Some(upstream)).conninfo;
         self.settings

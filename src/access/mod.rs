@@ -296,6 +296,7 @@ pub(crate) fn check_order(
         | Order::Prove
         | Order::Checkpoint
         | Order::EndLease { .. }
+        | Order::Drain { .. }
         | Order::Restart => Ok(()),
     }
 }

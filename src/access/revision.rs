@@ -341,6 +341,10 @@ fn uses<'a>(cluster: &'a Cluster, node: &NodeId) -> Vec<Use<'a>> {
         vec![path(cluster.service.as_ref().and_then(|service| service.ca.as_ref()), "ca")];
     for route in cluster.routes.iter().filter(|route| route.updaters(node).contains(node)) {
         found.extend(login(&route.client));
+        found.extend(route.ip().map(|ip| match ip.uses_sudo() {
+            true => Some(Use::VirtualIp(ip.address)),
+            false => (!ip.run_with.is_empty()).then_some(Use::Command(&ip.run_with)),
+        }));
         match &route.method {
             Method::Pgbouncer(pooler) => {
                 // A diverted route logs in to the peer's servers.
@@ -364,9 +368,7 @@ fn uses<'a>(cluster: &'a Cluster, node: &NodeId) -> Vec<Use<'a>> {
                 path(backend.state_file.as_ref(), "file"),
             ]),
             Method::Dns(name) => found.push(path(Some(&name.key_file), &format!("{name:?}"))),
-            Method::VirtualIp(ip) if ip.uses_sudo() => found.push(Some(Use::VirtualIp(ip.address))),
-            Method::VirtualIp(address) => found
-                .push((!address.run_with.is_empty()).then_some(Use::Command(&address.run_with))),
+            Method::VirtualIp(_) => {}
             Method::Command(command) => found.push(Some(Use::Command(command))),
         }
     }

@@ -285,7 +285,15 @@ fn fate(route: &Route, lease: Span) -> String {
             virtual_ip::lifetime_s(lease)
         ),
         Method::Pgbouncer(pooler) => {
-            format!("PgBouncer keeps its last primary, in {}", pooler.file.display())
+            let address = pooler.ip.as_ref().map(|VirtualIp { address, interface, .. }| {
+                format!(
+                    ". {address} disappears within {} s of its host's release. To keep it until the next boot, \
+                     run this on the last host: ip address replace {address}/32 dev {interface}",
+                    crate::agent::routing::pooler_ip::LIFETIME_S
+                )
+            });
+            let file = pooler.file.display();
+            format!("PgBouncer keeps its last primary, in {file}{}", address.unwrap_or_default())
         }
         Method::Haproxy(backend) if backend.state_file.is_none() => {
             "HAProxy keeps its last primary only until a reload; enable that server in haproxy.cfg"

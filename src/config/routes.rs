@@ -35,7 +35,7 @@ pub(super) struct RouteEntry {
     /// The limit for an update and its test write, in seconds, from 1 to 3600. Default: 10, plus `ttl_s`
     /// for `dns`.
     timeout_s: Option<Spanned<Seconds>>,
-    /// Points PgBouncer's databases at the primary, and pauses them during a switchover.
+    /// Points PgBouncer's databases at the primary, and pauses them during a role change.
     pgbouncer: Option<PoolerEntry>,
     /// Enables only the primary's server in an HAProxy backend, or sets the weights of a service.
     haproxy: Option<BackendEntry>,
@@ -79,6 +79,9 @@ struct PoolerEntry {
     /// `pg_hba` says that PgBouncer [applies the server's rules](../start/applications.md#the-poolers-access-rules), so
     /// the servers admit it ahead of them. `own` accepts that it admits clients in its own way. Default: neither.
     access_rules: Option<crate::model::route::AccessRules>,
+    /// An [address](../start/applications.md#the-poolers-address) that stays on one of the route's hosts, whichever
+    /// node is the primary. Default: none.
+    ip: Option<VirtualIpEntry>,
     /// One of PgBouncer's `admin_users`, who connects to the client's address. Default: the client's user.
     admin_user: Option<String>,
     /// A file with that user's password. Default: the client's, unless there is `admin_user`.
@@ -86,7 +89,7 @@ struct PoolerEntry {
     /// How long a switchover waits for open transactions before it is aborted, in milliseconds, from 1 to
     /// 20000. Default: 2000.
     pause_budget_ms: Option<Spanned<Millis>>,
-    /// How long PgBouncer may stay paused after that, in seconds, from 1 to 3600. Default: 15.
+    /// How long PgBouncer may stay paused after that, or after the primary has failed, in seconds, from 1 to 3600. Default: 15.
     pause_limit_s: Option<Spanned<Seconds>>,
 }
 
@@ -125,9 +128,23 @@ struct VirtualIpEntry {
     address: Spanned<String>,
     /// The network interface, which has this name on every node. Required.
     interface: Spanned<String>,
-    /// A command to put in front of `ip` and `arping`, such as `[sudo, -n]`. Default: none.
+    /// A command to put in front of `ip`, `arping` and `ss`, such as `[sudo, -n]`. Default: none.
     #[serde(default)]
     run_with: Vec<String>,
+}
+
+impl VirtualIpEntry {
+    fn check(&self, path: &Path) -> Result<VirtualIp, Problem> {
+        names::id(path, &self.interface, "interface")?;
+        let invalid = |_| {
+            Problem::at(path, &self.address, "expected an IPv4 address without a prefix length")
+        };
+        Ok(VirtualIp {
+            address: self.address.value.parse().map_err(invalid)?,
+            interface: self.interface.value.clone(),
+            run_with: self.run_with.clone(),
+        })
+    }
 }
 
 impl LoginEntry {
@@ -181,8 +198,16 @@ pub(super) fn check(
         {
             "traffic shares are routed only with engine: service, by haproxy or a command".into()
         } else {
-            routes.push(route(path, entry, cluster)?);
-            continue;
+            let new = route(path, entry, cluster)?;
+            let address = |route: &Route| route.ip().map(|ip| ip.address);
+            match routes.iter().find(|other| new.ip().is_some() && address(other) == address(&new))
+            {
+                Some(other) => format!("route {:?} has this address already", other.name),
+                None => {
+                    routes.push(new);
+                    continue;
+                }
+            }
         };
         return Err(Problem::at(path, &entry.name, what));
     }
@@ -215,21 +240,7 @@ fn route(path: &Path, entry: &RouteEntry, cluster: &Cluster) -> Result<Route, Pr
                 })
             }
             (None, None, Some(entry), None, None) => Method::Dns(dns(path, entry)?),
-            (None, None, None, Some(entry), None) => {
-                names::id(path, &entry.interface, "interface")?;
-                let invalid = |_| {
-                    Problem::at(
-                        path,
-                        &entry.address,
-                        "expected an IPv4 address without a prefix length",
-                    )
-                };
-                Method::VirtualIp(VirtualIp {
-                    address: entry.address.value.parse().map_err(invalid)?,
-                    interface: entry.interface.value.clone(),
-                    run_with: entry.run_with.clone(),
-                })
-            }
+            (None, None, None, Some(entry), None) => Method::VirtualIp(entry.check(path)?),
             (None, None, None, None, Some(command)) => match command.value.split_first() {
                 Some((program, arguments)) => {
                     Method::Command([&[super::secret::program(path, program)], arguments].concat())
@@ -316,6 +327,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
         databases,
         read_only: entry.read_only.clone(),
         access_rules: entry.access_rules,
+        ip: entry.ip.as_ref().map(|ip| ip.check(path)).transpose()?,
         pause_budget: Span::millis(within(
             path,
             ("pause_budget_ms", &entry.pause_budget_ms),

@@ -102,7 +102,7 @@ reader! {
     /// The state of the routes, and their steps in a plan.
     Routing as routing
     reads [cluster, policy, nodes, durable]
-    for [Engine, Runner<'_>]
+    for [Engine, Runner<'_>, Requests<'_>]
     and readers [Sharing, Verifier, Planner, Health, Status]
 }
 

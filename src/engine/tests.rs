@@ -164,6 +164,7 @@ impl World {
             Order::Unpause { .. } => "unpause",
             Order::Checkpoint => "checkpoint",
             Order::Restart => "restart",
+            Order::Drain { .. } => "drain",
             Order::EndLease { .. } => "end",
             Order::Voters { .. } => "voters",
             Order::Override { .. } => "override",

@@ -162,6 +162,11 @@ pub enum Order {
         /// The epoch in which the plane has checked that.
         epoch: Epoch,
     },
+    /// Leave the poolers' address to the other hosts, or stop doing so.
+    Drain {
+        /// Whether the node is drained.
+        is_drained: bool,
+    },
 }
 
 /// Adds, removes or replaces one voter. A reinstalled node replaces its previous incarnation.

@@ -55,6 +55,7 @@ pub mod observation;
 pub mod outlook;
 pub mod plan;
 pub(crate) mod pooler_access;
+pub(crate) mod pooler_ip;
 pub(crate) mod position;
 pub mod probe;
 pub(crate) mod protection;

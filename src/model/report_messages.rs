@@ -35,6 +35,7 @@ impl NodeReport {
         for route in self.routes.values_mut() {
             all.extend(route.result.iter_mut().filter_map(|result| result.as_mut().err()));
             all.extend(&mut route.warning);
+            all.extend(route.address.iter_mut().flat_map(|address| &mut address.problem));
             if let Some(Gap::Stale(why)) = &mut route.gap {
                 all.push(why);
             }

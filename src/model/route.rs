@@ -76,6 +76,9 @@ pub struct Pooler {
     /// Whose rules admit its clients; `None` in a route that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access_rules: Option<AccessRules>,
+    /// An address that stays on one of the route's hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ip: Option<VirtualIp>,
     /// How long a switchover waits for open transactions.
     pub(crate) pause_budget: Span,
     /// How long it may stay paused after that.
@@ -94,6 +97,12 @@ pub(crate) enum AccessRules {
 }
 
 impl Pooler {
+    /// The same pooler, for commands that concern only these databases.
+    pub(crate) fn only(&self, names: impl IntoIterator<Item = String>) -> Self {
+        let databases = names.into_iter().map(|name| (name, String::new())).collect();
+        Self { databases, ..self.clone() }
+    }
+
     /// The access rules that the agent writes for it.
     pub(crate) fn hba_file(&self) -> PathBuf {
         self.file.with_extension("hba")
@@ -135,14 +144,14 @@ pub struct DnsName {
     pub(crate) ttl_s: u64,
 }
 
-/// An address that moves with the primary.
+/// An address that the agents move between their hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VirtualIp {
     /// The address.
     pub address: Ipv4Addr,
     /// The network interface that gets it.
     pub interface: String,
-    /// A command that is put in front of `ip` and `arping`, such as `sudo`; may be empty.
+    /// A command that is put in front of `ip`, `arping` and `ss`, such as `sudo`; may be empty.
     pub run_with: Vec<String>,
 }
 
@@ -168,6 +177,14 @@ impl Route {
     pub fn pooler(&self) -> Option<&Pooler> {
         let Method::Pgbouncer(pooler) = &self.method else { return None };
         Some(pooler)
+    }
+
+    /// The address that it has the agents add to an interface.
+    pub(crate) fn ip(&self) -> Option<&VirtualIp> {
+        match &self.method {
+            Method::VirtualIp(ip) => Some(ip),
+            _ => self.pooler()?.ip.as_ref(),
+        }
     }
 
     /// The nodes that update it while `primary` is the primary.
@@ -205,6 +222,9 @@ pub struct RouteReport {
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<Message>,
+    /// This host's part in the poolers' address; `None` if the route has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<super::pooler_ip::AddressReport>,
     /// For a service: the open sessions of each node that has no share, if it has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) sessions: BTreeMap<NodeId, u32>,
@@ -279,6 +299,9 @@ pub struct RouteStatus {
 }
 
 impl RouteStatus {
+    /// The `kind` of the poolers' address, whose `name` is the address itself.
+    pub(crate) const POOLER_IP: &str = "pooler_ip";
+
     fn label(&self) -> String {
         let on = self.node.as_ref().map_or(String::new(), |node| format!(" on {node}"));
         format!("{}{on} {}", self.name, self.state.word())

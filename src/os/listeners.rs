@@ -80,6 +80,11 @@ pub(crate) fn is_shared(port: u16) -> bool {
     tables.flat_map(|table| tcp(table, port)).any(|(ip, ..)| !seen.insert(ip))
 }
 
+/// Whether anything listens on this port, on any address.
+pub(crate) fn is_in_use(port: u16) -> bool {
+    ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().any(|table| !tcp(table, port).is_empty())
+}
+
 /// An address as the kernel's tables print it: 32-bit words in the host's byte order.
 fn address(hex: &str) -> Option<IpAddr> {
     let word = |at| Some(u32::from_str_radix(hex.get(at..at + 8)?, 16).ok()?.to_ne_bytes());

@@ -22,6 +22,7 @@ pub mod processes;
 pub(crate) mod program;
 pub(crate) mod recent_log;
 pub(crate) mod secrets;
+pub(crate) mod sockets;
 pub(crate) mod stillness;
 #[cfg_attr(target_os = "linux", path = "sys/linux.rs")]
 #[cfg_attr(not(target_os = "linux"), path = "sys/other.rs")]

@@ -18,7 +18,9 @@ pub(crate) const BACKUP_CONFIG: &str = "pgbackrest.conf";
 pub(crate) struct Production {
     /// The databases that a PgBouncer on each data node serves.
     pub(crate) pooled: Vec<String>,
-    /// The address, and its interface.
+    /// The poolers' address, and its interface.
+    pub(crate) pooler_ip: Option<(Ipv4Addr, String)>,
+    /// The address that follows the primary, and its interface.
     pub(crate) virtual_ip: Option<(Ipv4Addr, String)>,
     pub(crate) backups: Option<Backups>,
 }
@@ -55,7 +57,7 @@ impl Production {
     pub(crate) fn packages(&self) -> Vec<&'static str> {
         let all = [
             (!self.pooled.is_empty()).then_some("pgbouncer"),
-            self.virtual_ip.as_ref().map(|_| "sudo iputils-arping"),
+            self.virtual_ip.as_ref().or(self.pooler_ip.as_ref()).map(|_| "sudo iputils-arping"),
             self.backups.as_ref().map(|_| "pgbackrest"),
         ];
         all.into_iter().flatten().collect()
@@ -64,12 +66,6 @@ impl Production {
     pub(super) fn check(&self, deployment: &Deployment) -> Result<(), String> {
         let is_plain = |name: &&String| {
             !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
-        };
-        let holder = self.virtual_ip.as_ref().and_then(|(address, _)| {
-            deployment.nodes.iter().find(|node| node.address.host == address.to_string())
-        });
-        let is_special = |ip: &Ipv4Addr| {
-            ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast()
         };
         let has_postgres = deployment.nodes.iter().any(|node| node.server.is_some());
         let lines = self.backups.iter().flat_map(|backups| backups.config.lines());
@@ -90,18 +86,31 @@ impl Production {
             Err("PgBouncer, a virtual IP and backups need PostgreSQL on separate hosts".into())
         } else if let Some(name) = self.pooled.iter().find(|name| !is_plain(name)) {
             Err(format!("--pgbouncer takes names of letters, digits, '_' and '-', not {name:?}"))
-        } else if let Some((address, _)) = self.virtual_ip.as_ref().filter(|(ip, _)| is_special(ip))
-        {
-            Err(format!("--virtual-ip needs a free address in the nodes' network, not {address}"))
-        } else if let Some(node) = holder {
-            Err(format!("--virtual-ip is the address of {}; choose a free one", node.name))
         } else if let Some(repository) = repository.filter(is_misplaced) {
             Err(format!(
                 "the backup repository needs a directory of its own outside the data directory, not {repository}"
             ))
         } else {
-            Ok(())
+            self.check_addresses(deployment)
         }
+    }
+
+    fn check_addresses(&self, deployment: &Deployment) -> Result<(), String> {
+        let [pooler, primary] = [&self.pooler_ip, &self.virtual_ip].map(|ip| Some(ip.as_ref()?.0));
+        if pooler.is_some() && pooler == primary {
+            return Err("--pooler-ip and --virtual-ip need different addresses".into());
+        }
+        for (flag, ip) in [("--pooler-ip", pooler), ("--virtual-ip", primary)] {
+            let Some(ip) = ip else { continue };
+            if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast() {
+                return Err(format!("{flag} needs a free address in the nodes' network, not {ip}"));
+            }
+            if let Some(node) = deployment.nodes.iter().find(|it| it.address.host == ip.to_string())
+            {
+                return Err(format!("{flag} is the address of {}; choose a free one", node.name));
+            }
+        }
+        Ok(())
     }
 
     /// The sections `routes` and `backup` of `cluster.yaml`.
@@ -110,6 +119,12 @@ impl Production {
         let client = |address: &str| {
             format!(
                 "client: {{address: \"{address}\", user: {ROUTE_USER}, password_file: {ROUTE_PASSWORD}}}"
+            )
+        };
+        let ip = |(address, interface): &(Ipv4Addr, String)| {
+            format!(
+                "{{address: {address}, interface: {}, run_with: [sudo, -n]}}",
+                quoted(interface)
             )
         };
         let mut text = String::new();
@@ -124,14 +139,14 @@ impl Production {
                 client("127.0.0.1:6432"),
                 String::from_iter(self.pooled.iter().map(entry)),
             );
+            text.extend(self.pooler_ip.iter().map(|own| format!("      ip: {}\n", ip(own))));
         }
-        if let Some((address, interface)) = &self.virtual_ip {
+        if let Some(own @ (address, _)) = &self.virtual_ip {
             let port = servers.first().and_then(|node| node.address.port).unwrap_or(POSTGRES_PORT);
             text += &format!(
-                "  - name: address\n    {}\n    \
-                 virtual_ip: {{address: {address}, interface: {}, run_with: [sudo, -n]}}\n",
+                "  - name: address\n    {}\n    virtual_ip: {}\n",
                 client(&format!("{address}:{port}")),
-                quoted(interface),
+                ip(own),
             );
         }
         if !text.is_empty() {

@@ -506,6 +506,7 @@ fn in_production() -> Deployment {
     let at = chrono::NaiveTime::from_hms_opt(2, 30, 0).unwrap();
     deployment.layout.production = Production {
         pooled: vec!["shop".into()],
+        pooler_ip: Some(([10, 0, 0, 101].into(), "eth0".into())),
         virtual_ip: Some(([10, 0, 0, 100].into(), "eth0".into())),
         backups: Some(Backups { config: Backups::config_for("/mnt/backups", 7), at }),
     };

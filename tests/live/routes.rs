@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 
 use quorate::agent::routing::{Target, dns, haproxy, pgbouncer, virtual_ip};
 use quorate::lab::{Options, What};
+use quorate::model::Epoch;
 use quorate::model::route::{Login, Method, Route, RouteState, VirtualIp};
 use quorate::model::view::{ClusterState, ClusterView, Outcome};
-use quorate::model::{Epoch, Span};
 use quorate::wire::outbound::Postgres;
 
 use crate::harness::{Cluster, Killed, NODES, comes_true, edit, free_port, quick};
@@ -174,6 +174,72 @@ fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() 
     cluster.routed(client);
 }
 
+#[test]
+fn a_crash_fails_only_the_requests_that_are_in_flight() {
+    let mut cluster = Cluster::start(Options { pgbouncer: true, ..quick() });
+    let route = cluster.routes().remove(0);
+    let connect =
+        |cluster: &Cluster, login| cluster.runtime.block_on(Postgres::connect(login)).unwrap();
+    for is_silent in [false, true] {
+        let primary = cluster.routed(&route.client).primary.unwrap();
+        cluster.runs(&["reset-limits", "--reason", "test"]);
+        let [idle, busy] = [(); 2].map(|()| connect(&cluster, &route.client));
+        cluster.runtime.block_on(idle.rows("SELECT 1")).unwrap();
+        let rows = cluster.runtime.block_on(busy.rows("BEGIN; SELECT pg_backend_pid()")).unwrap();
+        let in_flight =
+            cluster.runtime.spawn(async move { busy.rows("SELECT pg_sleep(600)").await.is_ok() });
+        // A third process keeps the backend's socket open, as a silent host would leave it.
+        let backend = rows[0].get(0).unwrap().parse().unwrap();
+        let _socket = is_silent.then(|| sockets_of(backend));
+        cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();
+        cluster.until("a failover", 60, |view| {
+            view.primary.as_ref().is_some_and(|new| *new != primary)
+        });
+        comes_true("the request in flight ends", 30, || in_flight.is_finished());
+        assert!(!cluster.runtime.block_on(in_flight).unwrap());
+        cluster.routed(&route.client);
+        let rows = cluster.runtime.block_on(idle.rows("SELECT pg_is_in_recovery()")).unwrap();
+        assert_eq!(rows[0].get(0), Some("f"), "the idle client is still connected");
+    }
+}
+
+/// Copies of a process's sockets, which keep its connections open after its death.
+fn sockets_of(pid: i32) -> Vec<std::os::fd::OwnedFd> {
+    use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+    let process = pidfd_open(Pid::from_raw(pid).unwrap(), PidfdFlags::empty()).unwrap();
+    let all = (0..64).filter_map(|fd| pidfd_getfd(&process, fd, PidfdGetfdFlags::empty()).ok());
+    let sockets = all.map(std::net::TcpStream::from).filter(|socket| socket.peer_addr().is_ok());
+    let sockets = Vec::from_iter(sockets.map(Into::into));
+    assert_eq!(sockets.len(), 1, "the backend has one client");
+    sockets
+}
+
+#[test]
+fn clients_wait_for_a_blocked_failover_until_the_limit() {
+    let mut cluster =
+        Cluster::prepared(Options { pgbouncer: true, reclaim_after_s: 600, ..quick() }, |lab| {
+            edit(
+                &lab.join("cluster.yaml"),
+                "    pgbouncer:\n",
+                "    pgbouncer:\n      pause_limit_s: 8\n",
+            );
+        });
+    let route = cluster.routes().remove(0);
+    let primary = cluster.routed(&route.client).primary.unwrap();
+    let [client, admin] = [&route.client, &route.pooler().unwrap().admin]
+        .map(|login| cluster.runtime.block_on(Postgres::connect(login)).unwrap());
+    let is_paused = |cluster: &Cluster| {
+        let rows = cluster.runtime.block_on(admin.rows("SHOW DATABASES")).unwrap();
+        rows.iter().any(|row| row.get("paused") == Some("1"))
+    };
+    cluster.lab().kill_plane().unwrap();
+    cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();
+    comes_true("the pause, without a plane", 30, || is_paused(&cluster));
+    let waiting = cluster.runtime.spawn(async move { client.rows("SELECT 1").await.is_ok() });
+    comes_true("the end of the pause", 60, || waiting.is_finished() && !is_paused(&cluster));
+    assert!(!cluster.runtime.block_on(waiting).unwrap(), "there is no primary");
+}
+
 fn start_haproxy(cluster: &mut Cluster, directory: &Path, port: u16) -> Killed {
     let mut text = format!(
         "global\n  stats socket {0}/admin.sock mode 666 level admin\ndefaults\n  mode tcp\n  timeout connect 1s\n  \
@@ -322,7 +388,7 @@ fn a_virtual_ip_is_added_and_removed_and_expires_without_its_agent() {
         VirtualIp { address: [192, 0, 2, 7].into(), interface: "db".into(), run_with },
         tokio::runtime::Runtime::new().unwrap(),
     );
-    let add = |lease| runtime.block_on(virtual_ip::add(&ip, Span::secs(lease))).unwrap();
+    let add = |seconds| runtime.block_on(virtual_ip::add(&ip, seconds)).unwrap();
     let is_present = || runtime.block_on(virtual_ip::is_present(&ip)).unwrap();
     assert_eq!([add(60), add(60), is_present()], [true, false, true]);
     runtime.block_on(virtual_ip::remove(&ip)).unwrap();
@@ -403,6 +469,12 @@ fn pgbouncer_stops_announcing_a_standby_when_the_same_node_resumes() {
     let options = Options { pgbouncer: true, reclaim_after_s: 10, ..quick() };
     let mut cluster = Cluster::prepared(options, |lab| {
         edit(&lab.join("pgbouncer/users.txt"), "\"postgres\"", "\"app\" \"\"\n\"postgres\"");
+        // Clients reach the standby only once their wait is over.
+        edit(
+            &lab.join("cluster.yaml"),
+            "    pgbouncer:\n",
+            "    pgbouncer:\n      pause_limit_s: 1\n",
+        );
     });
     let client = cluster.routes().remove(0).client;
     cluster.routed(&client);

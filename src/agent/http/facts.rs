@@ -1,13 +1,16 @@
 //! The snapshot of a node's state from which HTTP health checks are answered.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::agent::machine::{Goal, Machine};
 use crate::agent::runtime::heartbeat::HeartbeatSchedule;
 use crate::config::AgentConfig;
-use crate::lease::Holder;
+use crate::lease::{Holder, Renew};
+use crate::model::epoch_history::EpochSync;
 use crate::model::message::Message;
 use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
+use crate::model::pooler_ip::{AddressReport, IN_SIGHT};
 use crate::model::{Epoch, NodeId, Position, Span, Timestamp};
 
 /// A node's state as of the last iteration of the agent's loop.
@@ -52,6 +55,16 @@ pub(crate) struct RouterFacts {
     /// The last promoted primary that this node's voter knows, and until when it grants that node the
     /// lease.
     pub primary: Option<(NodeId, Timestamp)>,
+    /// That primary's epoch, if it is known to serve no more. A suspicion is not enough.
+    pub ended: Option<Epoch>,
+    /// The newest epoch with a renewal, and whether that said that its server has exited.
+    pub renewed: (Epoch, bool),
+    /// This node and the peers in sight are a majority of the voters.
+    pub sees_majority: bool,
+    /// Each peer's last answer.
+    pub sightings: BTreeMap<NodeId, Sighting>,
+    /// What the plane has last said.
+    pub is_drained: bool,
     /// The traffic shares in force; `None` with a single primary.
     pub shares: Option<crate::model::share::Shares>,
     /// `None` unless the server waits for its adoption.
@@ -64,6 +77,13 @@ pub(crate) struct RouterFacts {
     pub peer: Option<Arc<crate::model::link::Link>>,
     /// The same for the other peer, in a link of three clusters.
     pub second_peer: Option<Arc<crate::model::link::Link>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Sighting {
+    at: Timestamp,
+    /// Its part in the poolers' addresses, by route.
+    addresses: BTreeMap<String, AddressReport>,
 }
 
 /// A server that is not adopted yet. Load balancers need answers between Patroni's stop and the adoption.
@@ -86,8 +106,31 @@ impl RouterFacts {
         }
     }
 
-    /// Records the position in a peer's report, if that peer is the primary.
+    pub(in crate::agent) fn note_renewal(&mut self, renew: &Renew) {
+        if renew.epoch >= self.renewed.0 {
+            self.renewed = (renew.epoch, renew.ended);
+        }
+    }
+
+    fn in_sight(&self, now: Timestamp) -> impl Iterator<Item = (&NodeId, &Sighting)> {
+        self.sightings.iter().filter(move |(_, seen)| now.since(seen.at) <= IN_SIGHT)
+    }
+
+    /// What the peers in sight report about a route's address.
+    pub(in crate::agent) fn addresses(
+        &self,
+        route: &str,
+        now: Timestamp,
+    ) -> impl Iterator<Item = (&NodeId, &AddressReport)> {
+        self.in_sight(now).filter_map(move |(node, seen)| Some((node, seen.addresses.get(route)?)))
+    }
+
+    /// Records a peer's report.
     pub(in crate::agent) fn receive(&mut self, now: Timestamp, report: &NodeReport) {
+        let routes = report.routes.iter();
+        let addresses = routes.filter_map(|(name, own)| Some((name.clone(), own.address.clone()?)));
+        let sighting = Sighting { at: now, addresses: addresses.collect() };
+        self.sightings.insert(report.member.node.clone(), sighting);
         if report.holding.as_ref().is_some_and(|h| h.epoch >= self.epoch) {
             self.ahead = Some((report.resource.position, now));
         }
@@ -126,7 +169,19 @@ impl RouterFacts {
                 && !sets.is_empty()
                 && sets.iter().all(waits)
         });
-        self.primary = record.history.iter().rfind(|epoch| epoch.promoted).map(|last| {
+        let last = record.history.iter().rfind(|epoch| epoch.promoted);
+        let has_ended = |last: &&EpochSync| {
+            self.renewed == (last.epoch, true)
+                || machine.holds_for_ended_server()
+                || record.released_by(last.epoch, &last.holder).is_some()
+                || record.last_won().is_some_and(|won| won.epoch > last.epoch)
+        };
+        self.ended = last.filter(has_ended).map(|last| last.epoch);
+        self.sees_majority = record.voters.as_ref().is_some_and(|voters| {
+            let seen = self.in_sight(now).map(|(node, _)| node).chain([&record.me.node]);
+            seen.filter(|node| voters.on(node).is_some()).count() >= voters.majority()
+        });
+        self.primary = last.map(|last| {
             let grants = record.holder.as_ref() == Some(&last.holder)
                 && record.epoch == last.epoch
                 && !record.is_released();

@@ -143,7 +143,7 @@ impl Machine {
             // Its signatures may have expired during the checks.
             Order::Pause { plan, .. } if self.has_accepted_upgrade(&plan) => Ok(()),
             Order::Pause { plan, .. } => authority.and_then(|()| self.fits(&plan)),
-            Order::Unpause { .. } | Order::PauseForPeer { .. } => Ok(()),
+            Order::Unpause { .. } | Order::PauseForPeer { .. } | Order::Drain { .. } => Ok(()),
             Order::Backup { .. }
             | Order::Copy { .. }
             | Order::Restore { .. }

@@ -586,6 +586,11 @@ impl Machine {
         })
     }
 
+    /// Whether this node holds the lease for a server that has exited.
+    pub(crate) fn holds_for_ended_server(&self) -> bool {
+        self.resource.ended && matches!(self.lease_state, LeaseState::Holding { .. })
+    }
+
     /// Sets whether the voter record can be made durable. While it cannot, this node does not vote,
     /// even for itself, and claims no epoch.
     pub(crate) fn saved(&mut self, now: Timestamp, saves: bool) -> Output {

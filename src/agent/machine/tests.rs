@@ -599,6 +599,7 @@ fn every_command_is_answered_in_every_state() {
             | Order::History { .. } => {}
             // The runtime handles these.
             Order::Backup { .. }
+            | Order::Drain { .. }
             | Order::Copy { .. }
             | Order::Restore { .. }
             | Order::BeginUpgrade { .. }

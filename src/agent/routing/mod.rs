@@ -6,14 +6,17 @@
 //! workers run outside the main thread, so a route that hangs cannot delay the lease.
 //!
 //! `pgbouncer`, `haproxy`, `dns` and `virtual_ip` make the updates. `pause_guard` is the process that
-//! resumes a paused PgBouncer if the agent cannot, and `pooler_files` writes its access rules. A service has no primary: `weights` runs its routes.
+//! resumes a paused PgBouncer if the agent cannot, `pooler_files` writes its access rules, `in_flight` ends its requests
+//! to a former primary, and `pooler_ip` keeps the poolers' address. A service has no primary: `weights` runs its routes.
 
 pub mod dns;
 pub mod haproxy;
+mod in_flight;
 pub(crate) mod pause_guard;
 mod peer;
 pub mod pgbouncer;
 pub(crate) mod pooler_files;
+pub(crate) mod pooler_ip;
 mod test_write;
 pub mod virtual_ip;
 mod weights;
@@ -22,7 +25,7 @@ mod worker;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::{AbortHandle, BoxFuture, abortable};
+use futures_util::future::{AbortHandle, BoxFuture, OptionFuture, abortable, join};
 use tokio::sync::watch;
 
 use super::http::RouterFacts;
@@ -120,6 +123,7 @@ impl Routing {
             reported.send_modify(|all| _ = all.insert(route.name.clone(), RouteReport::default()));
             let facts = facts.subscribe();
             let reported = reported.clone();
+            let keeper = pooler_ip::Keeper::new(me, &route, facts.clone(), reported.clone());
             let worker: BoxFuture<'static, ()> = match cluster.service.clone() {
                 Some(service) => {
                     Box::pin(weights::run((route, Arc::clone(&cluster), service), facts, reported))
@@ -134,7 +138,8 @@ impl Routing {
                     .run(),
                 ),
             };
-            let (worker, handle) = abortable(worker);
+            let keeper = OptionFuture::from(keeper.map(pooler_ip::Keeper::run));
+            let (worker, handle) = abortable(join(worker, keeper));
             running.push((declared.clone(), handle));
             workers.push(worker);
         }

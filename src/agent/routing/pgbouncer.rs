@@ -5,17 +5,16 @@
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::Write as _;
-use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{OptionFuture, try_join_all};
 use tokio::time::timeout;
 use tokio_postgres::SimpleQueryRow;
 
-use super::Target;
 use super::pause_guard::PauseGuard;
+use super::{Target, in_flight};
 use crate::model::Span;
 use crate::model::inspection::Intervened;
 use crate::model::message::{Message, message};
@@ -29,6 +28,7 @@ const HEADER: &str = "; Written by quorate for epoch ";
 const DIVERSION: &str = "; Diversion ";
 /// The limit for connecting, and for a command that waits for no client.
 pub(super) const COMMAND_MAX: Span = Span::secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The contents of the included file.
 pub(crate) fn file(pooler: &Pooler, target: &Target) -> String {
@@ -65,6 +65,7 @@ pub(super) fn text(row: &SimpleQueryRow, column: &str) -> String {
 struct Database {
     address: (String, String),
     is_paused: bool,
+    has_servers: bool,
 }
 
 impl Database {
@@ -76,7 +77,9 @@ impl Database {
 async fn databases(admin: &Postgres) -> Result<BTreeMap<String, Database>, String> {
     let database = |row: &SimpleQueryRow| {
         let address = (text(row, "host"), text(row, "port"));
-        (text(row, "name"), Database { address, is_paused: text(row, "paused") == "1" })
+        let is_paused = text(row, "paused") == "1";
+        let has_servers = text(row, "current_connections") != "0";
+        (text(row, "name"), Database { address, is_paused, has_servers })
     };
     Ok(admin.rows("SHOW DATABASES").await?.iter().map(database).collect())
 }
@@ -177,17 +180,12 @@ pub(super) fn has_resumed(pooler: &Pooler, target: &Target) -> bool {
     old != new && old.lines().skip(1).eq(new.lines().skip(1))
 }
 
-/// Points the databases at `target`, and returns whether any led elsewhere.
+/// Points the databases at `target`, and returns whether any led elsewhere. The requests in flight of those that
+/// change are closed, unless they are paused.
 ///
 /// # Errors
 /// If the file has a newer epoch, or PgBouncer does not show the new address afterwards.
 pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, Message> {
-    redirect(pooler, target, true).await
-}
-
-/// Like [`update`]. With `kills`, the connections of each database that changes and is not paused are
-/// closed.
-async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool, Message> {
     let _lock = lock(pooler).await?;
     let path = pooler.file.display();
     let old = match std::fs::read_to_string(&pooler.file) {
@@ -241,18 +239,22 @@ async fn redirect(pooler: &Pooler, target: &Target, kills: bool) -> Result<bool,
     let has_moved = |name: &String| after.get(name).is_some_and(is_right);
     let moved: Vec<_> =
         before.iter().filter(|(name, was)| !is_right(was) && has_moved(name)).collect();
-    // Connections to a host that has died would hang. KILL closes them, and leaves the database paused.
-    let running = moved.iter().filter(|(_, was)| kills && !was.is_paused);
-    let databases: BTreeMap<_, _> =
-        running.map(|(name, _)| ((*name).clone(), String::new())).collect();
-    if !databases.is_empty() {
-        let paused = Paused::guarded(Pooler { databases, ..pooler.clone() }, Span::ZERO).await?;
-        for name in paused.pooler.databases.keys() {
-            admin.rows(&command("KILL", name)).await?;
-        }
-        paused.resume().await;
-    }
+    let is_stale = |row: &SimpleQueryRow| {
+        let database = text(row, "database");
+        text(row, "close_needed") == "1"
+            && moved.iter().any(|(name, was)| **name == database && !was.is_paused)
+    };
+    in_flight::close((&admin, pooler), in_flight::list(&admin, is_stale).await?).await?;
     Ok(!moved.is_empty() || astray(&before).is_some())
+}
+
+/// Closes every connection of these databases.
+pub(super) async fn disconnect(admin: &Postgres, pooler: Pooler) -> Result<(), String> {
+    // KILL leaves a database paused.
+    let paused = Paused::guarded(pooler, Span::ZERO).await?;
+    paused.kill(admin).await?;
+    paused.resume().await;
+    Ok(())
 }
 
 /// The file that lists the paused databases. It is locked while their agent lives.
@@ -262,14 +264,13 @@ fn pause_file(pooler: &Pooler) -> PathBuf {
 
 /// Databases that may be paused. If this is dropped or its process dies, the guard resumes them. If
 /// the guard dies too, the next agent does, from the pause file.
-pub struct Paused<'a> {
+pub(super) struct Paused {
     pooler: Pooler,
     guard: PauseGuard,
     _lock: File,
-    _of: PhantomData<&'a Pooler>,
 }
 
-impl Paused<'_> {
+impl Paused {
     async fn guarded(pooler: Pooler, lasts: Span) -> Result<Self, String> {
         let path = pause_file(&pooler);
         let record = || {
@@ -282,16 +283,69 @@ impl Paused<'_> {
         };
         let lock = record().map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         let guard = PauseGuard::start(&pooler, lasts + COMMAND_MAX + COMMAND_MAX).await?;
-        Ok(Self { pooler, guard, _lock: lock, _of: PhantomData })
+        Ok(Self { pooler, guard, _lock: lock })
     }
 
-    /// Points the paused databases at `target`. Their clients keep waiting.
-    pub(super) async fn redirect(&self, pooler: &Pooler, target: &Target) -> Result<bool, Message> {
-        redirect(pooler, target, false).await
+    async fn kill(&self, admin: &Postgres) -> Result<(), String> {
+        for name in self.pooler.databases.keys() {
+            admin.rows(&command("KILL", name)).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends every `PAUSE` over `sender`, which is of no use afterwards: PgBouncer answers several of them once.
+    /// Returns when they are answered, or `admin` shows that each database `is_done`.
+    async fn begin(
+        &self,
+        (sender, admin): (Postgres, impl Future<Output = Result<Postgres, String>>),
+        is_done: fn(&Database) -> bool,
+    ) -> Result<(), String> {
+        let names = || self.pooler.databases.keys();
+        let send = async |name: &String| match sender.rows(&command("PAUSE", name)).await {
+            // Unlike a database, PgBouncer as a whole cannot be paused twice, and several agents may share it.
+            Err(why) if why.contains("already suspended/paused") => Ok(()),
+            done => done.map(drop),
+        };
+        let shown = async {
+            let admin = admin.await?;
+            loop {
+                let all = databases(&admin).await?;
+                if names().all(|name| all.get(name).is_some_and(is_done)) {
+                    return Ok(());
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            sent = try_join_all(names().map(send)) => sent.map(drop),
+            shown = shown => shown,
+        }
+    }
+
+    /// Ends a [`hold`]. The waiting clients go on to `target`, or get an error if there is none.
+    pub(super) async fn end_hold(
+        self,
+        pooler: &Pooler,
+        target: Option<&Target>,
+    ) -> Result<(), Message> {
+        let admin = Postgres::connect(&pooler.admin).await?;
+        let Some(target) = target else {
+            self.kill(&admin).await?;
+            self.resume().await;
+            return Ok(());
+        };
+        let is_held =
+            |row: &SimpleQueryRow| self.pooler.databases.contains_key(&text(row, "database"));
+        let stale = in_flight::list(&admin, is_held).await?;
+        let updated = update(pooler, target).await;
+        self.resume().await;
+        updated?;
+        Ok(in_flight::close((&admin, pooler), stale).await?)
     }
 
     /// Resumes the databases, or else leaves that to the guard, which keeps trying.
-    pub(crate) async fn resume(self) {
+    pub(super) async fn resume(self) {
         if resume(&self.pooler).await.is_ok() {
             let _ = std::fs::remove_file(pause_file(&self.pooler));
             self.guard.dismiss().await;
@@ -307,18 +361,17 @@ pub(super) async fn resume_abandoned(pooler: &Pooler) -> Result<(), String> {
     };
     let text = std::io::read_to_string(&file).unwrap_or_default();
     let names = text.lines().filter_map(|line| serde_json::from_str::<Vec<String>>(line).ok());
-    let databases = names.flatten().map(|name| (name, String::new())).collect();
-    resume(&Pooler { databases, ..pooler.clone() }).await?;
+    resume(&pooler.only(names.flatten())).await?;
     std::fs::remove_file(&path)
         .map_err(|error| format!("cannot remove {}: {error}", path.display()))
 }
 
 /// Ends a pause that was made by hand.
 pub(in crate::agent) async fn resume_forgotten(pooler: &Pooler) -> Intervened {
-    // A plan's agent shares this lock from before its pause until after it.
+    // An agent shares this lock from before its pause until after it.
     let lock = File::open(pause_file(pooler)).ok();
     if lock.as_ref().is_some_and(|file| file.try_lock().is_err()) {
-        return Intervened::Refused("a plan has paused it, and will resume it".into());
+        return Intervened::Refused("its agent has paused it, and will resume it".into());
     }
     let paused = async {
         let admin = Postgres::connect(&pooler.admin).await?;
@@ -330,12 +383,12 @@ pub(in crate::agent) async fn resume_forgotten(pooler: &Pooler) -> Intervened {
             .filter(|(name, one)| one.is_paused && is_own(name));
         let all = is_all_paused(&admin).await.then(|| FALLBACK.to_owned());
         let names = all.into_iter().chain(own.map(|(name, _)| name));
-        Ok::<_, String>(BTreeMap::from_iter(names.map(|name| (name, String::new()))))
+        Ok::<_, String>(pooler.only(names))
     };
     match paused.await {
         Err(why) => Intervened::Refused(why),
-        Ok(databases) if databases.is_empty() => Intervened::Refused("it is not paused".into()),
-        Ok(databases) => match resume(&Pooler { databases, ..pooler.clone() }).await {
+        Ok(paused) if paused.databases.is_empty() => Intervened::Refused("it is not paused".into()),
+        Ok(paused) => match resume(&paused).await {
             Ok(()) => Intervened::Done("resumed PgBouncer".into()),
             Err(why) => Intervened::Unknown(why),
         },
@@ -347,44 +400,61 @@ pub(in crate::agent) async fn resume_forgotten(pooler: &Pooler) -> Intervened {
 ///
 /// # Errors
 /// If one outlasts the budget. The databases are resumed then.
-pub(crate) async fn pause(pooler: &Pooler) -> Result<Paused<'_>, String> {
+pub(super) async fn pause(pooler: &Pooler) -> Result<Paused, String> {
     let (budget, mut paused) = (pooler.pause_budget, pooler.clone());
     paused.databases.retain(|name, _| name == FALLBACK || !pooler.databases.contains_key(FALLBACK));
-    // Each PAUSE occupies a connection until its transactions have ended.
-    let connect = async {
-        let admin = Postgres::connect(&pooler.admin).await?;
-        must_be_alone(&admin, pooler).await?;
-        let each = paused.databases.keys().map(|_| Postgres::connect(&pooler.admin));
-        Ok::<_, String>((admin, try_join_all(each).await?))
+    let connect = || Postgres::connect(&pooler.admin);
+    let prepare = async {
+        let all = tokio::try_join!(connect(), connect())?;
+        must_be_alone(&all.0, pooler).await?;
+        Ok::<_, String>(all)
     };
-    let (admin, each) =
-        timeout(COMMAND_MAX.std(), connect).await.map_err(|_| "PgBouncer does not answer")??;
+    let (sender, admin) =
+        timeout(COMMAND_MAX.std(), prepare).await.map_err(|_| "PgBouncer does not answer")??;
     let paused = Paused::guarded(paused, budget + pooler.pause_limit).await?;
-    let commands: Vec<_> =
-        paused.pooler.databases.keys().map(|name| command("PAUSE", name)).collect();
-    // Unlike a database, PgBouncer as a whole cannot be paused twice, and several agents may share it.
-    let all = try_join_all(each.iter().zip(&commands).map(|(admin, sql)| async move {
-        match admin.rows(sql).await {
-            Err(why) if why.contains("already suspended/paused") => Ok(()),
-            done => done.map(drop),
-        }
-    }));
-    let why = match timeout(budget.std(), all).await {
-        Ok(Ok(_)) => return Ok(paused),
+    await_logins(&admin).await;
+    let is_drained = |database: &Database| database.is_paused && !database.has_servers;
+    let why = match timeout(budget.std(), paused.begin((sender, async { Ok(admin) }), is_drained))
+        .await
+    {
+        Ok(Ok(())) => return Ok(paused),
         Ok(Err(why)) => why,
         Err(_) => {
-            let client = timeout(COMMAND_MAX.std(), busy_client(&admin, &paused.pooler)).await;
+            let client = timeout(COMMAND_MAX.std(), busy_client(&paused.pooler)).await;
             let client = client.ok().flatten().unwrap_or_default();
             format!("a transaction was still open after {budget} (pause_budget_ms){client}")
         }
     };
-    drop(each);
     paused.resume().await;
     Err(why)
 }
 
+/// Makes new transactions wait in the databases that lead to `former`, whose server is gone. Each millisecond
+/// until then may fail a client, so `open` is a connection that was kept for this.
+pub(super) async fn hold(
+    pooler: &Pooler,
+    former: &Target,
+    open: Option<Postgres>,
+) -> Result<Paused, String> {
+    let listed = async |admin: Postgres| databases(&admin).await.map(|all| (admin, all));
+    let (sender, all) = match OptionFuture::from(open.map(listed)).await {
+        Some(Ok(found)) => found,
+        _ => listed(Postgres::connect(&pooler.admin).await?).await?,
+    };
+    let is_affected = |(name, database): &(String, Database)| {
+        [FALLBACK, name].iter().any(|name| pooler.databases.contains_key(*name))
+            && database.leads_to(&former.host, former.port)
+            && !database.is_paused
+    };
+    let names = all.into_iter().filter(is_affected).map(|(name, _)| name);
+    let paused = Paused::guarded(pooler.only(names), pooler.pause_limit).await?;
+    paused.begin((sender, Postgres::connect(&pooler.admin)), |database| database.is_paused).await?;
+    Ok(paused)
+}
+
 /// Describes a client that still has a server connection, as the end of a sentence.
-async fn busy_client(admin: &Postgres, paused: &Pooler) -> Option<String> {
+async fn busy_client(paused: &Pooler) -> Option<String> {
+    let admin = Postgres::connect(&paused.admin).await.ok()?;
     let is_paused =
         |name: String| [FALLBACK, &name].iter().any(|name| paused.databases.contains_key(*name));
     let clients = admin.rows("SHOW CLIENTS").await.ok()?;
@@ -413,20 +483,22 @@ pub(super) async fn resume(pooler: &Pooler) -> Result<(), String> {
     timeout(COMMAND_MAX.std(), all).await.map_err(|_| "PgBouncer does not answer")?
 }
 
+/// Waits briefly until PgBouncer is logging in to no server. It counts a login that a command cuts short as failed,
+/// and then refuses that pool's clients.
+pub(super) async fn await_logins(admin: &Postgres) {
+    let has_login = |pools: Vec<_>| pools.iter().any(|pool| text(pool, "sv_login") != "0");
+    let none = async {
+        while admin.rows("SHOW POOLS").await.is_ok_and(has_login) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let _ = timeout(COMMAND_MAX.std() / 4, none).await;
+}
+
 /// Has each server connection replaced once its client releases it.
 pub(in crate::agent) async fn reconnect(pooler: &Pooler) -> Result<(), String> {
     let admin = Postgres::connect(&pooler.admin).await?;
-    // PgBouncer counts a login that this cuts short as failed, and then refuses that pool's clients.
-    let no_login = async {
-        while admin
-            .rows("SHOW POOLS")
-            .await
-            .is_ok_and(|pools| pools.iter().any(|pool| text(pool, "sv_login") != "0"))
-        {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let _ = timeout(COMMAND_MAX.std() / 4, no_login).await;
+    await_logins(&admin).await;
     for name in pooler.databases.keys() {
         admin.rows(&command("RECONNECT", name)).await?;
     }

@@ -1,7 +1,7 @@
-//! An IPv4 address on the primary's host, through `ip` and `arping`.
+//! An IPv4 address on this host, through `ip`, `arping` and `ss`.
 //!
-//! The address has a lifetime of about one lease, and only the lease holder's agent extends it. If that
-//! agent dies or hangs, the kernel removes the address.
+//! The address has a lifetime, which its agent extends. If that agent dies or hangs, the kernel removes the
+//! address. One that follows the primary lives for about one lease.
 
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ pub(crate) fn commands(
     let others = [
         ("ip", format!("address delete {address}/32 dev {interface}")),
         ("ip", format!("-o address show dev {interface} to {address}/32")),
+        ("ss", format!("-K -H -t -n state established src {address}")),
         ("arping", format!("-q -U -c 1 -I {interface} {address}")),
         ("arping", format!("-q -D -c 1 -w 1 -I {interface} {address}")),
     ];
@@ -59,11 +60,11 @@ pub async fn is_present(ip: &VirtualIp) -> Result<bool, String> {
 ///
 /// # Errors
 /// If a program fails, or the address is not there afterwards.
-pub async fn add(ip: &VirtualIp, lease: Span) -> Result<bool, String> {
+pub async fn add(ip: &VirtualIp, lifetime_s: u64) -> Result<bool, String> {
     let was_missing = !is_present(ip).await?;
-    let address = ip.address.to_string();
+    let address = ip.address;
     let prefix = format!("{address}/32");
-    let seconds = lifetime_s(lease).to_string();
+    let seconds = lifetime_s.to_string();
     let lifetime = ["valid_lft", &seconds, "preferred_lft", &seconds];
     privileged(
         ip,
@@ -74,49 +75,70 @@ pub async fn add(ip: &VirtualIp, lease: Span) -> Result<bool, String> {
         return Err(format!("{} does not have {address} after it was added", ip.interface));
     }
     // Every time, because a neighbour may have missed the last one.
-    privileged(ip, &["arping", "-q", "-U", "-c", "1", "-I", &ip.interface, &address]).await?;
+    let announcement = crate::os::tasks::spawn(announce(ip.clone()));
+    // `arping` sends at once, and then waits for a second. The next extension reports its failure.
+    if !was_missing {
+        announcement.await.map_err(|error| error.to_string())??;
+    }
     Ok(was_missing)
+}
+
+async fn announce(ip: VirtualIp) -> Result<(), String> {
+    let address = ip.address.to_string();
+    privileged(&ip, &["arping", "-q", "-U", "-c", "1", "-I", &ip.interface, &address])
+        .await
+        .map(drop)
 }
 
 /// Extends the lifetime until that fails, and returns why.
 pub(super) async fn keep(ip: &VirtualIp, lease: Span) -> String {
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
-        if let Err(why) = add(ip, lease).await {
+        if let Err(why) = add(ip, lifetime_s(lease)).await {
             return why;
         }
     }
 }
 
-/// Removes the address, if the interface has it.
+/// Closes the connections to the address and removes it, if the interface has it.
 ///
 /// # Errors
 /// If `ip` fails.
 pub async fn remove(ip: &VirtualIp) -> Result<(), String> {
-    if is_present(ip).await? {
-        privileged(
-            ip,
-            &["ip", "address", "delete", &format!("{}/32", ip.address), "dev", &ip.interface],
-        )
-        .await?;
+    if !is_present(ip).await? {
+        return Ok(());
     }
-    Ok(())
+    // Without the address, this host could not tell a client that waits for a reply that none will come.
+    let address = ip.address.to_string();
+    let close = ["ss", "-K", "-H", "-t", "-n", "state", "established", "src", &address];
+    if let Err(why) = privileged(ip, &close).await {
+        tracing::warn!(
+            "cannot close the connections to {address}; run quorate install again: {why}"
+        );
+    }
+    let delete = ["ip", "address", "delete", &format!("{address}/32"), "dev", &ip.interface];
+    privileged(ip, &delete).await.map(drop)
 }
 
 /// Checks the programs and their privileges on a host that does not have the address.
 pub(super) async fn check(ip: &VirtualIp) -> Result<(), String> {
     // The kernel checks the privilege before it looks for the address.
-    let address = ip.address.to_string();
     let prefix = format!("{}/32", ip.address);
     let deleted = privileged(ip, &["ip", "address", "delete", &prefix, "dev", &ip.interface]).await;
     let is_absent = |why: &String| why.contains("not found") || why.contains("Cannot assign");
     if let Some(why) = deleted.err().filter(|why| !is_absent(why) || why.contains("command")) {
         return Err(why);
     }
-    // A probe claims no address. It fails silently when the primary's host answers.
+    is_answered(ip).await.map(drop)
+}
+
+/// Whether another machine answers an ARP probe for the address within a second. A probe claims nothing.
+pub(super) async fn is_answered(ip: &VirtualIp) -> Result<bool, String> {
+    let address = ip.address.to_string();
     let probe = ["arping", "-q", "-D", "-c", "1", "-w", "1", "-I", &ip.interface, &address];
     match privileged(ip, &probe).await {
-        Err(why) if !why.ends_with(program::NO_OUTPUT) => Err(why),
-        _ => Ok(()),
+        Ok(_) => Ok(false),
+        Err(why) if why.ends_with(program::NO_OUTPUT) => Ok(true),
+        Err(why) => Err(why),
     }
 }

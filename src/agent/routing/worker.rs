@@ -1,4 +1,5 @@
-//! The loop of one route: it follows the primary, repairs the route, and pauses a pooler on request.
+//! The loop of one route: it follows the primary, repairs the route, and pauses a pooler for a plan or
+//! an outage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +52,8 @@ pub(super) struct Worker {
     report: RouteReport,
     /// The last target that the route was updated to, and when a test write last went through it.
     updated: Option<(Target, Option<Instant>)>,
+    /// The last target of its pooler, and a connection for pausing that at once if the target ends.
+    holdable: Option<(Target, Option<Postgres>)>,
     pool: test_write::PoolHistory,
     files: PoolerFiles,
     takeover_checked: Option<Instant>,
@@ -78,6 +81,7 @@ impl Worker {
             reports,
             report: RouteReport::default(),
             updated: None,
+            holdable: None,
             pool: Default::default(),
             takeover_checked: None,
             last_success: None,
@@ -106,13 +110,21 @@ impl Worker {
                 self.hold(&pooler, request).await;
                 continue;
             }
+            let held_epoch = self.holdable.as_ref().map(|(last, _)| last.epoch);
+            let is_over =
+                move |facts: &RouterFacts| held_epoch.is_some() && outage(facts) == held_epoch;
+            if is_over(&self.facts.borrow()) {
+                self.hold_through_outage().await;
+                continue;
+            }
             // A new target or a pause cancels an attempt.
             let mut watchers = (self.facts.clone(), self.pause.clone());
             let cluster = Arc::clone(&self.cluster);
             let me = self.me.clone();
             let route = self.route.clone();
-            let moved =
-                watchers.0.wait_for(|facts| target_of(&cluster, &me, &route, facts) != target);
+            let moved = watchers.0.wait_for(|facts| {
+                is_over(facts) || target_of(&cluster, &me, &route, facts) != target
+            });
             let work = async {
                 let began = Instant::now();
                 let next = if self.follow_in_time(target.as_ref()).await {
@@ -150,7 +162,10 @@ impl Worker {
 
     fn publish(&self) {
         self.reports.send_if_modified(|all| {
-            all.insert(self.route.name.clone(), self.report.clone()).as_ref() != Some(&self.report)
+            let own = all.entry(self.route.name.clone()).or_default();
+            // The address has a loop of its own.
+            let report = RouteReport { address: own.address.clone(), ..self.report.clone() };
+            std::mem::replace(own, report) != *own
         });
     }
 
@@ -274,7 +289,10 @@ impl Worker {
                 // If this fails, so does `follow`, which reports it.
                 let _ = self.files.restore(&self.config, (&self.route, pooler));
                 self.pool.has_resumed |= known.is_none() && pgbouncer::has_resumed(pooler, target);
-                pgbouncer::update(pooler, target).await?
+                let changed = pgbouncer::update(pooler, target).await?;
+                let open = self.holdable.take().and_then(|(_, open)| open);
+                self.holdable = peer.is_none().then(|| (target.clone(), open));
+                changed
             }
             Method::Haproxy(backend) => {
                 let nodes: Vec<&str> =
@@ -282,7 +300,9 @@ impl Worker {
                 haproxy::update(backend, &nodes, target).await?
             }
             Method::Dns(name) => dns::update(name, target).await?,
-            Method::VirtualIp(address) => virtual_ip::add(address, self.cluster.lease).await?,
+            Method::VirtualIp(address) => {
+                virtual_ip::add(address, virtual_ip::lifetime_s(self.cluster.lease)).await?
+            }
             Method::Command(_) if known.is_some() => false,
             Method::Command(command) => self.run_command(command, target).await.map(|()| true)?,
         };
@@ -327,6 +347,9 @@ impl Worker {
             let rules = self.pool.rules.take();
             let gap = self.files.follow(&self.config, (&self.route, pooler), &admin, rules).await;
             self.report.gap = gap.unwrap_or_else(|why| Some(Gap::Stale(why.into())));
+            if let Some((_, open)) = &mut self.holdable {
+                *open = Some(admin);
+            }
             self.publish();
         }
         let written = written.map_err(|why| format!("the test write failed: {why}"))?;
@@ -370,6 +393,40 @@ impl Worker {
             ("QUORATE_PORT", target.port.to_string()),
         ];
         program::run(command, &variables, "").await.map(drop)
+    }
+
+    /// Pauses the pooler until there is a primary again, or the limit is reached.
+    async fn hold_through_outage(&mut self) {
+        let Some(((former, open), pooler)) = self.holdable.take().zip(self.route.pooler().cloned())
+        else {
+            return;
+        };
+        let route = self.route.name.clone();
+        let hold = limited(pgbouncer::COMMAND_MAX, pgbouncer::hold(&pooler, &former, open));
+        let paused = match hold.await {
+            Ok(paused) => paused,
+            Err(why) => return tracing::warn!(route, "cannot make clients wait: {why}"),
+        };
+        tracing::info!(route, "primary {} serves no more, so clients wait", former.node);
+        let has_ended = self.facts.wait_for(|facts| outage(facts) != Some(former.epoch));
+        let _ = timeout(pooler.pause_limit.std(), has_ended).await;
+        let target = match self.target() {
+            Some(diverted) if let Some(peer) = diverted.diversion.to.clone() => {
+                self.find_peer(&peer, false).await.ok().map(|peer| peer.target(&diverted))
+            }
+            // The lease of a server that has exited lasts until its release.
+            _ if self.facts.borrow().ended == Some(former.epoch) => None,
+            target => target,
+        };
+        self.pool.has_resumed |= target.iter().any(|to| pgbouncer::has_resumed(&pooler, to));
+        let ended = limited(self.route.timeout, paused.end_hold(&pooler, target.as_ref())).await;
+        match (ended, target) {
+            (Ok(()), Some(target)) => tracing::info!(route, "clients go on to {}", target.node),
+            (Ok(()), None) => {
+                tracing::warn!(route, "there is no primary, so clients wait no longer")
+            }
+            (Err(why), _) => tracing::warn!(route, "cannot let clients go on: {why}"),
+        }
     }
 
     /// Pauses the pooler until it has a new target, the plan ends, or the limit is reached.
@@ -427,9 +484,12 @@ impl Worker {
                     .and_then(resolved)
                 {
                     // A failure is reported by the attempt that follows.
-                    let _ = limited(self.route.timeout, paused.redirect(pooler, &target)).await;
+                    let _ = limited(self.route.timeout, pgbouncer::update(pooler, &target)).await;
                 }
                 paused.resume().await;
+                // Its clients have waited for this outage already.
+                let ended = outage(&self.facts.borrow());
+                self.holdable.take_if(|(last, _)| Some(last.epoch) == ended);
                 why
             }
         };
@@ -445,6 +505,11 @@ pub(super) async fn limited<T, E: From<String>>(
     timeout(limit.std(), work)
         .await
         .unwrap_or_else(|_| Err(format!("no result within {limit}").into()))
+}
+
+/// The epoch whose primary is gone, while this agent can expect to learn of a successor.
+fn outage(facts: &RouterFacts) -> Option<Epoch> {
+    facts.ended.filter(|_| facts.sees_majority && facts.diversion.to.is_none())
 }
 
 /// Why it is unknown which cluster a pooler should lead to.

@@ -40,6 +40,9 @@ impl Agent {
                 if self.beside.as_ref().is_some_and(UnmanagedServer::blocks_bootstrap) => {}
             Request::Peer(message, answer) => {
                 self.note_renewal_traffic(&message);
+                if let PeerMessage::Renew(renew) = &message {
+                    self.routers.send_modify(|facts| facts.note_renewal(renew));
+                }
                 let approved = self.approved(&message);
                 let (output, mut reply) = self.machine.message(now, message, approved);
                 if let PeerReply::Hello(hello) = &mut reply {
@@ -69,6 +72,9 @@ impl Agent {
                     let kills =
                         authority.is_ok() && Acceptance::allows_kill(plan, &self.config.policy);
                     self.adapter.acceptance.send_modify(|accepted| accepted.kills = kills);
+                }
+                if let Order::Drain { is_drained } = command.order {
+                    self.routers.send_modify(|facts| facts.is_drained = is_drained);
                 }
                 let pause = self.routing.request(&command.order);
                 let (output, outcome) = self.machine.order(now, command.order, authority);

@@ -15,17 +15,21 @@ const HEADING: &str = "Routes and backups";
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("backups").conflicts_with("add_to"))]
+#[command(group = ArgGroup::new("addresses").multiple(true))]
 pub(super) struct ProductionArguments {
     /// Serve these databases through a PgBouncer on every data node, at port 6432.
     ///
     /// It pools by transaction, offers TLS, and applies the server's pg_hba.conf. It admits a superuser only if its userlist.txt has one.
     #[arg(long, value_name = "DATABASE,...", value_delimiter = ',', help_heading = HEADING, conflicts_with = "add_to")]
     pgbouncer: Vec<String>,
+    /// A free address in the nodes' network for those PgBouncers, which does not move at a role change.
+    #[arg(long, value_name = "ADDRESS", help_heading = HEADING, group = "addresses", requires = "pgbouncer")]
+    pooler_ip: Option<Ipv4Addr>,
     /// A free address in the nodes' network, which follows the primary.
-    #[arg(long, value_name = "ADDRESS", help_heading = HEADING)]
+    #[arg(long, value_name = "ADDRESS", help_heading = HEADING, group = "addresses")]
     virtual_ip: Option<Ipv4Addr>,
-    /// The interface for that address on every node; default: the one in that network on this host.
-    #[arg(long, value_name = "NAME", help_heading = HEADING, requires = "virtual_ip")]
+    /// The interface for those addresses on every node; default: the one in that network on this host.
+    #[arg(long, value_name = "NAME", help_heading = HEADING, requires = "addresses")]
     interface: Option<String>,
     /// Back up with pgBackRest to this directory, which must be one file system that all data nodes mount.
     #[arg(long, value_name = "DIR", help_heading = HEADING, group = "backups", value_parser = absolute)]
@@ -79,6 +83,7 @@ impl ProductionArguments {
         };
         Ok(Production {
             pooled: self.pgbouncer.clone(),
+            pooler_ip: self.pooler_ip.map(with_interface).transpose()?,
             virtual_ip: self.virtual_ip.map(with_interface).transpose()?,
             backups: config.map(|config| Backups { config, at: self.backup_at }),
         })

@@ -48,7 +48,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
             Method::Pgbouncer(pooler) => {
                 super::pgbouncer::plan(node, (route, pooler), lookup.as_ref(), plan)?
             }
-            Method::VirtualIp(ip) => sudoers(node, ip, plan)?,
+            Method::VirtualIp(_) => {}
             Method::Haproxy(backend) => haproxy(node, backend, plan)?,
             Method::Dns(name) => {
                 require("nsupdate", "bind9-dnsutils", plan);
@@ -60,6 +60,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
                     .extend(checked.err().map(|why| format!("route {}: {why}", route.name)));
             }
         }
+        route.ip().into_iter().try_for_each(|ip| sudoers(node, ip, plan))?;
         for file in secrets.into_iter().filter(|file| !node.source_of(file).exists()) {
             plan.obstacles.push(format!(
                 "route {} needs {}. Hint: create it, readable only by {}",
@@ -131,7 +132,7 @@ fn sudoers(node: &Node, ip: &VirtualIp, plan: &mut Plan) -> Result<()> {
     }
     let commands = virtual_ip::commands(ip).into_iter().map(|(program, arguments)| {
         let path =
-            require(program, if program == "ip" { "iproute2" } else { "iputils-arping" }, plan);
+            require(program, if program == "arping" { "iputils-arping" } else { "iproute2" }, plan);
         format!("    {} {arguments}", path.display())
     });
     let commands = joined(commands, ", \\\n");
@@ -147,7 +148,7 @@ fn sudoers(node: &Node, ip: &VirtualIp, plan: &mut Plan) -> Result<()> {
          Cmnd_Alias {alias} = \\\n{commands}\nDefaults!{alias} !syslog, !pam_session\n{user} ALL=(root) NOPASSWD: {alias}\n"
     );
     let text = format!(
-        "let {user} add, announce and remove only {address} on {}, in {file}",
+        "let {user} add, announce and remove only {address} on {}, and close its connections, in {file}",
         ip.interface
     );
     plan.write(&text, file.as_ref(), &rules, Access((0, 0), 0o440)).map(drop)

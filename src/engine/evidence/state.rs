@@ -58,6 +58,7 @@ impl Engine {
         }
         self.runner().disarm(decision);
         self.routing().unpause(decision);
+        self.routing().announce_drains(decision);
         self.pause_for_peer(decision);
         undo_trials(&self.planner(), decision);
         cancel_restores(&self.planner(), decision);

@@ -6,6 +6,7 @@
 //! confidence.
 
 mod peer_poolers;
+mod pooler_ip;
 mod routing;
 pub(super) mod run;
 pub(super) mod verification;

@@ -30,7 +30,7 @@ pub(super) fn pause(kind: PlanKind, to: &NodeId, poolers: Vec<(&String, Span)>) 
     Some(Step {
         kind: StepKind::Pause,
         node: to.clone(),
-        action: format!("pause PgBouncer ({names}); clients wait without errors"),
+        action: format!("pause PgBouncer ({names}); its clients wait"),
         precondition: "the candidate is prepared".into(),
         verification: format!("every transaction has ended within {budget}"),
         compensation: "resume PgBouncer, and abort the switchover".into(),
@@ -181,7 +181,7 @@ impl<'a> Routing<'a> {
         }
     }
 
-    fn route_status(
+    pub(super) fn route_status(
         &self,
         route: &Route,
         node: Option<&NodeId>,
@@ -213,6 +213,7 @@ impl<'a> Routing<'a> {
                 route.nodes.iter().map(|node| self.route_status(route, Some(node), primary)),
             );
             all.extend(route.nodes.is_empty().then(|| self.route_status(route, primary, primary)));
+            all.extend(self.address_status(route, primary));
         }
         all
     }
@@ -234,7 +235,10 @@ impl<'a> Routing<'a> {
                 .map(move |node| self.route_status(route, Some(node), Some(to)))
         });
         let has_stayed = |node: &NodeId| self.followed_by(node) != self.diversion();
+        let addresses =
+            self.cluster.routes.iter().filter_map(|route| self.address_status(route, Some(to)));
         let open: Vec<_> = each
+            .chain(addresses)
             .filter(|route| {
                 route.state != RouteState::Routed || route.node.as_ref().is_some_and(has_stayed)
             })
@@ -462,6 +466,40 @@ mod tests {
             (view.routes[0].state, view.state),
             (RouteState::Failed, ClusterState::Critical)
         );
+    }
+
+    #[test]
+    fn the_poolers_address_is_shown_on_its_host_which_is_told_of_a_drain() {
+        use crate::model::pooler_ip::AddressReport;
+        let mut world = world();
+        let crate::model::route::Method::Pgbouncer(pooler) =
+            &mut world.engine.cluster.routes[0].method
+        else {
+            unreachable!()
+        };
+        let address = [10, 0, 0, 9].into();
+        pooler.ip = Some(crate::model::route::VirtualIp {
+            address,
+            interface: "e".into(),
+            run_with: vec![],
+        });
+        let shown = |world: &mut World, address: AddressReport| {
+            let (epoch, to, result) = (Epoch(2), Some("n1".into()), Some(Ok(Written::default())));
+            receive_route(
+                world,
+                RouteReport { epoch, to, result, address: Some(address), ..Default::default() },
+            );
+            let row = &world.engine.view().routes[1];
+            (row.state, row.node.clone())
+        };
+        let unable = AddressReport { problem: Some("no sudo".into()), ..Default::default() };
+        assert_eq!(shown(&mut world, unable), (RouteState::Failed, None));
+        assert_eq!(shown(&mut world, AddressReport::default()), (RouteState::Updating, None));
+        let held = AddressReport { is_held: true, ..Default::default() };
+        assert_eq!(shown(&mut world, held.clone()), (RouteState::Routed, Some("n3".into())));
+        assert!(world.orders().is_empty());
+        shown(&mut world, AddressReport { is_drained: true, ..held });
+        assert!(world.orders().contains(&"drain"), "it is not drained");
     }
 
     #[test]

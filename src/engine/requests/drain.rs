@@ -177,7 +177,11 @@ impl Requests<'_> {
         } else {
             ""
         };
-        let text = format!("{who}: {what}{warns}");
+        let moved = self.routing().addresses_on(&node).filter(|_| rule == rules::DRAINED);
+        let moved = String::from_iter(moved.map(|address| {
+            format!("; the clients of {address} are disconnected once their transactions have ended, and the address moves")
+        }));
+        let text = format!("{who}: {what}{warns}{moved}");
         let data = EventFacts::NodeOrder { node: node.clone() }.added_to(serde_json::Value::Null);
         self.evidence().note(decision, rule, who, node.as_str(), text, data);
     }

@@ -209,6 +209,11 @@ fn failed_route(
         Finding { error: Some(error), ..found }
             .saying(format!("route {name} ({kind}) was paused on {node}"))
             .remedied(format!("resume {program} on {node}"))
+    } else if kind == RouteStatus::POOLER_IP {
+        let found = Code::RouteFailed
+            .about(name)
+            .remedied("start PgBouncer, and check sudo, on the route's hosts");
+        found.quoting(message!("no host has the poolers' address {name}").because(&route.why))
     } else {
         let (code, fault, verb) = match route.state {
             RouteState::Paused => (Code::RoutePaused, "is still paused", "resume"),

@@ -18,7 +18,6 @@ use super::{list, lock_host, refuse};
 use crate::cli::Outcome;
 use crate::cli::identity::IdentityArguments;
 use crate::cli::release::Progress;
-use crate::model::route::Method;
 use crate::model::topology::Cluster;
 
 const COMMAND: &str = "uninstall";
@@ -65,7 +64,7 @@ fn delete(path: &Path, plan: &mut Plan) {
 /// Takes away the agent's privilege for this cluster's virtual IPs.
 fn delete_sudoers(cluster: &Cluster, plan: &mut Plan) {
     for route in &cluster.routes {
-        if let Method::VirtualIp(ip) = &route.method {
+        if let Some(ip) = route.ip() {
             delete(super::routes::sudoers_file(ip).as_ref(), plan);
         }
     }

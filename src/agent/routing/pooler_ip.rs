@@ -1,0 +1,215 @@
+//! The loop that keeps the poolers' address on a host with a working PgBouncer. `model::pooler_ip` decides.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::worker::limited;
+use super::{Reports, pgbouncer, virtual_ip};
+use crate::agent::http::RouterFacts;
+use crate::model::message::{Message, message};
+use crate::model::pooler_ip::{AddressReport, Departure, Fitness, Step, next_step};
+use crate::model::route::{Pooler, Route, VirtualIp};
+use crate::model::{NodeId, Span};
+use crate::os;
+use crate::wire::outbound::Postgres;
+
+/// The address outlasts a restart of its agent, but not its death: that pooler would follow no role change.
+pub(crate) const LIFETIME_S: u64 = 30;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a host that could not add the address counts as unable.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// How often a host without the address checks that it could add it.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) struct Keeper {
+    me: NodeId,
+    route: Route,
+    pooler: Pooler,
+    ip: VirtualIp,
+    facts: watch::Receiver<RouterFacts>,
+    reports: watch::Sender<Reports>,
+    report: AddressReport,
+    /// It stays open, because PgBouncer logs every login.
+    admin: Option<Postgres>,
+    /// When the address was last extended, or the privilege for that checked, and the result.
+    tried: Option<(Instant, Result<(), String>)>,
+}
+
+impl Keeper {
+    /// `None` if the route has no such address.
+    pub(super) fn new(
+        me: &NodeId,
+        route: &Route,
+        facts: watch::Receiver<RouterFacts>,
+        reports: watch::Sender<Reports>,
+    ) -> Option<Self> {
+        let pooler = route.pooler()?;
+        Some(Self {
+            me: me.clone(),
+            route: route.clone(),
+            ip: pooler.ip.clone()?,
+            pooler: pooler.clone(),
+            facts,
+            reports,
+            report: AddressReport::default(),
+            admin: None,
+            tried: None,
+        })
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut pending = (Step::Stay, Instant::now());
+        while self.facts.has_changed().is_ok() {
+            self.maintain().await;
+            self.examine().await;
+            let step = self.step();
+            if step != pending.0 {
+                pending = (step, Instant::now());
+            }
+            match step {
+                _ if pending.1.elapsed() < step.patience().std() => {}
+                Step::Stay => {}
+                Step::Leave(why) => self.leave(why).await,
+                Step::Claim { .. } => self.claim().await,
+            }
+            self.publish();
+            sleep(INTERVAL).await;
+        }
+    }
+
+    fn publish(&self) {
+        self.reports.send_if_modified(|all| {
+            all.get_mut(&self.route.name).is_some_and(|own| {
+                own.address.replace(self.report.clone()).as_ref() != Some(&self.report)
+            })
+        });
+    }
+
+    fn step(&self) -> Step {
+        let facts = self.facts.borrow();
+        let peers = Vec::from_iter(facts.addresses(&self.route.name, os::now()));
+        next_step((&self.me, &self.report), &peers, facts.sees_majority)
+    }
+
+    /// Extends the address if this host has it, and otherwise checks that it could add it.
+    async fn maintain(&mut self) {
+        let is_due = self.tried.as_ref().is_none_or(|(at, result)| {
+            at.elapsed()
+                >= match result {
+                    _ if self.report.is_held => REFRESH_INTERVAL,
+                    Ok(()) => CHECK_INTERVAL,
+                    Err(_) => RETRY_AFTER,
+                }
+        });
+        if !is_due {
+            return;
+        }
+        let Self { ip, report, .. } = self;
+        let work = async {
+            // An address that has expired may be in use elsewhere by now.
+            report.is_held = virtual_ip::is_present(ip).await?;
+            match report.is_held {
+                true => virtual_ip::add(ip, LIFETIME_S).await.map(drop),
+                false => virtual_ip::check(ip).await,
+            }
+        };
+        self.tried = Some((Instant::now(), limited(self.route.timeout, work).await));
+    }
+
+    async fn examine(&mut self) {
+        self.report.is_drained = self.facts.borrow().is_drained;
+        let fault = match self.tried.clone() {
+            Some((_, Err(why))) => Some((Fitness::Unable, why.into())),
+            _ => self.pooler_fault().await,
+        };
+        let usual = if self.report.is_drained { Fitness::Drained } else { Fitness::Fit };
+        self.report.fitness = fault.as_ref().map_or(usual, |(fitness, _)| *fitness);
+        if self.report.fitness == Fitness::Unable {
+            self.report.problem = fault.map(|(_, why)| why);
+        } else if self.report.is_held || !matches!(self.step(), Step::Claim { .. }) {
+            let is_cut_off = !self.report.is_held && !self.facts.borrow().sees_majority;
+            self.report.problem = is_cut_off.then(|| "its agent reaches no majority".into());
+        }
+        self.publish();
+    }
+
+    async fn pooler_fault(&mut self) -> Option<(Fitness, Message)> {
+        let Self { admin, pooler, .. } = self;
+        let ask = async {
+            let open = match admin.take() {
+                Some(open) => open,
+                None => Postgres::connect(&pooler.admin).await?,
+            };
+            open.rows("SHOW VERSION").await?;
+            *admin = Some(open);
+            Ok::<_, String>(())
+        };
+        let answer = timeout(pgbouncer::COMMAND_MAX.std(), ask).await;
+        let has_failed = || {
+            let reports = self.reports.borrow();
+            reports.get(&self.route.name).is_some_and(|own| matches!(own.result, Some(Err(_))))
+        };
+        match answer {
+            Ok(Ok(())) if !has_failed() => None,
+            Ok(Err(why)) if !os::listeners::is_in_use(self.pooler.admin.port) => {
+                Some((Fitness::Unable, message!("PgBouncer is not running").because(why)))
+            }
+            _ => Some((Fitness::Impaired, Message::default())),
+        }
+    }
+
+    async fn claim(&mut self) {
+        let claim = async {
+            // The reports may have changed during the probe.
+            let is_free = !virtual_ip::is_answered(&self.ip).await?;
+            if is_free && matches!(self.step(), Step::Claim { .. }) {
+                return virtual_ip::add(&self.ip, LIFETIME_S).await.map(|_| Some(true));
+            }
+            Ok((!is_free).then_some(false))
+        };
+        match limited(self.route.timeout, claim).await {
+            Ok(None) => {}
+            Ok(Some(false)) => {
+                let why = message!("another machine answers for {}", self.ip.address);
+                self.report.problem = Some(why.hint("free that address, or choose another"));
+            }
+            Ok(Some(true)) => {
+                tracing::info!(route = self.route.name, "this host has {}", self.ip.address);
+                (self.report.is_held, self.report.problem) = (true, None);
+            }
+            Err(why) => self.tried = Some((Instant::now(), Err(why))),
+        }
+    }
+
+    async fn leave(&mut self, why: Departure) {
+        // A drain waits for open transactions for as long as clients may be kept waiting.
+        let patient = Pooler {
+            pause_budget: self.pooler.pause_limit.min(Span::secs(LIFETIME_S / 2)),
+            ..self.pooler.clone()
+        };
+        let paused = match why {
+            Departure::Unfit(Fitness::Drained) => pgbouncer::pause(&patient).await.ok(),
+            _ => None,
+        };
+        let why = match why {
+            Departure::NoMajority => "its agent reaches no majority",
+            Departure::Unfit(Fitness::Drained) => "it is drained",
+            Departure::Unfit(_) => "its PgBouncer has failed",
+            Departure::Duplicate => "another host has it too",
+        };
+        let (route, address) = (&self.route.name, self.ip.address);
+        match limited(self.route.timeout, virtual_ip::remove(&self.ip)).await {
+            Ok(()) => {
+                tracing::info!(route, "this host has given up {address}: {why}");
+                self.report.is_held = false;
+            }
+            Err(error) => tracing::warn!(route, "cannot give up {address}: {error}"),
+        }
+        if let Some(paused) = paused {
+            paused.resume().await;
+        }
+    }
+}

@@ -73,6 +73,15 @@ pub(crate) enum Cost {
         node: NodeId,
         sessions: u64,
     },
+    /// Every client of this route is disconnected. `address` is its virtual IP.
+    Disconnected {
+        route: String,
+        address: Option<std::net::Ipv4Addr>,
+    },
+    /// The requests that this pooler has sent to the failed primary fail, and its other clients wait.
+    InFlight {
+        route: String,
+    },
     Emptied(Unlogged),
     Defect(String),
     Connections {
@@ -126,7 +135,7 @@ pub(crate) struct Costs {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Warning {
-    /// `work`, `emptied`, `destination`, `meanwhile`, `abort` or `not_checked`.
+    /// `work`, `clients`, `emptied`, `destination`, `meanwhile`, `abort` or `not_checked`.
     pub(crate) topic: String,
     pub(crate) text: String,
 }

@@ -9,10 +9,11 @@ use crate::model::words::joined;
 pub(crate) const EMPTIED: &str = "emptied";
 
 /// The topics, gravest first, each with its words in a summary.
-const TOPICS: [(&str, &str); 6] = [
+const TOPICS: [(&str, &str); 7] = [
     (EMPTIED, "tables emptied"),
     ("destination", "target unfit"),
     ("work", "work cancelled"),
+    ("clients", "clients disconnected"),
     ("meanwhile", "less protection"),
     ("abort", "costly abort"),
     ("not_checked", "not all checked"),
@@ -34,6 +35,7 @@ pub(crate) fn summary(warnings: &[Warning]) -> String {
 pub(crate) fn warning(cost: &Cost) -> Warning {
     let topic = match cost {
         Cost::Work { .. } | Cost::MoreWork { .. } | Cost::Readers { .. } => "work",
+        Cost::Disconnected { .. } | Cost::InFlight { .. } => "clients",
         Cost::Emptied(_) => EMPTIED,
         Cost::Defect(_) | Cost::Connections { .. } => "destination",
         Cost::Copies { .. }
@@ -54,6 +56,17 @@ fn text(cost: &Cost) -> String {
         }
         Cost::Readers { node, sessions } => {
             format!("the standby {node} closes {}", counted(*sessions as usize, "client session"))
+        }
+        Cost::Disconnected { route, address: Some(address) } => {
+            format!(
+                "every client at {address} (route {route}) is disconnected, even through a pooler"
+            )
+        }
+        Cost::Disconnected { route, address: None } => {
+            format!("every client of route {route} is disconnected")
+        }
+        Cost::InFlight { route } => {
+            format!("requests in flight through route {route} fail; its other clients wait")
         }
         Cost::Emptied(tables) => format!("unlogged tables are emptied: {}", unlogged(tables)),
         Cost::Defect(line) => line.clone(),

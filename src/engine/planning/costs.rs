@@ -10,6 +10,7 @@ use crate::model::ability::Aftermath;
 use crate::model::avoidable_loss::AvoidableLoss;
 use crate::model::cost::{Cost, Gap, Workload};
 use crate::model::plan::Plan;
+use crate::model::route::Route;
 use crate::model::{ClusterId, DatabaseKind, NodeId};
 
 /// The most sessions of one server that are named.
@@ -31,7 +32,8 @@ impl Engine {
         let procedure = self.evidence().procedure(plan);
         let footprint = procedure.footprint(&planner, plan);
         let case = Case { planner: &planner, plan, footprint, readings };
-        let mut costs = [case.work(), case.destination(), case.meanwhile()].concat();
+        let mut costs =
+            [case.work(), case.clients(), case.destination(), case.meanwhile()].concat();
         let footprint = procedure.footprint_of_abort(plan);
         let abort = Case { footprint, readings: None, ..case };
         let after_abort = [abort.destination(), abort.meanwhile()].concat();
@@ -115,6 +117,24 @@ impl Case<'_> {
             }
         }
         costs
+    }
+
+    /// Whom the role change disconnects, by route. A pooler that the plan pauses disconnects nobody.
+    fn clients(&self) -> Vec<Cost> {
+        let is_paused = self.plan.kind.is_planned();
+        let cost = |route: &Route| match route.pooler() {
+            Some(_) if is_paused => None,
+            Some(_) => Some(Cost::InFlight { route: route.name.clone() }),
+            None => Some(Cost::Disconnected {
+                route: route.name.clone(),
+                address: route.ip().map(|ip| ip.address),
+            }),
+        };
+        let stops_primary = self.source().is_some_and(|node| self.footprint.stops(node));
+        match stops_primary || self.footprint.new_primary().is_some() {
+            true => self.planner.cluster.routes.iter().filter_map(cost).collect(),
+            false => vec![],
+        }
     }
 
     /// Whether the destination can serve. What the signed plan states is not repeated.

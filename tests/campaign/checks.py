@@ -10,7 +10,7 @@ NOTICED_WITHIN_S = LEASE_S + 10
 STALL_S = 0.5
 
 # `epoch` is None unless the write was acknowledged, and `node` is None where a route hides it.
-Write = namedtuple("Write", "number database is_application began ended node epoch")
+Write = namedtuple("Write", "number database client is_application began ended node epoch")
 Sample = namedtuple("Sample", "began ended view")
 
 
@@ -24,6 +24,10 @@ class History:
 
     def acknowledged(self, database):
         return [write for write in self.writes if write.database == database and write.epoch is not None]
+
+    def failed(self):
+        """The application's requests that got an error, or no answer in time."""
+        return [write for write in self.writes if write.is_application and write.epoch is None]
 
     def served(self, database, start, end):
         """When the application's writes were acknowledged in this period."""
@@ -112,6 +116,12 @@ def false_outcomes(history):
         keeps_primary = run["body"]["kind"] in ("resume", "diversion") or (run["body"].get("from") or {}).get("node") == target
         if writers and has_changed not in (None, target in writers) and not keeps_primary:
             yield "truthful/outcome", f"the plan for {target} ended as {run['outcome']}, and then {writers} acknowledged"
+
+
+def failed_requests(history, client, start, end):
+    """Between `start` and `end` there was a role change, and no fault."""
+    if failed := [w for w in history.failed() if w.client == client and w.ended > start and w.began < end]:
+        yield "live/requests", f"a role change without a fault failed {len(failed)} requests; the first is {failed[0]}"
 
 
 def violations(history):

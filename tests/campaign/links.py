@@ -3,6 +3,7 @@ import contextlib
 import copy
 import os
 import random
+from collections import Counter
 from dataclasses import replace
 
 from clients import ERRORS, Postgres
@@ -102,6 +103,9 @@ class LinkedRound:
             self.first.quorate("link", "verify", LINK)
         self.first.installation.start()
         return all(round.is_healthy() for round in self.rounds.values())
+
+    def failed_requests(self):
+        return sum((round.failed_requests() for round in self.rounds.values()), Counter())
 
     def finish(self):
         comes_true(self.has_recovered, HEALS_WITHIN_S)

@@ -56,6 +56,12 @@ def lock_out_the_reader(round):
     round.installation.sql(round.primary(), "REVOKE SELECT ON orders FROM reader")
 
 
+def restart_the_pooler_in_a_switchover(round):
+    [holder] = round.installation.pooler_ip_hosts()
+    round.spawn(holder.restart, "pgbouncer")
+    round.change_roles("switchover")
+
+
 def break_the_applications(round):
     for cause in [delete_invoices, hide_orders_from_the_consumer, lock_out_the_reader]:
         cause(round)
@@ -71,4 +77,5 @@ PLANTED = [
     ("backups", damage_the_backup, {"truthful/restore"}),
     ("production", break_the_applications, {"safe/lost", "safe/consumer", "live"}),
     ("production", damage_the_backup, {"safe/backup"}),
+    ("production", restart_the_pooler_in_a_switchover, {"live/requests"}),
 ]

@@ -5,6 +5,7 @@ import os
 import subprocess
 import threading
 import time
+from collections import Counter
 from datetime import datetime, timezone
 
 import checks
@@ -55,7 +56,7 @@ class Round:
             except ERRORS as error:
                 server, epoch, result = None, None, type(error).__name__
             self.history.writes.append(
-                checks.Write(number, client.database, is_application, began, time.time(), names.get(server), epoch))
+                checks.Write(number, client.database, client.name, is_application, began, time.time(), names.get(server), epoch))
             if result != last:
                 self.installation.log(f"client {client.database} {client.name}: {(last := result)}")
 
@@ -94,6 +95,7 @@ class Round:
         return next(sample.view["primary"] for sample in reversed(self.history.samples) if sample.view["primary"])
 
     def named(self, name):
+        name = self.primary() if name == "primary" else name
         return [self.hosts[host] for host in self.installation.setup.regions.get(name, [name])]
 
     def take(self, step):
@@ -221,6 +223,9 @@ class Round:
     def finish(self):
         """Waits for the recovery, and returns the violations."""
         return self.check(*self.stop())
+
+    def failed_requests(self):
+        return Counter(write.client for write in self.history.failed())
 
     def stop(self):
         """Returns whether the installation has recovered, and otherwise why not."""

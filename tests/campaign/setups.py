@@ -11,7 +11,7 @@ class Step:
     """A fault or a request, after a pause in seconds."""
     pause: float
     action: str
-    # A host or a region; for a power cut, also "all".
+    # A host, a region or "primary"; for a power cut, also "all".
     target: str = None
     # The program of a kill, freeze or restart, or the other side of a partition; None for all.
     part: str = None
@@ -53,7 +53,7 @@ SETUPS = {
         databases(2, "postgres plane etcd") | {"w1": "agent plane etcd"}, has_own_etcd=True,
         keys={"synchronous_standbys": 0, "accept_estimated_loss": {"max_lag": "5s"}}),
     "power-cuts": Setup(databases(3, "postgres plane etcd"), has_own_etcd=True, has_power_cuts=True),
-    "production": THREE_DATABASES,
+    "production": replace(THREE_DATABASES, has_pooler_ip=True),
     "year": replace(THREE_DATABASES, **YEAR),
     "year-witness": replace(production(["db1", "db2"], ["w1"], keys={"synchronous_fallback": "alone"}), **YEAR),
     "starved": Setup(databases(3, "postgres") | {"c1": "plane"}, keys={"lease_ms": 1000}, steps=[Step(0, "starve")]),
@@ -98,4 +98,7 @@ def steps_of(name, seed):
     if setup.has_power_cuts and seed % 4 == 3:
         # These come first, because a switchover is refused after most faults.
         steps[:0] = [Step(pause(), "switchover"), Step(chance.choice([0.2, 0.4, 0.8]), "restart", "all")]
+    if setup.has_pooler_ip:
+        first = [Step(0, "block"), Step(0, "block", part="agent"), Step(0, "partition", "primary")][seed % 3]
+        steps[:0] = [Step(0, "undisturbed", part=["switchover", "restart"][seed % 2]), first]
     return [Step(0, "bulk")] * bool(setup.link_mbit) + steps

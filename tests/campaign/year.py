@@ -23,7 +23,7 @@ class Year(ProductionRound):
         super().start()
         self.sql, self.chance = self.installation.sql, random.Random(self.seed)
         self.databases = self.installation.setup.running("postgres")
-        self.found, self.is_down, self.power = [], set(), threading.Lock()
+        self.is_down, self.power = set(), threading.Lock()
         # One thread starts the services, so that none is started twice.
         self.installation.start = lambda: None
         self.spawn(self.manage_services)

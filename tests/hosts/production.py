@@ -29,7 +29,7 @@ def _is_admitted(user, password, port, host="10.0.0.100"):
 def _install(site):
     db1, db2, _ = site.boot(db1=1, db2=2, db3=3)
     direct = _existing_server(site, db1)
-    outputs = site.follow("start/installation.md", "With PgBouncer, a virtual IP and backups")
+    outputs = site.follow("start/installation.md", "With PgBouncer and backups")
     assert len(outputs) <= 15 and "has no value" not in "".join(outputs)
     _gap(f"{len(outputs)} commands", direct, 10)
     pooled = Writer("10.0.0.100", 6432)

@@ -109,7 +109,7 @@ def _install(site, writer):
 def _add_routes(site):
     outputs = site.follow("operate/hosts.md", "Adding PgBouncer, a virtual IP and backups")
     assert "needs a restart" not in outputs[-2]
-    writers, primary = [Writer("10.0.0.100"), Writer("10.0.0.100", 6432)], site.healthy()
+    writers, primary = [Writer("10.0.0.101"), Writer("10.0.0.100", 6432)], site.healthy()
     assert UNCHANGED in site.hosts["db2"].run("quorate install shared")
     primary.run("runuser -u postgres -- sudo -n ip address replace 10.0.0.99/32 dev eth0 valid_lft 7 preferred_lft 7", expected=1)
     recent = "journalctl -q --since -20s -t quorate -t sudo"

@@ -15,6 +15,7 @@ pub(crate) mod diverged_wal;
 pub(super) mod owners_files;
 pub(in crate::agent) mod request;
 pub(super) mod rewind;
+mod rewind_delay;
 pub(super) mod state;
 pub(super) mod unfinished;
 pub(crate) mod unreadable_files;
@@ -142,6 +143,7 @@ impl Driver {
         if !control.is_clean() {
             self.run_crash_recovery(control).await?;
         }
+        self.yield_to_readers(upstream).await?;
         // Start with a dry run, whose failure leaves the data unchanged.
         let rewound = match self.try_rewind(upstream).await {
             Ok(()) => self.rewind_to(upstream).await,

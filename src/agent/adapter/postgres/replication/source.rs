@@ -49,6 +49,11 @@ impl Source<'_> {
         Ok(question)
     }
 
+    /// Runs a query that waits for nothing.
+    pub(crate) async fn query(&self, sql: &str) -> Result<String, Failed> {
+        self.psql(ANSWER_MAX, &[sql]).await
+    }
+
     async fn psql(&self, limit: Duration, commands: &[&str]) -> Result<String, Failed> {
         let question = self.question(commands)?;
         let asked = self.setup.programs.run("psql", |c| _ = c.args(question));
@@ -110,7 +115,7 @@ impl Source<'_> {
     pub(crate) async fn checkpoint_at(&self) -> Done {
         // A checkpoint that timed out in the previous attempt may have completed by now.
         let line = "SELECT timeline_id FROM pg_control_checkpoint()";
-        let message = self.psql(ANSWER_MAX, &[line]).await?;
+        let message = self.query(line).await?;
         let wanted = self.upstream.history.as_ref().map(|h| h.timeline);
         if message.trim().parse().ok().is_some_and(|line| Some(line) == wanted) {
             return Ok(());

@@ -235,6 +235,25 @@ fn every_kind_of_plan_states_its_costs_or_is_refused() {
 }
 
 #[test]
+fn a_plan_names_the_routes_whose_clients_it_disconnects() {
+    let of_clients = |kind| {
+        let mut case = Case::new(kind, State::Sound);
+        add_route(&mut case.world, POOLER);
+        add_route(&mut case.world, ADDRESS);
+        let mut costs = case.answers();
+        costs.retain(|cost| matches!(cost, Cost::Disconnected { .. } | Cost::InFlight { .. }));
+        costs
+    };
+    let address =
+        || Cost::Disconnected { route: "address".into(), address: Some([10, 0, 0, 9].into()) };
+    assert_eq!(of_clients(Kind::Switchover), [address()]);
+    assert_eq!(of_clients(Kind::Restart), [address()]);
+    assert_eq!(of_clients(Kind::Failover), [Cost::InFlight { route: "pool".into() }, address()]);
+    assert_eq!(of_clients(Kind::Reload), []);
+    assert_eq!(of_clients(Kind::Rebuild), []);
+}
+
+#[test]
 fn the_open_work_stays_outside_the_digest() {
     let busy = Case::new(Kind::Switchover, State::Busy);
     assert_eq!(busy.answers().len(), 1);

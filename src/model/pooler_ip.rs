@@ -29,7 +29,10 @@ pub(crate) struct AddressReport {
     pub(crate) fitness: Fitness,
     /// What the plane has last told it.
     pub(crate) is_drained: bool,
-    /// Why it could not take the address.
+    /// Its pooler's clients wait while a drain lets the open transactions end. Only the agent itself needs this.
+    #[serde(skip)]
+    pub(crate) is_pausing: bool,
+    /// Why it could not take the address, or cannot serve it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<Message>,
 }

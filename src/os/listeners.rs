@@ -9,6 +9,8 @@ use tokio::net::TcpSocket;
 
 use super::processes::{self, command_of};
 
+const TCP_TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
+
 /// A listening socket and its process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Listener {
@@ -75,14 +77,29 @@ pub(crate) fn at_addresses(own: &[IpAddr], port: u16, socket: &Path) -> Vec<List
 
 /// Whether several sockets listen on one address with this port, as `SO_REUSEPORT` allows.
 pub(crate) fn is_shared(port: u16) -> bool {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
     let mut seen = std::collections::BTreeSet::new();
-    tables.flat_map(|table| tcp(table, port)).any(|(ip, ..)| !seen.insert(ip))
+    TCP_TABLES.into_iter().flat_map(|table| tcp(table, port)).any(|(ip, ..)| !seen.insert(ip))
 }
 
 /// Whether anything listens on this port, on any address.
 pub(crate) fn is_in_use(port: u16) -> bool {
-    ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().any(|table| !tcp(table, port).is_empty())
+    TCP_TABLES.into_iter().any(|table| !tcp(table, port).is_empty())
+}
+
+/// Whether anything would accept a connection to this address, if the host had it.
+pub(crate) fn would_accept(own: Ipv4Addr, port: u16) -> bool {
+    let mut listeners = TCP_TABLES.into_iter().flat_map(|table| tcp(table, port));
+    listeners.any(|(ip, ..)| ip.is_unspecified() || ip == own)
+}
+
+/// Whether a connection has this local address. It outlives the address's removal.
+pub(crate) fn has_connections(own: Ipv4Addr) -> bool {
+    const ESTABLISHED: &str = "01";
+    TCP_TABLES.into_iter().flat_map(lines).any(|line| {
+        let fields = Vec::from_iter(line.split_ascii_whitespace().take(4));
+        let [_, local, _, ESTABLISHED] = fields[..] else { return false };
+        local.split(':').next().and_then(address) == Some(own.into())
+    })
 }
 
 /// An address as the kernel's tables print it: 32-bit words in the host's byte order.
@@ -195,5 +212,7 @@ mod tests {
             |own: &str| at_addresses(&[own.parse().unwrap()], port, Path::new("/none")).len();
         assert_eq!([found("127.0.0.2"), found("127.0.0.3")], [1, 0]);
         assert!(!is_shared(port));
+        let accepts = |last| would_accept([127, 0, 0, last].into(), port);
+        assert_eq!([accepts(2), accepts(3)], [true, false]);
     }
 }

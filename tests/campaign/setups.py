@@ -26,6 +26,7 @@ def databases(count, programs):
 
 THREE_DATABASES = production(["db1", "db2", "db3"])
 EVENTS = ["switchover", "host_loss", "reboot", "setting", "rebuild", "restore_to_copy", "renewal", "major_upgrade"]
+ADDRESS_EVENTS = ["drain_holder", "thaw_holder", "stop_agent", "lose_sudo", "listen_on_loopback", "remove_address"]
 YEAR = {"is_year": True, "has_approvals": True, "steps": [Step(0, event) for event in EVENTS]}
 
 SETUPS = {
@@ -54,6 +55,7 @@ SETUPS = {
         keys={"synchronous_standbys": 0, "accept_estimated_loss": {"max_lag": "5s"}}),
     "power-cuts": Setup(databases(3, "postgres plane etcd"), has_own_etcd=True, has_power_cuts=True),
     "production": replace(THREE_DATABASES, has_pooler_ip=True),
+    "pooler-address": replace(THREE_DATABASES, has_pooler_ip=True, steps=[Step(0, event) for event in ADDRESS_EVENTS]),
     "year": replace(THREE_DATABASES, **YEAR),
     "year-witness": replace(production(["db1", "db2"], ["w1"], keys={"synchronous_fallback": "alone"}), **YEAR),
     "starved": Setup(databases(3, "postgres") | {"c1": "plane"}, keys={"lease_ms": 1000}, steps=[Step(0, "starve")]),

@@ -32,7 +32,7 @@ use super::http::RouterFacts;
 use crate::config::AgentConfig;
 use crate::model::command::Order;
 use crate::model::message::{Message, message};
-use crate::model::route::{Route, RouteReport};
+use crate::model::route::{Route, RouteReport, VirtualIp};
 use crate::model::{ClusterId, Digest, Epoch, NodeId};
 use crate::os::program;
 
@@ -106,15 +106,28 @@ impl Routing {
             facts.second_peer = links.find(|link| link.third.is_some());
         });
         let Self { pause, reported, running, .. } = self;
+        let me = &config.node.node_id;
+        let own = config.cluster.routes.iter().filter(|route| route.updaters(me).contains(me));
+        let is_kept = |ip: &&VirtualIp| {
+            let mut kept = own.clone().filter_map(Route::ip);
+            kept.any(|kept| (kept.address, &kept.interface) == (ip.address, &ip.interface))
+        };
+        let mut dropped = vec![];
         for (route, worker) in
             running.extract_if(.., |(route, _)| !config.cluster.routes.contains(route))
         {
             worker.abort();
             reported.send_modify(|all| _ = all.remove(&route.name));
+            dropped.extend(route.ip().filter(|ip| !is_kept(ip)).cloned());
+        }
+        for ip in dropped {
+            crate::os::on_own_thread("routes", || async move {
+                if let Err(why) = virtual_ip::remove(&ip).await {
+                    tracing::warn!("cannot remove {}, so it expires: {why}", ip.address);
+                }
+            })?;
         }
         let cluster = Arc::new(config.cluster.clone());
-        let me = &config.node.node_id;
-        let own = config.cluster.routes.iter().filter(|route| route.updaters(me).contains(me));
         let added =
             Vec::from_iter(own.filter(|route| running.iter().all(|(other, _)| other != *route)));
         let mut workers = vec![];

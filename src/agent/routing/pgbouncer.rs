@@ -401,6 +401,16 @@ pub(in crate::agent) async fn resume_forgotten(pooler: &Pooler) -> Intervened {
 /// # Errors
 /// If one outlasts the budget. The databases are resumed then.
 pub(super) async fn pause(pooler: &Pooler) -> Result<Paused, String> {
+    let (paused, drained) = pause_regardless(pooler).await?;
+    let Err(why) = drained else { return Ok(paused) };
+    paused.resume().await;
+    Err(why)
+}
+
+/// Like [`pause`], but the databases stay paused if a transaction is still open, which the second value tells.
+pub(super) async fn pause_regardless(
+    pooler: &Pooler,
+) -> Result<(Paused, Result<(), String>), String> {
     let (budget, mut paused) = (pooler.pause_budget, pooler.clone());
     paused.databases.retain(|name, _| name == FALLBACK || !pooler.databases.contains_key(FALLBACK));
     let connect = || Postgres::connect(&pooler.admin);
@@ -414,19 +424,16 @@ pub(super) async fn pause(pooler: &Pooler) -> Result<Paused, String> {
     let paused = Paused::guarded(paused, budget + pooler.pause_limit).await?;
     await_logins(&admin).await;
     let is_drained = |database: &Database| database.is_paused && !database.has_servers;
-    let why = match timeout(budget.std(), paused.begin((sender, async { Ok(admin) }), is_drained))
-        .await
-    {
-        Ok(Ok(())) => return Ok(paused),
-        Ok(Err(why)) => why,
+    let begun = paused.begin((sender, async { Ok(admin) }), is_drained);
+    let drained = match timeout(budget.std(), begun).await {
+        Ok(drained) => drained,
         Err(_) => {
             let client = timeout(COMMAND_MAX.std(), busy_client(&paused.pooler)).await;
             let client = client.ok().flatten().unwrap_or_default();
-            format!("a transaction was still open after {budget} (pause_budget_ms){client}")
+            Err(format!("a transaction was still open after {budget} (pause_budget_ms){client}"))
         }
     };
-    paused.resume().await;
-    Err(why)
+    Ok((paused, drained))
 }
 
 /// Makes new transactions wait in the databases that lead to `former`, whose server is gone. Each millisecond

@@ -47,7 +47,7 @@ pub(crate) fn settings(pooler: &Pooler, features: &Features) -> String {
     let mut text = format!(
         "; Written by quorate. Lines after the %include in pgbouncer.ini override these.\n\
          auth_hba_file = {}\nmax_client_conn = {CLIENTS_MAX}\nignore_startup_parameters = extra_float_digits\n\
-         server_tls_sslmode = {}\n",
+         tcp_keepidle = 10\ntcp_keepintvl = 5\ntcp_keepcnt = 3\nserver_tls_sslmode = {}\n",
         pooler.hba_file().display(),
         if features.requires_tls { "require" } else { "prefer" }
     );

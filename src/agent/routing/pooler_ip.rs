@@ -9,7 +9,7 @@ use super::worker::limited;
 use super::{Reports, pgbouncer, virtual_ip};
 use crate::agent::http::RouterFacts;
 use crate::model::message::{Message, message};
-use crate::model::pooler_ip::{AddressReport, Departure, Fitness, Step, next_step};
+use crate::model::pooler_ip::{AddressReport, Departure, Fitness, IN_SIGHT, Step, next_step};
 use crate::model::route::{Pooler, Route, VirtualIp};
 use crate::model::{NodeId, Span};
 use crate::os;
@@ -36,6 +36,8 @@ pub(super) struct Keeper {
     admin: Option<Postgres>,
     /// When the address was last extended, or the privilege for that checked, and the result.
     tried: Option<(Instant, Result<(), String>)>,
+    /// When the kernel removes the address, unless it is extended.
+    expires: Instant,
 }
 
 impl Keeper {
@@ -57,18 +59,29 @@ impl Keeper {
             report: AddressReport::default(),
             admin: None,
             tried: None,
+            expires: Instant::now(),
         })
     }
 
     pub(super) async fn run(mut self) {
         let mut pending = (Step::Stay, Instant::now());
+        let (mut last_round, mut may_be_duplicate) = (Instant::now(), false);
         while self.facts.has_changed().is_ok() {
+            // The others may have given this host up, and announcing the address would take their clients.
+            may_be_duplicate |= last_round.elapsed() > IN_SIGHT.std();
+            last_round = Instant::now();
+            if may_be_duplicate && self.report.is_held && self.is_answered().await == Ok(true) {
+                self.leave(Departure::Duplicate).await;
+            }
             self.maintain().await;
             self.examine().await;
             let step = self.step();
             if step != pending.0 {
                 pending = (step, Instant::now());
             }
+            // Two hosts whose probes overlap both find the address free.
+            may_be_duplicate =
+                matches!(step, Step::Claim { .. } | Step::Leave(Departure::NoMajority));
             match step {
                 _ if pending.1.elapsed() < step.patience().std() => {}
                 Step::Stay => {}
@@ -107,16 +120,21 @@ impl Keeper {
         if !is_due {
             return;
         }
-        let Self { ip, report, .. } = self;
+        let Self { ip, report, expires, .. } = self;
+        report.is_held &= Instant::now() < *expires;
         let work = async {
             // An address that has expired may be in use elsewhere by now.
             report.is_held = virtual_ip::is_present(ip).await?;
             match report.is_held {
-                true => virtual_ip::add(ip, LIFETIME_S).await.map(drop),
+                true => extend(ip).await.map(|until| *expires = until),
                 false => virtual_ip::check(ip).await,
             }
         };
         self.tried = Some((Instant::now(), limited(self.route.timeout, work).await));
+    }
+
+    async fn is_answered(&self) -> Result<bool, String> {
+        limited(self.route.timeout, virtual_ip::is_answered(&self.ip)).await
     }
 
     async fn examine(&mut self) {
@@ -152,7 +170,12 @@ impl Keeper {
             let reports = self.reports.borrow();
             reports.get(&self.route.name).is_some_and(|own| matches!(own.result, Some(Err(_))))
         };
+        let (address, port) = (self.ip.address, self.route.client.port);
         match answer {
+            Ok(Ok(())) if !os::listeners::would_accept(address, port) => {
+                let why = message!("PgBouncer does not listen at {address}:{port}");
+                Some((Fitness::Unable, why.hint("set listen_addr = *, and restart PgBouncer")))
+            }
             Ok(Ok(())) if !has_failed() => None,
             Ok(Err(why)) if !os::listeners::is_in_use(self.pooler.admin.port) => {
                 Some((Fitness::Unable, message!("PgBouncer is not running").because(why)))
@@ -162,24 +185,21 @@ impl Keeper {
     }
 
     async fn claim(&mut self) {
-        let claim = async {
-            // The reports may have changed during the probe.
-            let is_free = !virtual_ip::is_answered(&self.ip).await?;
-            if is_free && matches!(self.step(), Step::Claim { .. }) {
-                return virtual_ip::add(&self.ip, LIFETIME_S).await.map(|_| Some(true));
-            }
-            Ok((!is_free).then_some(false))
-        };
-        match limited(self.route.timeout, claim).await {
-            Ok(None) => {}
-            Ok(Some(false)) => {
+        match self.is_answered().await {
+            Ok(true) => {
                 let why = message!("another machine answers for {}", self.ip.address);
                 self.report.problem = Some(why.hint("free that address, or choose another"));
             }
-            Ok(Some(true)) => {
-                tracing::info!(route = self.route.name, "this host has {}", self.ip.address);
-                (self.report.is_held, self.report.problem) = (true, None);
-            }
+            // The reports may have changed during the probe.
+            Ok(false) if !matches!(self.step(), Step::Claim { .. }) => {}
+            Ok(false) => match limited(self.route.timeout, extend(&self.ip)).await {
+                Ok(expires) => {
+                    tracing::info!(route = self.route.name, "this host has {}", self.ip.address);
+                    (self.report.is_held, self.report.problem) = (true, None);
+                    self.expires = expires;
+                }
+                Err(why) => self.tried = Some((Instant::now(), Err(why))),
+            },
             Err(why) => self.tried = Some((Instant::now(), Err(why))),
         }
     }
@@ -190,9 +210,12 @@ impl Keeper {
             pause_budget: self.pooler.pause_limit.min(Span::secs(LIFETIME_S / 2)),
             ..self.pooler.clone()
         };
-        let paused = match why {
-            Departure::Unfit(Fitness::Drained) => pgbouncer::pause(&patient).await.ok(),
-            _ => None,
+        self.report.is_pausing = why == Departure::Unfit(Fitness::Drained);
+        self.publish();
+        // The pause outlasts the connections, so that no waiting request is sent and then cut off.
+        let paused = match self.report.is_pausing {
+            true => pgbouncer::pause_regardless(&patient).await.ok(),
+            false => None,
         };
         let why = match why {
             Departure::NoMajority => "its agent reaches no majority",
@@ -208,8 +231,15 @@ impl Keeper {
             }
             Err(error) => tracing::warn!(route, "cannot give up {address}: {error}"),
         }
-        if let Some(paused) = paused {
+        if let Some((paused, _)) = paused {
             paused.resume().await;
         }
+        self.report.is_pausing = false;
     }
+}
+
+/// Adds the address or extends its lifetime, and returns when it expires at the earliest.
+async fn extend(ip: &VirtualIp) -> Result<Instant, String> {
+    let expires = Instant::now() + Duration::from_secs(LIFETIME_S);
+    virtual_ip::add(ip, LIFETIME_S).await.map(|_| expires)
 }

@@ -109,6 +109,12 @@ pub async fn remove(ip: &VirtualIp) -> Result<(), String> {
         return Ok(());
     }
     // Without the address, this host could not tell a client that waits for a reply that none will come.
+    close_connections(ip).await;
+    let delete = ["ip", "address", "delete", &format!("{}/32", ip.address), "dev", &ip.interface];
+    privileged(ip, &delete).await.map(drop)
+}
+
+async fn close_connections(ip: &VirtualIp) {
     let address = ip.address.to_string();
     let close = ["ss", "-K", "-H", "-t", "-n", "state", "established", "src", &address];
     if let Err(why) = privileged(ip, &close).await {
@@ -116,12 +122,14 @@ pub async fn remove(ip: &VirtualIp) -> Result<(), String> {
             "cannot close the connections to {address}; run quorate install again: {why}"
         );
     }
-    let delete = ["ip", "address", "delete", &format!("{address}/32"), "dev", &ip.interface];
-    privileged(ip, &delete).await.map(drop)
 }
 
-/// Checks the programs and their privileges on a host that does not have the address.
+/// Checks the programs and their privileges on a host that does not have the address. If the address has expired
+/// here, its connections are closed, because their transactions would keep their locks.
 pub(super) async fn check(ip: &VirtualIp) -> Result<(), String> {
+    if crate::os::listeners::has_connections(ip.address) {
+        close_connections(ip).await;
+    }
     // The kernel checks the privilege before it looks for the address.
     let prefix = format!("{}/32", ip.address);
     let deleted = privileged(ip, &["ip", "address", "delete", &prefix, "dev", &ip.interface]).await;

@@ -40,6 +40,11 @@ fn cut_off() -> Message {
         .hint("check the network between the two hosts")
 }
 
+/// Whether the drain of the poolers' address has paused this route's pooler.
+fn is_pausing(all: &Reports, route: &Route) -> bool {
+    all.get(&route.name).and_then(|own| own.address.as_ref()).is_some_and(|own| own.is_pausing)
+}
+
 pub(super) struct Worker {
     /// As it was when the worker started.
     config: Arc<AgentConfig>,
@@ -199,6 +204,8 @@ impl Worker {
             // A PgBouncer that does not answer is reported by the update.
             let _ = pgbouncer::resume_abandoned(pooler).await;
         }
+        // A test write would only wait with the clients. The route is unknown meanwhile.
+        let _ = self.reports.subscribe().wait_for(|all| !is_pausing(all, &self.route)).await;
         let Some(target) = target else {
             // A virtual IP outlasts a restart of the agent, and expires if the lease is not resumed.
             if self.route.nodes.is_empty() && self.facts.borrow().is_resuming {
@@ -321,6 +328,9 @@ impl Worker {
             let has_failed = matches!(self.report.result, Some(Err(_)));
             match pgbouncer::inspect(admin, pooler, &Vec::from_iter(standbys), has_failed).await? {
                 Inspection::Running { warning } => self.report.warning = warning,
+                Inspection::Paused(_) if is_pausing(&self.reports.borrow(), &self.route) => {
+                    return Ok(None);
+                }
                 Inspection::Paused(None) => {
                     self.error =
                         Some(ServerError::new(ErrorKind::Paused, "all databases are paused"));

@@ -34,12 +34,15 @@ impl<'a> Routing<'a> {
         let reports = Vec::from_iter(route.nodes.iter().map(|it| self.address_report(route, it)));
         let holds =
             |(_, report): &(_, &Option<&AddressReport>)| report.is_some_and(|it| it.is_held);
-        let holder = route.nodes.iter().zip(&reports).find(holds).map(|(node, _)| node);
+        let holder = route.nodes.iter().zip(&reports).find(holds);
+        let own_problem = holder.and_then(|(_, report)| report.as_ref()?.problem.clone());
+        let holder = holder.map(|(node, _)| node);
         let problems =
             Option::<Vec<_>>::from_iter(reports.iter().map(|it| it.as_ref()?.problem.as_ref()));
         let (state, why) = match (holder, problems.as_deref()) {
             // The pooler's own row says what is wrong with it.
             (Some(_), _) => match self.route_status(route, holder, primary).state {
+                RouteState::Routed if let Some(why) = own_problem => (RouteState::Failed, why),
                 state @ (RouteState::Routed | RouteState::Unknown) => (state, Message::default()),
                 _ => (RouteState::Updating, Message::default()),
             },

@@ -497,6 +497,8 @@ mod tests {
         assert_eq!(shown(&mut world, AddressReport::default()), (RouteState::Updating, None));
         let held = AddressReport { is_held: true, ..Default::default() };
         assert_eq!(shown(&mut world, held.clone()), (RouteState::Routed, Some("n3".into())));
+        let unfit = AddressReport { problem: Some("does not listen".into()), ..held.clone() };
+        assert_eq!(shown(&mut world, unfit), (RouteState::Failed, Some("n3".into())));
         assert!(world.orders().is_empty());
         shown(&mut world, AddressReport { is_drained: true, ..held });
         assert!(world.orders().contains(&"drain"), "it is not drained");

@@ -179,7 +179,8 @@ impl Requests<'_> {
         };
         let moved = self.routing().addresses_on(&node).filter(|_| rule == rules::DRAINED);
         let moved = String::from_iter(moved.map(|address| {
-            format!("; the clients of {address} are disconnected once their transactions have ended, and the address moves")
+            format!("; the clients of {address} are disconnected when their transactions end, or after 15 s, \
+                     so stop the host only when `quorate status` shows that address on another node")
         }));
         let text = format!("{who}: {what}{warns}{moved}");
         let data = EventFacts::NodeOrder { node: node.clone() }.added_to(serde_json::Value::Null);

@@ -210,10 +210,13 @@ fn failed_route(
             .saying(format!("route {name} ({kind}) was paused on {node}"))
             .remedied(format!("resume {program} on {node}"))
     } else if kind == RouteStatus::POOLER_IP {
-        let found = Code::RouteFailed
-            .about(name)
-            .remedied("start PgBouncer, and check sudo, on the route's hosts");
-        found.quoting(message!("no host has the poolers' address {name}").because(&route.why))
+        let found =
+            Code::RouteFailed.about(name).remedied("check PgBouncer and sudo on the route's hosts");
+        let what = match &route.node {
+            Some(node) => message!("{node} cannot serve the poolers' address {name}"),
+            None => message!("no host has the poolers' address {name}"),
+        };
+        found.quoting(what.because(&route.why))
     } else {
         let (code, fault, verb) = match route.state {
             RouteState::Paused => (Code::RoutePaused, "is still paused", "resume"),

@@ -1,6 +1,7 @@
 """A pooled and backed-up cluster from its first command to its last, without a hand edit."""
 
 import re
+import select
 
 import psycopg2
 from machines import until
@@ -13,7 +14,7 @@ from walks import (
     _leader_besides,
     _make_primary,
 )
-from writer import Writer
+from writer import Writer, connect
 
 RBAC = "rbac: {approval_workflows: {policy_change: {required_approvers: 1, allowed_roles: [approver], timeout_sec: 600}}}"
 PASSFILE = "/etc/quorate/agent/replication.pgpass"
@@ -129,6 +130,28 @@ def production(site):
     _replace_node(site, pooled)
     _lose_directory(site, pooled)
     _leave(site, [direct, pooled])
+
+
+def pooler(site):
+    """A role change ends only the transactions that are open at the poolers' address."""
+    _, writer = _install(site)
+    print("   ", site.hosts["db1"].run("pgbouncer --version").splitlines()[0], flush=True)
+    [holder] = [host for host in site.hosts.values() if host.run("ip address show to 10.0.0.100").strip()]
+    first, second = (host for host in site.hosts.values() if host is not holder)
+    idle = connect("10.0.0.100", 6432).cursor()
+    for primary, fault in ((first, lambda: first.run("pkill -KILL -ox postgres")), (second, second.cut)):
+        _make_primary(site, primary)
+        _leader_besides(site, primary)
+        busy = connect("10.0.0.100", 6432)
+        busy.cursor().execute("BEGIN; SELECT 1")
+        writer.longest_gap()
+        fault()
+        assert select.select([busy], [], [], 15)[0], "the open transaction hangs"
+        _gap(f"the loss of {primary.name}", writer, 10)
+        idle.execute("SELECT host(inet_server_addr())")
+        assert idle.fetchone()[0] != primary.address
+    second.boot()
+    writer.check(site.healthy())
 
 
 def owner(site):

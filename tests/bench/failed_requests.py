@@ -43,7 +43,9 @@ class Quorate(Production):
 
     def is_healthy(self):
         view = self.status()
-        return view.get("state") == "healthy" and view["phase"]["phase"] in ("steady", "stabilising") and not view.get("failover_unavailable")
+        # The plane on a new primary's host soon hands the lead to another.
+        return (view.get("state") == "healthy" and not view.get("failover_unavailable")
+                and any(plane["role"] == "leader" and plane["name"] != view["primary"] for plane in view["planes"]))
 
     def ask(self, *words):
         done = self.quorate(*words)

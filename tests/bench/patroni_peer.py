@@ -82,7 +82,7 @@ class Patroni(Production):
 
     def patronictl(self, *words):
         command = [f"{self.programs_dir}/patronictl", "--config-file", self.hosts["db1"].files / "patroni.yaml", *words]
-        return subprocess.run(command, capture_output=True, text=True)
+        return subprocess.run(command, capture_output=True, text=True, check=False)
 
     def members(self):
         return json.loads(self.patronictl("list", "--format", "json").stdout or "[]")

@@ -33,6 +33,9 @@ class AddressRound(ProductionRound):
         self.installation.log(f"STEP {step}")
         self.holders, self.nodes = self.installation.pooler_ip_hosts, self.installation.running("postgres")
         [holder] = self.holders()
+        # A primary cannot be drained, and a failover would end the transactions by itself.
+        if holder.name == self.primary():
+            self.change_roles("switchover")
         self.found += [(f"address/{step.action}", text) for text in getattr(self, step.action)(holder)]
         assert self.recovers(120) and works(), f"not healthy after {step.action}: {self.view and self.view['why']}"
 
@@ -77,8 +80,6 @@ class AddressRound(ProductionRound):
             yield f"the thawed {holder.name} has disconnected a client of {successor.name}"
 
     def stop_agent(self, holder):
-        if holder.name == self.primary():
-            self.change_roles("switchover")
         _client, has_lock = self.open_transaction()
         holder.kill("agent")
         assert comes_true(lambda: holder not in self.holders(), EXPIRES_WITHIN_S), "the address does not expire"

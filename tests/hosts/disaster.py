@@ -90,8 +90,9 @@ def disaster(site: Site) -> None:
 
     print("  A backup without the configuration, and a tablespace that is newer than it", flush=True)
     primary = site.healthy()
-    for file in (site.work / "repository").rglob("quorate-backup.info"):
-        file.unlink()
+    for directory in (site.work / "repository/backup").glob("orders-*/2*"):
+        primary.run(f"sudo -u postgres pgbackrest --config=/etc/quorate/pgbackrest.conf --stanza={directory.parent.name} "
+                    f"--set={directory.name} --annotation=quorate-configuration= annotate")
     for host in site.hosts.values():
         host.run("install -d -o postgres -m 700 /srv/late")
     primary.sql("CREATE TABLESPACE late LOCATION '/srv/late';\nCREATE TABLE late TABLESPACE late AS SELECT 7")
@@ -189,7 +190,7 @@ def staging(site: Site) -> None:
     original = _fail_over(site, writer)
     _archive(original)
     stored, originals = _stanza_files(site, original), dict(site.hosts)
-    assert any(file.parent.name == "quorate-backup.info" and b"superuser" not in file.read_bytes() for file in stored)
+    assert any(file.parent.name == "backup.info" and b"quorate-configuration" not in file.read_bytes() for file in stored)
 
     site.hosts.clear()
     copy, standby, _ = boot(db4=4, db5=5, db6=6)

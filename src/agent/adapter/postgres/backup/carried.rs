@@ -1,12 +1,17 @@
-//! The server's configuration, which is stored beside each backup. pgBackRest copies only the data directory, and
+//! The server's configuration, which is stored as an annotation of each backup. pgBackRest copies only the data directory, and
 //! Debian keeps these files elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use encoding_rs::mem::{decode_latin1, encode_latin1_lossy};
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::Entry;
 use super::pgbackrest::PgBackRest;
 use crate::agent::adapter::postgres::files::{self, NESTING_MAX};
 use crate::agent::adapter::postgres::{host_needs, settings, without_secrets};
@@ -16,8 +21,11 @@ use crate::model::words::joined;
 use crate::setup::needs::Needs;
 use crate::setup::server::ServerPaths;
 
-/// Its name in the backup's directory, which expires with the backup. `repo-put` encrypts with the repository's
-/// own passphrase, and `repo-get` uses that one only for a name that ends in `backup.info`.
+/// The key of the annotation. Its value is JSON, compressed with gzip and in Base64.
+const ANNOTATION: &str = "quorate-configuration";
+/// Linux limits one environment variable to 128 KiB.
+const ANNOTATION_MAX: usize = 120 << 10;
+/// The file in the backup's directory in which version 0.18.0 stored the same JSON.
 const FILE: &str = "quorate-backup.info";
 const VERSION: u32 = 1;
 pub(crate) const SETTINGS: &str = "postgresql.conf";
@@ -202,12 +210,37 @@ impl Carried {
     }
 
     pub(super) async fn store(&self, tool: &PgBackRest<'_>, label: &str) -> Result<(), String> {
-        let text = serde_json::to_vec(self).map_err(|why| why.to_string())?;
-        tool.put(&format!("backup/{}/{label}/{FILE}", tool.settings.stanza), &text).await
+        tool.annotate(label, ANNOTATION, &self.packed()?).await
+    }
+
+    fn packed(&self) -> Result<String, String> {
+        let mut encoder = GzEncoder::new(vec![], flate2::Compression::best());
+        serde_json::to_writer(&mut encoder, self).map_err(|why| why.to_string())?;
+        let packed = BASE64.encode(encoder.finish().map_err(|why| why.to_string())?);
+        if packed.len() > ANNOTATION_MAX {
+            let (size, limit) = (packed.len() >> 10, ANNOTATION_MAX >> 10);
+            return Err(format!("it has {size} KiB when compressed, and the limit is {limit} KiB"));
+        }
+        Ok(packed)
+    }
+
+    fn unpack(packed: &str) -> Result<Self, String> {
+        let bytes = BASE64.decode(packed).map_err(|why| format!("it is damaged: {why}"))?;
+        let text = std::io::read_to_string(GzDecoder::new(&bytes[..]));
+        Self::parse(&text.map_err(|why| format!("it is damaged: {why}"))?)
     }
 
     /// `None` if the backup has none.
-    pub(super) async fn fetch(tool: &PgBackRest<'_>, label: &str) -> Result<Option<Self>, String> {
+    pub(super) async fn fetch(
+        tool: &PgBackRest<'_>,
+        backup: &Entry,
+    ) -> Result<Option<Self>, String> {
+        let label = &backup.label;
+        if let Some(packed) = backup.annotation.get(ANNOTATION) {
+            let named = |why| format!("the configuration of backup {}: {why}", visible(label));
+            return Self::unpack(packed).map(Some).map_err(named);
+        }
+        let tool = tool.holding(backup);
         let directory = format!("backup/{}/{label}", tool.settings.stanza);
         let listed =
             tool.run("repo-ls", &[tool.repo_option(), vec![directory.clone()]].concat()).await?;
@@ -346,6 +379,21 @@ mod tests {
     fn the_first_version_opens_whole() {
         let stored = std::fs::read_to_string(Path::new("tests/formats/0.18.0").join(FILE)).unwrap();
         assert_eq!(serde_json::to_string(&Carried::parse(&stored).unwrap()).unwrap(), stored);
+    }
+
+    #[test]
+    fn an_annotation_keeps_everything_and_a_damaged_or_huge_one_is_refused() {
+        let stored = std::fs::read_to_string(Path::new("tests/formats/0.18.0").join(FILE)).unwrap();
+        let mut carried = Carried::parse(&stored).unwrap();
+        let packed = carried.packed().unwrap();
+        // pgBackRest splits the variable at these two.
+        assert!(!packed.contains([':', '=']));
+        assert_eq!(Carried::unpack(&packed).unwrap(), carried);
+        assert!(Carried::unpack(&packed[..packed.len() - 4]).is_err());
+        let mut noise = vec![0; ANNOTATION_MAX];
+        getrandom::fill(&mut noise).unwrap();
+        carried.hba = hex::encode(noise);
+        assert!(carried.packed().unwrap_err().contains("limit"));
     }
 
     #[test]

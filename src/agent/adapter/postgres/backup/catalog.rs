@@ -87,6 +87,8 @@ pub(super) struct Entry {
     /// Pages failed their checksum.
     error: Option<bool>,
     info: Size,
+    #[serde(default)]
+    pub(super) annotation: BTreeMap<String, String>,
     /// Its own repository lacks WAL that it needs to become consistent.
     #[serde(skip)]
     lacks_wal: bool,

@@ -33,7 +33,7 @@ use self::pgbackrest::PgBackRest;
 pub(crate) use self::server::CONFIGURATION as RECOVERY_CONFIGURATION;
 pub(super) use self::server::private_directory;
 use super::session::Session;
-use crate::agent::adapter::postgres::{files, is_in_production};
+use crate::agent::adapter::postgres::{files, is_in_production, system_identifier};
 use crate::config::AgentConfig;
 use crate::model::WallTime;
 use crate::model::backup::{Backup, BackupReport, BackupTask, CopyReport, TaskReport};
@@ -217,11 +217,13 @@ async fn watch_repository(config: &AgentConfig, state: &watch::Sender<State>) {
         let read_for = std::mem::replace(&mut last_took, began.elapsed()).min(last_took);
         // A primary's archiver shows whether it can write.
         if was.0 || written.is_none_or(|at| at.elapsed() >= WRITE_INTERVAL) {
-            let tried = async { PgBackRest::of(config)?.try_writing(&config.node.node_id).await };
-            let failure = if was.0 { None } else { tried.await.err() };
+            // pgBackRest compares the repository with the control file, which a clone writes last.
+            let has_data = system_identifier(&postgres.data_dir).is_some();
+            let tried = async { PgBackRest::of(config)?.try_writing().await };
+            let failure = if was.0 || !has_data { None } else { tried.await.err() };
             let has_backup =
                 matches!(&state.borrow().report.repository, Some(Ok(read)) if read.count > 0);
-            written = (failure.is_none() && has_backup && !was.0).then_some(began);
+            written = (failure.is_none() && has_backup && has_data && !was.0).then_some(began);
             state.send_modify(|state| state.report.unwritable = failure);
         }
         let (has_gap, lacks_time) = match &state.borrow().report.repository {

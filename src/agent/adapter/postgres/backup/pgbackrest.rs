@@ -25,9 +25,11 @@ const READS: [(&str, u64); 5] = [
     ("info", INFO_MAX.as_secs()),
     ("repo-get", 45),
     ("repo-ls", 300),
-    ("repo-put", 45),
-    ("repo-rm", 45),
+    ("annotate", 300),
+    ("archive-push", 45),
 ];
+/// What a standby archives to test the repository. Timeline 1 has no history, so no server reads or writes this file.
+const TEST_FILE: &str = "00000001.history";
 
 const INFO_MAX: Duration = Duration::from_secs(45);
 /// The same for a user's request, which has five seconds.
@@ -239,33 +241,30 @@ impl<'a> PgBackRest<'a> {
         Ok(WallTime(first * 1_000))
     }
 
-    /// Writes a file to the repository, encrypted if that is.
-    pub(super) async fn put(&self, path: &str, contents: &[u8]) -> Result<(), String> {
-        use std::io::{Seek as _, Write as _};
-        let input = tempfile::tempfile_in(self.state_dir).and_then(|mut file| {
-            file.write_all(contents).and_then(|()| file.rewind()).map(|()| file)
-        });
-        let input = input.map_err(|error| format!("{}: {error}", self.state_dir.display()))?;
-        self.run_with("repo-put", &[self.repo_option(), vec![path.into()]].concat(), input.into())
-            .await
-            .map(drop)
+    /// Annotates a backup. The value goes through the environment, which other users cannot read.
+    pub(super) async fn annotate(&self, label: &str, key: &str, value: &str) -> Result<(), String> {
+        let mut options = self.repo_option();
+        options.extend([format!("--set={label}"), "--log-level-file=off".into()]);
+        let annotation = [("PGBACKREST_ANNOTATION", format!("{key}={value}"))];
+        self.run_with("annotate", &options, &annotation).await.map(drop)
     }
 
     pub(super) async fn run(&self, command: &str, options: &[String]) -> Result<String, String> {
-        self.run_with(command, options, Stdio::null()).await
+        self.run_with(command, options, &[]).await
     }
 
     async fn run_with(
         &self,
         command: &str,
         options: &[String],
-        input: Stdio,
+        variables: &[(&str, String)],
     ) -> Result<String, String> {
         let (program, arguments) = self.invocation("error")?;
         let limit = READS.iter().find(|(read, _)| *read == command).map(|(_, seconds)| *seconds);
         let programs = if limit.is_some() { self.programs.clone() } else { self.tagged() };
         let output = programs.run(&program, |process| {
-            _ = process.args(arguments).arg(command).args(options).stdin(input)
+            process.args(arguments).arg(command).args(options);
+            process.envs(variables.iter().cloned()).stdin(Stdio::null());
         });
         let output = match limit {
             Some(limit) => tokio::time::timeout(Duration::from_secs(limit), output)
@@ -404,19 +403,28 @@ impl<'a> PgBackRest<'a> {
         Ok(report)
     }
 
-    /// Writes an empty file beside the archived WAL of each repository, and removes it.
-    pub(super) async fn try_writing(&self, node: &crate::model::NodeId) -> Result<(), String> {
-        let stanza = self.info().await?;
-        for (repo, id) in Vec::from_iter(stanza.archives()) {
-            let (repo, path) = (
-                format!("--repo={repo}"),
-                format!("archive/{}/{id}/quorate-{node}", self.settings.stanza),
-            );
-            self.run("repo-put", &[repo.clone(), "--raw".into(), path.clone()]).await?;
-            // An archiver never removes a file, so it may lack that right.
-            let _ = self.run("repo-rm", &[repo, path]).await;
+    /// Archives a small file, as this node's server would after a promotion.
+    pub(super) async fn try_writing(&self) -> Result<(), String> {
+        // The primary creates the stanza, and upgrades it after a major upgrade.
+        let own = system_identifier(&self.postgres.data_dir);
+        let systems = Vec::from_iter(self.info().await?.systems());
+        if systems.is_empty() || systems.into_iter().any(|its| Some(its) != own) {
+            return Ok(());
         }
-        Ok(())
+        let file = self.state_dir.join(TEST_FILE);
+        std::fs::write(&file, "# A standby's agent has tested that it can archive.\n")
+            .map_err(|error| format!("{}: {error}", file.display()))?;
+        let options = [
+            format!("--pg1-path={}", self.postgres.data_dir.display()),
+            "--no-archive-async".into(),
+            "--reset-archive-push-queue-max".into(),
+            file.display().to_string(),
+        ];
+        // Two standbys that test at once share one temporary file in the repository.
+        match self.run("archive-push", &options).await {
+            Ok(_) => Ok(()),
+            Err(_) => self.run("archive-push", &options).await.map(drop),
+        }
     }
 
     /// An asynchronous archiver takes the same lock for each of its attempts, which fail until the stanza exists.

@@ -217,7 +217,7 @@ async fn check_configuration(
     backup: &Entry,
     scratch: &Path,
 ) -> Result<&'static str, String> {
-    let Some(carried) = Carried::fetch(&tool.holding(backup), &backup.label).await? else {
+    let Some(carried) = Carried::fetch(tool, backup).await? else {
         return Ok("; the backup lacks the server's configuration");
     };
     let main_file = scratch.join(carried::SETTINGS);

@@ -176,7 +176,7 @@ pub(crate) async fn find(
     // Other tools may make backups between those of quorate.
     for entry in catalog.backups().rev().skip_while(|entry| entry.label != label).take(SEARCHED_MAX)
     {
-        match Carried::fetch(&tool.holding(entry), &entry.label).await {
+        match Carried::fetch(&tool, entry).await {
             Ok(None) => {}
             Ok(found) => {
                 carried = found;

@@ -143,6 +143,13 @@ enum Command {
         path: String,
         restart: Option<String>,
     },
+    /// Move the tablespaces that a WAL file creates (used in the `restore_command` of a recovery).
+    #[command(hide = true)]
+    WalTablespaces {
+        #[command(flatten)]
+        redirection: crate::agent::adapter::postgres::backup::tablespaces::Redirection,
+        file: PathBuf,
+    },
     /// Run a simulated database (started by the agent).
     ///
     /// Its data directory is the current directory.
@@ -422,6 +429,9 @@ pub fn main() -> ExitCode {
             let fetched =
                 crate::agent::adapter::postgres::archive::fetch(&state_dir, &file, &path, &restart);
             Ok(if fetched { Outcome::Done } else { Outcome::NotDone })
+        }
+        Some(Command::WalTablespaces { redirection, file }) => {
+            redirection.apply(&file).map(|()| Outcome::Done).map_err(Into::into)
         }
         Some(Command::SimDatabase { port }) => crate::agent::adapter::sim::database::run(port)
             .map(|()| Outcome::Done)

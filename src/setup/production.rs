@@ -46,10 +46,13 @@ impl Backups {
 
     fn schedules(&self) -> String {
         let time = format!("{} {}", self.at.minute(), self.at.hour());
+        // Half a day from the backups, so that neither waits for the other.
+        let between = format!("{} {}", self.at.minute(), (self.at.hour() + 12) % 24);
         format!(
             "# The same file beside every plane.yaml.\ntime_zone: UTC\njobs:\n  \
              - {{name: full-backup, cron: \"{time} * * sun\", run: backup, type: full}}\n  \
-             - {{name: backup, cron: \"{time} * * mon-sat\", run: backup}}\n"
+             - {{name: backup, cron: \"{time} * * mon-sat\", run: backup}}\n  \
+             - {{name: verify-backup, cron: \"{between} * * sun\", run: restore_test}}\n"
         )
     }
 }

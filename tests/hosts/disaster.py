@@ -107,10 +107,7 @@ def disaster(site: Site) -> None:
     assert "lacks the server's configuration" in db1.run(
         f"quorate init --from-backup /var/lib/pgbackrest --stanza {stanza.name} --cluster c --user ann --out c --node db1=10.0.0.1 --node db2=10.0.0.2")
     install = "quorate install c/nodes/db1 c/plane --yes --move-data"
-    assert "tablespace was created after" in db1.run(install.replace(" c/plane", ""), expected=1)
-    for host in (db1, db2):
-        host.run("install -d -o postgres -m 700 /srv/late")
-    db1.run("""sed -i 's|^tablespaces: .*|tablespaces: {/srv/late: 1}|' c/nodes/*/server/needs.yaml && scp -qr c 10.0.0.2:""")
+    db1.run("scp -qr c 10.0.0.2:")
     db2.run(f"apt-get install -y ./quorate_*.deb postgresql-{site.version} && {install.replace('db1', 'db2')}")
     db1.run(install.replace(" c/plane", ""))
     assert archived <= _orders(db1) and db2.sql("TABLE late; SHOW max_connections").split() == ["7", "150"]

@@ -1,6 +1,7 @@
 //! Backups, their verification and point-in-time recovery with a real pgBackRest.
 
 use quorate::lab::Options;
+use quorate::model::WallTime;
 use quorate::model::restore::RestoreStage;
 use quorate::model::route::RouteState;
 use quorate::model::runbook::Awaits;
@@ -69,7 +70,7 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
 
     // This row is only in the WAL.
     cluster.ok(&primary, "INSERT INTO orders VALUES (4)");
-    let good = quorate::model::WallTime(os::wall().0 + 1_000);
+    let good = WallTime(os::wall().0 + 1_000);
     comes_true("the clock passes the target", 10, || os::wall() > good);
     cluster.sql(&primary, &["DROP TABLE orders", "CREATE TABLE later ()"]).unwrap();
     let (code, _, refusal) = cluster.quorate(&["restore", "--to-time", "1d"]);
@@ -165,12 +166,8 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
         .file(&next, "data")
         .join(cluster.ok(&next, "SELECT pg_relation_filepath('t')").remove(0));
     let live = std::fs::read(&file).unwrap();
-    let (code, printed, _) = cluster.quorate(&["backup", "verify", "--node", &next]);
+    cluster.runs(&["backup", "verify", "--node", &next]);
     assert!(std::fs::read(&file).unwrap() == live, "the live table was overwritten");
-    assert!(
-        code == 5 && printed.contains("a tablespace was created after the backup"),
-        "{printed}"
-    );
     cluster.runs_as("auditor", &["audit", "verify"]);
 }
 
@@ -300,4 +297,87 @@ fn each_repository_of_the_configuration_gets_the_backup() {
     for repository in [second.with_file_name("repo"), second] {
         assert!(repository.join("backup/lab/latest").exists(), "{}", repository.display());
     }
+}
+
+impl Cluster {
+    /// The range that the status shows, once it ends after a new row. Returns the number of rows too.
+    fn add_row_and_verify(&mut self, table: &str) -> ([WallTime; 2], u64) {
+        self.ok("node-1", &format!("INSERT INTO {table} VALUES (1)"));
+        let written = os::wall();
+        comes_true("the next second", 10, || os::wall().0 / 1_000 > written.0 / 1_000);
+        self.ok("node-1", "SELECT pg_switch_wal()");
+        self.until_archived("node-1");
+        self.runs(&["backup", "verify"]);
+        let mut range = [WallTime(0); 2];
+        comes_true("a range with that row", 90, || {
+            let status = self.json("status").1;
+            let shown = status["backup"]["repository"]["recoverable"].clone();
+            range = serde_json::from_value(shown).unwrap_or(range);
+            range[1] > written
+        });
+        (range, self.count("node-1", table))
+    }
+
+    fn rows_in_copy(&self, time: WallTime, table: &str) -> u64 {
+        let started = self.json(&format!("restore --to-copy --to-time {}", time.rfc3339())).1;
+        let how = started["details"].as_str().and_then(|text| text.split_once("run psql "));
+        let sql = format!("SELECT count(*) FROM {table}");
+        let how = how.unwrap_or_else(|| panic!("{started}")).1;
+        let rows = self.postgres("psql", &Vec::from_iter(how.split(' ').chain(["-Atc", &sql])));
+        self.runs(&["restore", "--remove-copy"]);
+        rows.trim().parse().unwrap()
+    }
+
+    /// Both ends of the range restore. The first has `oldest` rows.
+    fn restores_what_it_shows(&mut self, table: &str, oldest: u64) -> WallTime {
+        let ([from, until], rows) = self.add_row_and_verify(table);
+        assert_eq!(self.rows_in_copy(from, "orders"), oldest);
+        assert_eq!(self.rows_in_copy(until, table), rows);
+        until
+    }
+
+    /// A full backup, and the second in which the range may then begin.
+    fn back_up_fully(&self) {
+        comes_true("a backup", 90, || self.quorate(&["backup", "run", "--type", "full"]).0 == 0);
+        let ended = os::wall();
+        comes_true("the range begins", 10, || os::wall().0 > ended.0 + 1_100);
+    }
+}
+
+#[test]
+fn both_ends_of_the_shown_range_restore_after_each_kind_of_change() {
+    // Several nodes on one host would share the tablespace's directory.
+    let options = Options { nodes: 1, sync: false, backups: true, ..quick() };
+    let mut cluster = Cluster::start_in(crate::harness::on_disk, options);
+    cluster.ok("node-1", "CREATE TABLE orders (id int)");
+    cluster.back_up_fully();
+
+    // The archive of a new repository has no history file.
+    cluster.edit_file("pgbackrest.conf", "backups/repo\n", "backups/new\n");
+    cluster.back_up_fully();
+    cluster.restores_what_it_shows("orders", 0);
+
+    let before = cluster.until("the primary", 10, |view| view.primary.is_some()).epoch;
+    cluster.lab().kill("node-1", quorate::lab::What::Postgres).unwrap();
+    cluster.until("a new timeline", 90, |view| view.epoch > before && view.primary.is_some());
+    cluster.until_sql("node-1", "SELECT pg_is_in_recovery()", "f");
+    cluster.restores_what_it_shows("orders", 0);
+
+    // The first backup expires.
+    cluster.back_up_fully();
+    cluster.back_up_fully();
+    cluster.restores_what_it_shows("orders", 2);
+
+    let space = cluster.file("node-1", "space").display().to_string();
+    cluster.postgres("/bin/mkdir", &[&space]);
+    cluster.ok("node-1", &format!("CREATE TABLESPACE space LOCATION '{space}'"));
+    cluster.ok("node-1", "CREATE TABLE late (id int) TABLESPACE space");
+    let until = cluster.restores_what_it_shows("late", 2);
+    cluster.ok("node-1", "DROP TABLE late");
+    cluster.runs(&["restore", "--to-time", &until.rfc3339()]);
+    let digest = cluster.until("the plan", 10, |view| view.plan.is_some()).plan.unwrap().digest();
+    cluster.runs(&["execute", digest.as_str(), "--confirm", "node-1"]);
+    cluster.until_sql("node-1", "SELECT count(*) FROM late", "1");
+    let sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'space'";
+    assert!(cluster.ok("node-1", sql)[0].contains("data.tablespaces-"));
 }

@@ -159,12 +159,17 @@ impl FromBackup {
                 "Stanza {}: PostgreSQL {}, {mib} MiB, from backup {label}.",
                 origin.stanza, origin.major
             ),
-            format!(
-                "It can be recovered up to about {}, the time of its last usable WAL file.",
-                reaches.seconds()
-            ),
+            match reaches {
+                Some(end) => format!(
+                    "It can be recovered up to about {}, the time of its last usable WAL file.",
+                    end.seconds()
+                ),
+                None => "How far it can be recovered is unknown, because the repository's files have lost their \
+                         times. `install` prints the time of the last commit."
+                    .into(),
+            },
         ];
-        if *has_gap && origin.to_time.is_none_or(|time| time > *reaches) {
+        if *has_gap && origin.to_time.zip(*reaches).is_none_or(|(time, end)| time > end) {
             lines.push("Warning: the archive has a gap there, so later commits are lost. `install` needs --to-gap.".into());
         }
         lines.extend(warnings.iter().map(|why| format!("Warning: cannot use {why}")));

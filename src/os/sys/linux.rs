@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use landlock::{ABI, AccessFs, Ruleset, RulesetAttr as _, RulesetCreatedAttr as _, RulesetStatus};
+use landlock::{ABI, AccessFs, Ruleset, RulesetAttr as _, RulesetCreatedAttr as _};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use rustix::process::Pid;
@@ -67,14 +67,14 @@ pub(crate) fn name_thread(name: &CStr) -> io::Result<()> {
     Ok(rustix::thread::set_name(name)?)
 }
 
-/// Lets this thread write only below `directories`. Returns whether the kernel enforces that.
-pub(crate) fn confine_writes(directories: &[&Path]) -> io::Result<bool> {
+/// Lets this thread write only below `directories`.
+pub(crate) fn confine_writes(directories: &[&Path]) -> io::Result<()> {
     let confine = || {
         let writes = AccessFs::from_write(ABI::V3);
         let rules = landlock::path_beneath_rules(directories, writes);
         Ruleset::default().handle_access(writes)?.create()?.add_rules(rules)?.restrict_self()
     };
-    Ok(confine().map_err(io::Error::other)?.ruleset != RulesetStatus::NotEnforced)
+    confine().map(drop).map_err(io::Error::other)
 }
 
 /// A descriptor that becomes readable when a file in one of the directories changes.

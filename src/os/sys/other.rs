@@ -44,7 +44,7 @@ pub(crate) fn name_thread(_: &CStr) -> io::Result<()> {
     unsupported()
 }
 
-pub(crate) fn confine_writes(_: &[&Path]) -> io::Result<bool> {
+pub(crate) fn confine_writes(_: &[&Path]) -> io::Result<()> {
     unsupported()
 }
 

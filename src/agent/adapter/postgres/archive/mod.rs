@@ -136,18 +136,24 @@ impl Fetching {
     }
 }
 
-/// The `restore_command` that calls the wrapper.
-pub(crate) fn wrapper(state_dir: &Path) -> String {
-    let quoted = |path: &Path| {
-        let text = path.display().to_string().replace('\'', "'\\''").replace('%', "%%");
-        format!("'{text}'")
-    };
+/// A path as one word of a `restore_command`.
+pub(crate) fn in_command(path: &Path) -> String {
+    let text = path.display().to_string().replace('\'', "'\\''").replace('%', "%%");
+    format!("'{text}'")
+}
+
+/// This program, as the first word of a `restore_command`.
+pub(crate) fn own_program() -> String {
     let program = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("quorate"));
     // If the binary was replaced while the agent runs, the kernel adds this suffix (proc(5),
     // `exe`).
     let text = program.display().to_string();
-    let program = PathBuf::from(text.strip_suffix(" (deleted)").unwrap_or(&text));
-    format!("{} {SUBCOMMAND} --state-dir {} %f %p %r", quoted(&program), quoted(state_dir))
+    in_command(text.strip_suffix(" (deleted)").unwrap_or(&text).as_ref())
+}
+
+/// The `restore_command` that calls the wrapper.
+pub(crate) fn wrapper(state_dir: &Path) -> String {
+    format!("{} {SUBCOMMAND} --state-dir {} %f %p %r", own_program(), in_command(state_dir))
 }
 
 /// Whether `value` calls the wrapper of this or any other agent. A clone inherits its source's.

@@ -31,6 +31,8 @@ pub(super) struct Stanza {
     /// The segments of each repository, if there are several.
     #[serde(skip)]
     held: BTreeMap<u32, BTreeSet<String>>,
+    #[serde(skip)]
+    pub(super) partial: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -106,6 +108,14 @@ pub(super) fn timeline_of(name: &str) -> Option<u32> {
 impl Entry {
     pub(super) fn repo(&self) -> u32 {
         self.database.repo
+    }
+
+    pub(super) fn timeline(&self) -> Option<u32> {
+        timeline_of(self.archive.start.as_ref()?)
+    }
+
+    pub(super) fn last_segment(&self) -> Option<&String> {
+        self.archive.stop.as_ref()
     }
 
     pub(super) fn summary(&self) -> Backup {
@@ -239,12 +249,23 @@ impl Stanza {
     }
 }
 
-/// The names of the archived segments, from the output of `pgbackrest repo-ls`.
-pub(super) fn segments(listing: &str) -> impl Iterator<Item = String> {
-    let name = |path: &str| Some(path.rsplit('/').next()?.split_once('-')?.0.to_owned());
+/// The names of the archived WAL files with this suffix, without it, from the output of `pgbackrest repo-ls`.
+fn archived<'a>(listing: &'a str, suffix: &'a str) -> impl Iterator<Item = String> {
+    let name = move |path: &str| {
+        Some(path.rsplit('/').next()?.split_once('-')?.0.strip_suffix(suffix)?.to_owned())
+    };
     // A write that failed, as on a full disk, leaves its temporary file.
     let complete = listing.lines().filter(|path| !path.ends_with(".tmp"));
     complete.filter_map(name).filter(|name| name.len() == 24 && timeline_of(name).is_some())
+}
+
+pub(super) fn segments(listing: &str) -> impl Iterator<Item = String> {
+    archived(listing, "")
+}
+
+/// The segments in which a promotion has ended their timeline.
+pub(super) fn partial_segments(listing: &str) -> impl Iterator<Item = String> {
+    archived(listing, ".partial")
 }
 
 /// The timeline of the newest segment.
@@ -271,6 +292,23 @@ impl Catalog {
 
     pub(super) fn timeline(&self) -> u32 {
         self.history.timeline
+    }
+
+    pub(super) fn history(&self) -> &TimelineHistory {
+        &self.history
+    }
+
+    /// The partial segment that continues the last whole one.
+    pub(super) fn partial_end(&self) -> Option<&String> {
+        let next = self.number(self.last()?)? + 1;
+        let is_in_history = |timeline| {
+            let left = self.history.left_at(timeline);
+            timeline == self.history.timeline
+                || left.is_some_and(|at| at.0 / self.segment_bytes == next)
+        };
+        self.stanza.partial.iter().rfind(|name| {
+            self.number(name) == Some(next) && timeline_of(name).is_some_and(is_in_history)
+        })
     }
 
     pub(super) fn is_of(&self, system: u64) -> bool {
@@ -509,6 +547,16 @@ mod tests {
         let catalog = catalog(&[backup(2, 250, false)], &[255, 256, 257, 258, 259, 260], 0);
         let missing: Vec<_> = catalog.missing(catalog.backups().next().unwrap()).collect();
         assert_eq!(missing, [segment(2, 255), segment(2, 256)]);
+    }
+
+    #[test]
+    fn a_partial_segment_counts_only_at_the_end_of_the_archive() {
+        let listing = format!("x/{}.partial-abc.lz4\n", segment(2, 257));
+        for (absent, counts) in [(257, true), (256, false), (258, false)] {
+            let mut catalog = catalog(&[backup(2, 250, false)], &Vec::from_iter(absent..=260), 0);
+            catalog.stanza.partial.extend(partial_segments(&listing));
+            assert_eq!(catalog.partial_end().is_some(), counts, "{absent}");
+        }
     }
 
     #[test]

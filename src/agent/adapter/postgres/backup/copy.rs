@@ -7,16 +7,15 @@ use tokio::sync::watch;
 
 use super::State;
 use super::pgbackrest::{COMMIT, PgBackRest, Purpose, SWITCH};
-use super::recovery::{self, ENDED_EARLY};
+use super::recovery::{Omission, Recovery, RecoveryError, Target};
+use super::scratch;
 use super::server::{GENERATED, Server};
 use crate::agent::adapter::postgres::lifecycle::standby;
 use crate::agent::adapter::postgres::session::PSQL_SEARCH_PATH;
 use crate::agent::adapter::postgres::{files, rebuild};
 use crate::config::AgentConfig;
-use crate::model::WallTime;
 use crate::model::backup::CopyReport;
-
-const NAMES: [&str; 2] = ["copy", "quorate-copy"];
+use crate::model::{Span, WallTime};
 
 /// Makes the copy follow what is wanted.
 pub(super) async fn keep(
@@ -36,7 +35,7 @@ pub(super) async fn keep(
         };
         let clear = async || {
             if let Ok(tool) = &tool {
-                recovery::remove_scratch(tool, NAMES).await
+                scratch::COPY.remove(tool).await
             }
         };
         clear().await;
@@ -94,31 +93,32 @@ async fn start(
     to_time: WallTime,
 ) -> Result<(Server, String), String> {
     let archived = archive_now(config, tool).await;
-    let scratch = recovery::scratch_directory(tool, NAMES);
-    let places @ (directory, _) = (&*scratch.join("data"), &*scratch.join("tablespaces"));
-    let catalog = tool.catalog(None).await?;
+    let catalog = &tool.catalog(None).await?;
     let backup = catalog.backup_for(to_time).ok_or("no backup ended before that time")?;
-    recovery::restore(
-        tool,
-        places,
-        (&catalog, backup),
-        recovery::until(to_time, catalog.timeline()),
-    )
-    .await?;
-    let mut server = Server::recover(tool, (places.0, &[places.1]), "").await.map_err(|why| {
-        let cause = catalog
-            .gap(backup)
-            .map(String::from)
-            .or(archived.err())
-            .filter(|_| why.contains(ENDED_EARLY));
-        cause.map_or(why, |cause| format!("the archive ends before that time: {cause}"))
+    let recovery = Recovery { tool, catalog, backup, layout: scratch::COPY.create(tool)? };
+    let mut target = Target::Time(to_time);
+    if let (Err(_), Some(last)) = (&archived, catalog.last()) {
+        // Both times are in whole seconds.
+        let end = tool.archived_at(catalog, last).await?.max(backup.summary().ended);
+        if to_time <= end + Span::secs(1) {
+            target = Target::TimeOrEnd(to_time);
+        }
+    }
+    recovery.restore_aside(target).await?;
+    let replayed = recovery.replay(target, Omission::Nothing).await;
+    let mut server = replayed.map_err(|error| match (error, archived) {
+        (RecoveryError::Incomplete(why), _) | (RecoveryError::BeforeTarget, Err(why)) => {
+            format!("the archive ends before that time: {why}")
+        }
+        (error, _) => error.into(),
     })?;
+    let directory = &recovery.layout.data;
     let reached = server.reached();
     server.stop().await?;
     // A standby without a source of WAL stays as it is, and refuses every write.
     let frozen = std::fs::write(directory.join("postgresql.auto.conf"), GENERATED);
     frozen.and_then(|()| files::signal_standby(directory)).map_err(|error| error.to_string())?;
-    let server = Server::recover(tool, (places.0, &[places.1]), "hot_standby = on\n").await?;
+    let server = Server::recover(tool, &recovery.layout, "hot_standby = on\n").await?;
     let (socket, port) = (tool.socket_dir(), tool.postgres.port.to_string());
     let psql = shell_words::join([
         "psql",

@@ -5,11 +5,12 @@
 //! made after this node stopped. The result therefore has all WAL that the node ever acknowledged, as
 //! a clone does, and is moved into place like one.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use super::catalog::Catalog;
 use super::pgbackrest::{PgBackRest, Purpose};
-use super::recovery;
-use super::server::{Server, private_directory};
+use super::recovery::Recovery;
+use super::server::{Layout, Server, private_directory};
 use crate::agent::adapter::postgres::lifecycle::choice::{self, NewData};
 use crate::agent::adapter::postgres::monitor::wal_fingerprint::control_file;
 use crate::agent::adapter::postgres::rebuild::clone::{NEXT, OLD, SHOWN_EVERY};
@@ -87,8 +88,8 @@ impl Driver {
         self.report.facts.trouble = "checking the backup repository".into();
         self.tell().await;
         self.set_backlog_aside(history).await?;
-        let (tool, label) =
-            nearest_backup(&tool, &setup.region, &self.source(upstream).mark_wal().await?.1)
+        let (tool, catalog) =
+            nearest_repository(&tool, &setup.region, &self.source(upstream).mark_wal().await?.1)
                 .await
                 .map_err(Failed::new)?;
         if control_file(data_dir) != found {
@@ -102,23 +103,28 @@ impl Driver {
         stage_old_data(data_dir, places, setup.programs.major)?;
         self.data.identify(&self.setup, &mut self.report);
         let next = data_dir.join(NEXT);
+        let staged = places.directories(data_dir).into_iter().map(|directory| directory.join(NEXT));
+        // `OLD` gets the tablespaces that have been dropped since the backup.
+        let layout = Layout {
+            data: next.clone(),
+            tablespaces: data_dir.join(OLD),
+            others: staged.collect(),
+        };
+        let Some(backup) = catalog.backups().next_back() else {
+            return failed("there is no backup");
+        };
+        let recovery = Recovery { tool: &tool, catalog: &catalog, backup, layout };
         let (program, mut arguments) = tool.invocation("detail").map_err(Failed::new)?;
-        let is_needed =
-            |reset: &String| places.spaces.is_empty() || !reset.ends_with("tablespace-map");
-        arguments.extend(recovery::resets().into_iter().filter(is_needed));
+        arguments.extend(recovery.options());
+        arguments.push(format!("--tablespace-map-all={}", recovery.layout.tablespaces.display()));
+        if places.spaces.is_empty() {
+            arguments.push("--reset-tablespace-map".into());
+        }
         arguments.extend(places.spaces.iter().map(|(oid, home)| {
             format!("--tablespace-map={oid}={}", home.copy(data_dir, oid).display())
         }));
-        arguments.extend([
-            format!("--pg1-path={}", next.display()),
-            // For those that have been dropped since the backup.
-            format!("--tablespace-map-all={}", data_dir.join(OLD).display()),
-            format!("--set={label}"),
-            format!("--target-timeline={}", history.timeline),
-        ]);
-        arguments.extend(tool.repo_option());
         let from = tool.repo.map(|repo| format!(" from repo{repo}")).unwrap_or_default();
-        let doing = format!("restoring backup {label}{from}");
+        let doing = format!("restoring backup {}{from}", backup.label);
         tracing::info!("{doing}");
         self.run_shown(&program, &doing, |command| {
             _ = command.args(arguments).args(["--delta", "--type=standby", "restore"])
@@ -130,34 +136,27 @@ impl Driver {
             std::fs::remove_dir_all(next.join("pg_wal"))?;
             std::os::unix::fs::symlink(wal.join(NEXT), next.join("pg_wal"))?;
         }
-        if history.timeline > 1 {
-            // The archive lacks this file if archiving began on that timeline.
-            let lines =
-                history.left.iter().map(|(timeline, at)| format!("{timeline}\t{at}\tpromoted\n"));
-            std::fs::write(
-                next.join(format!("pg_wal/{:08X}.history", history.timeline)),
-                String::from_iter(lines),
-            )?;
+        recovery.supply_history().map_err(Failed::new)?;
+        self.replay_archive(&tool, upstream, &recovery.layout).await?;
+        let mut links = next.join("pg_tblspc").read_dir()?.flatten();
+        let is_dropped = |location: std::path::PathBuf| location.starts_with(data_dir.join(OLD));
+        if links.any(|link| link.path().read_link().is_ok_and(is_dropped)) {
+            return failed("a tablespace was created during the restore");
         }
-        let staged = places.directories(data_dir).into_iter().map(|directory| directory.join(NEXT));
-        self.replay_archive(&tool, upstream, &Vec::from_iter(staged.chain([data_dir.join(OLD)])))
-            .await
+        Ok(())
     }
 
-    /// The first of `staged` is the data directory.
     async fn replay_archive(
         &mut self,
         tool: &PgBackRest<'_>,
         upstream: &Upstream,
-        staged: &[PathBuf],
+        layout: &Layout,
     ) -> Done {
         let (point, last) = self.source(upstream).mark_wal().await?;
         let target = format!(
             "recovery_target_name = '{point}'\nrecovery_target_action = shutdown\nwal_retrieve_retry_interval = 1s\n"
         );
-        let writable = Vec::from_iter(staged.iter().map(PathBuf::as_path));
-        let mut server =
-            Server::start(tool, (&staged[0], &writable), &target).await.map_err(Failed::new)?;
+        let mut server = Server::start(tool, layout, &target).await.map_err(Failed::new)?;
         let mut reached = String::new();
         let mut since = os::now();
         let has_arrived =
@@ -167,7 +166,7 @@ impl Driver {
                 if status?.success() && has_arrived(&server) {
                     return Ok(server.remove_own_files()?);
                 }
-                server.resume(tool, (&staged[0], &writable), &target).await.map_err(Failed::new)?;
+                server.resume(tool, layout, &target).await.map_err(Failed::new)?;
             }
             if let Some(segment) =
                 Server::last_segment(&server.log).filter(|segment| *segment != reached)
@@ -186,28 +185,26 @@ impl Driver {
     }
 }
 
-/// A repository that can restore up to `segment`, in `region` if there is one, and its last backup.
-async fn nearest_backup<'a>(
+/// A repository that can restore up to `segment`, in `region` if there is one.
+async fn nearest_repository<'a>(
     all: &PgBackRest<'a>,
     region: &str,
     segment: &str,
-) -> Result<(PgBackRest<'a>, String), String> {
+) -> Result<(PgBackRest<'a>, Catalog), String> {
     let mut tools = all.each_repository();
     let mut faults = vec![];
     tools.sort_by_key(|tool| {
         !all.settings.regions.iter().any(|(repo, own)| tool.repo == Some(*repo) && own == region)
     });
     for tool in tools {
-        let label = tool.catalog_with(segment).await.and_then(|catalog| {
+        let catalog = tool.catalog_with(segment).await.and_then(|catalog| {
             let backup = catalog.backups().next_back().ok_or("there is no backup")?;
-            catalog
-                .gap(backup)
-                .or(backup.damage())
-                .map_or(Ok(backup.label.clone()), |why| Err(why.into()))
+            let fault = catalog.gap(backup).or(backup.damage());
+            fault.map_or(Ok(catalog), |why| Err(why.into()))
         });
-        match label {
-            Ok(label) => return Ok((tool, label)),
-            fault => faults.extend(tool.named(fault).err()),
+        match catalog {
+            Ok(catalog) => return Ok((tool, catalog)),
+            Err(why) => faults.extend(tool.named(Err(why)).err()),
         }
     }
     Err(faults.join("; "))

@@ -6,9 +6,10 @@
 use std::path::{Path, PathBuf};
 
 use super::carried::{self, SETTINGS};
+use super::marker::sibling;
 use super::pgbackrest::{PgBackRest, Purpose};
-use super::recovery::{self, ENDED_EARLY};
-use super::server::{NEWER_TABLESPACE, Server, private_directory};
+use super::recovery::{Omission, Recovery, RecoveryError, Target};
+use super::server::{Layout, Server};
 use super::source::Origin;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
@@ -18,7 +19,7 @@ use crate::model::backup::BackupSettings;
 use crate::model::link::sql::literal;
 use crate::model::text::visible;
 use crate::os;
-use crate::setup::needs::{self, Needs};
+use crate::setup::needs::Needs;
 
 /// Preloaded libraries that are known to run no jobs.
 const WITHOUT_JOBS: [&str; 8] = [
@@ -93,17 +94,7 @@ impl FirstPrimary {
         if os::postmaster(&self.postgres.data_dir).is_none() {
             let _ = std::fs::remove_file(self.postgres.data_dir.join("postmaster.pid"));
         }
-        let mut server = self.replay(&tool).await.map_err(|why| {
-            let hint = format!(
-                "a tablespace was created after the backup. Hint: create its directory, and add it to `tablespaces` in each node's {}",
-                needs::FILE
-            );
-            if why.contains(NEWER_TABLESPACE) || why.contains("does not exist") && why.contains("directory") {
-                format!("{}; {hint}", why.replace(NEWER_TABLESPACE, "it may not write there"))
-            } else {
-                why
-            }
-        })?;
+        let mut server = self.replay(&tool).await?;
         let remaining = self.cut_loose(&server.config).await;
         server.stop().await?;
         let mut remaining =
@@ -119,56 +110,34 @@ impl FirstPrimary {
         let Origin { timeline, to_time, system, .. } = self.origin;
         let data_dir = &self.postgres.data_dir;
         let failed = |why: std::io::Error| format!("{}: {why}", data_dir.display());
-        let catalog = tool.catalog(Some(timeline)).await?;
+        let catalog = &tool.catalog(Some(timeline)).await?;
         if !catalog.is_of(system) {
             return Err("the stanza has changed. Hint: run `quorate init` again".into());
         }
-        let backup = self.origin.backup(&catalog)?;
+        let backup = self.origin.backup(catalog)?;
         if to_time.is_none()
             && !self.accepts_gap
             && let Some(missing) = catalog.missing(backup).next()
         {
             return Err(format!("the archive lacks WAL segment {missing}. {TO_GAP}"));
         }
-        let mut options = match to_time {
-            Some(time) => recovery::until(time, timeline),
-            None => vec!["--type=default".into(), format!("--target-timeline={timeline}")],
+        let layout = Layout {
+            data: data_dir.clone(),
+            tablespaces: sibling(data_dir, "tablespaces"),
+            others: self.needs.tablespaces.keys().chain(&self.needs.wal_dir).cloned().collect(),
         };
-        options.extend([
-            format!("--pg1-path={}", data_dir.display()),
-            format!("--set={}", backup.label),
-        ]);
-        options.extend(catalog.only_source(backup).map(|repo| format!("--repo={repo}")));
-        options.extend([
-            "--archive-mode=off".into(),
-            "--delta".into(),
-            "--reset-tablespace-map-all".into(),
-        ]);
-        private_directory(data_dir)?;
-        tool.run("restore", &[&options[..], &recovery::resets()].concat()).await?;
+        let recovery = Recovery { tool, catalog, backup, layout };
+        let target = to_time.map_or(Target::End, Target::TimeOrEnd);
+        let in_place = ["--archive-mode=off", "--delta", "--reset-tablespace-map-all"];
+        recovery.restore(target, &in_place.map(String::from)).await?;
         if let Some(wal_dir) = &self.needs.wal_dir {
             link_wal(data_dir, wal_dir).map_err(failed)?;
         }
-        let writable = Vec::from_iter(
-            self.needs.tablespaces.keys().chain(&self.needs.wal_dir).map(PathBuf::as_path),
-        );
-        let auto = data_dir.join(files::AUTO);
-        let settings = os::read_text(&auto).map_err(failed)?;
-        let (mut server, end) = match Server::recover(tool, (data_dir, &writable), "").await {
-            // No commit follows the time, as far as the archive can be read.
-            Err(why) if why.contains(ENDED_EARLY) => {
-                std::fs::write(&auto, recovery::without_target(&settings)).map_err(failed)?;
-                (Server::recover(tool, (data_dir, &writable), "").await?, catalog.last())
-            }
-            server => (server?, catalog.last().filter(|_| to_time.is_none())),
-        };
-        if !self.accepts_gap
-            && let Some(why) = Server::ended_before(&server.log, end)
-        {
-            server.stop().await?;
-            return Err(format!("{why}; {}. {TO_GAP}", server.reached()));
-        }
-        Ok(server)
+        let omission = if self.accepts_gap { Omission::AfterDamage } else { Omission::Nothing };
+        recovery.replay(target, omission).await.map_err(|error| match error {
+            RecoveryError::Incomplete(why) => format!("{why}. {TO_GAP}"),
+            error => error.into(),
+        })
     }
 
     async fn cut_loose(&self, server: &PostgresConfig) -> Result<Vec<String>, LookError> {

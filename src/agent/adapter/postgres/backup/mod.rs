@@ -1,15 +1,16 @@
 //! Backups and point-in-time recovery through pgBackRest.
 //!
 //! `Backups` is the main loop's handle on a thread that reads the repository and runs one `Job` at a
-//! time. `pgbackrest` runs the program, `catalog` works out what the repository can restore, and
-//! `recovery` brings a restored copy to a consistent state in a private server.
-//! `amcheck` looks for corruption in such a copy.
-//! `marker` is the durable state of a restore, and `switch` replaces the node's data and
-//! votes at the end of one.
-//! `server` is that private server, `copy` keeps one running for an operator, and `delta` rebuilds a
-//! standby with one.
-//! `carried` stores the server's configuration with a backup. `source` and `first_primary` make a new
-//! cluster from the repository alone.
+//! time. `pgbackrest` runs the program, and `catalog` works out what the repository can restore.
+//!
+//! `recovery` is the one path from a backup to a consistent state. It replays in a private `server`, and
+//! `tablespaces` keeps that out of live directories. These take that path:
+//!
+//! - `verify`, with `amcheck`, and `copy`, which keeps a server running for an operator. Both use `scratch`.
+//! - `restore`. `marker` is its durable state, and `switch` replaces the node's data and votes at its end.
+//! - `first_primary`, which makes a new cluster from the repository alone. `source` finds what to restore, and
+//!   `carried` stores the server's configuration with a backup.
+//! - `delta`, which rebuilds a standby.
 
 mod amcheck;
 pub(crate) mod carried;
@@ -20,9 +21,13 @@ pub(crate) mod first_primary;
 pub(crate) mod marker;
 pub(crate) mod pgbackrest;
 mod recovery;
+mod restore;
+mod scratch;
 mod server;
 pub(crate) mod source;
 pub(crate) mod switch;
+pub(crate) mod tablespaces;
+mod verify;
 
 use std::time::{Duration, Instant};
 
@@ -256,7 +261,7 @@ async fn work(
 ) {
     let marker = state.borrow().marker.clone();
     let current = || running.borrow().clone();
-    recovery::clean_up(&current(), marker.as_ref()).await;
+    restore::clean_up(&current(), marker.as_ref()).await;
     while let Some(job) = queue.recv().await {
         let config = &current();
         match job {
@@ -265,7 +270,7 @@ async fn work(
                 let result = async {
                     match task {
                         BackupTask::Verify => {
-                            let (result, worst) = recovery::verify_all(config).await?;
+                            let (result, worst) = verify::verify_all(config).await?;
                             measured = Some(worst);
                             Ok(result)
                         }
@@ -294,7 +299,7 @@ async fn work(
             Job::Restore(marker) => restore_step(config, state, marker).await,
         }
         let marker = state.borrow().marker.clone();
-        recovery::clean_up(config, marker.as_ref()).await;
+        restore::clean_up(config, marker.as_ref()).await;
     }
 }
 
@@ -308,7 +313,7 @@ async fn restore_step(config: &AgentConfig, state: &watch::Sender<State>, marker
                     .map(|()| marker.at(RestoreStage::Checked, ""))?,
             )),
             RestoreStage::Recovering => {
-                recovery::recover(&PgBackRest::of(config)?, &marker).await.map(Some)
+                restore::recover(&PgBackRest::of(config)?, &marker).await.map(Some)
             }
             _ => Ok(None),
         }

@@ -40,7 +40,7 @@ pub(super) const COMMIT: &str = "SET synchronous_commit = local; \
     SELECT pg_logical_emit_message(true, 'quorate'::text, 'restore'::text)";
 /// Completes the current segment, and returns its name.
 pub(crate) const SWITCH: &str = "SELECT pg_walfile_name(pg_switch_wal())";
-const ARCHIVING_MAX: crate::model::Span = crate::model::Span::secs(60);
+pub(super) const ARCHIVING_MAX: crate::model::Span = crate::model::Span::secs(60);
 /// The last archived segment, and when it was completed. A segment that was archived late is older than its
 /// archiving time, and so is any that still waits. Those follow, marked false, because all but one repository may
 /// have them.
@@ -334,7 +334,9 @@ impl<'a> PgBackRest<'a> {
             Vec::from_iter(stanza.archives().map(|(repo, id)| (repo, directory(id))))
         {
             let options = [format!("--repo={repo}"), "--recurse".into(), path];
-            let mut held = catalog::segments(&self.run("repo-ls", &options).await?).collect();
+            let listing = self.run("repo-ls", &options).await?;
+            let mut held = catalog::segments(&listing).collect();
+            stanza.partial.extend(catalog::partial_segments(&listing));
             stanza.check_wal(repo, &held);
             segments.append(&mut held);
         }

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use super::carried::Carried;
 use super::catalog::{Catalog, Entry};
-use super::pgbackrest::{PgBackRest, Purpose};
+use super::pgbackrest::{ARCHIVING_MAX, PgBackRest, Purpose};
 use crate::agent::adapter::postgres::Programs;
 use crate::config::agent::PostgresConfig;
-use crate::model::WallTime;
 use crate::model::backup::BackupSettings;
 use crate::model::text::visible;
 use crate::model::words::joined;
+use crate::model::{Span, WallTime};
 use crate::setup::needs::Needs;
 
 /// How many backups are searched for the server's configuration.
@@ -36,8 +36,8 @@ pub(crate) struct Origin {
 pub(crate) struct Found {
     pub(crate) origin: Origin,
     pub(crate) label: String,
-    /// When the last WAL segment that a recovery can reach was archived.
-    pub(crate) reaches: WallTime,
+    /// When the last WAL segment that a recovery can reach was archived; `None` if that is unknown.
+    pub(crate) reaches: Option<WallTime>,
     pub(crate) data_dir: PathBuf,
     /// The archive has later WAL than a recovery can reach.
     pub(crate) has_gap: bool,
@@ -152,12 +152,18 @@ pub(crate) async fn find(
     let backup = choose(&catalog, to_time)?;
     let last =
         catalog.before_gap(backup).or(catalog.last()).ok_or("the stanza has no archived WAL")?;
-    let reaches = tool.archived_at(&catalog, last).await?.max(backup.summary().ended);
+    let ended = backup.summary().ended;
+    let file_time = tool.archived_at(&catalog, last).await?.max(ended);
+    // A backup waits for its last segment, so a later time is that of a copy of the repository.
+    let own = backup.last_segment().ok_or("the backup has no WAL")?;
+    let has_times = tool.archived_at(&catalog, own).await? <= ended + ARCHIVING_MAX;
+    let reaches = has_times.then_some(file_time);
     let has_gap = catalog.gap(backup).is_some();
-    if !has_gap && to_time.is_some_and(|time| time > reaches) {
+    // The files' times are in whole seconds.
+    if !has_gap && to_time.is_some_and(|time| time > file_time + Span::secs(1)) {
         return Err(format!(
             "the archive ends at {}. Hint: leave out --to-time to recover all of it",
-            reaches.seconds()
+            file_time.seconds()
         ));
     }
     let label = backup.label.clone();

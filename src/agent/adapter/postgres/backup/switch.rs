@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use super::marker::{self, Marker, aside};
 use super::pgbackrest::PgBackRest;
-use super::recovery::RESTORING;
+use super::restore::RESTORING;
 use crate::agent::adapter::postgres::files;
 use crate::agent::adapter::postgres::rebuild::clone::is_mount_point;
 use crate::agent::adapter::postgres::rebuild::clone::is_other_users_directory;

@@ -13,14 +13,14 @@ use crate::model::{Lsn, Position, Span};
 
 /// Sizes in bytes of a WAL page, of a segment's first page header, and of the other page headers
 /// (PostgreSQL, `xlog_internal.h`).
-const PAGE: u64 = 8_192;
-const LONG_HEADER: u64 = 40;
-const HEADER: u64 = 24;
+pub(crate) const PAGE: u64 = 8_192;
+pub(crate) const LONG_HEADER: u64 = 40;
+pub(crate) const HEADER: u64 = 24;
 /// Page flag: the first record continues from the previous page.
-const CONTINUES: u16 = 1;
+pub(crate) const CONTINUES: u16 = 1;
 /// Size of a record header. The length is at offset 0, the info bits at 16 and the resource manager
 /// at 17 (`xlogrecord.h`).
-const RECORD: u64 = 24;
+pub(crate) const RECORD: u64 = 24;
 /// The record after which the rest of its segment is empty (`pg_control.h`, `rmgrlist.h`).
 const SWITCH: (u8, u8) = (0, 0x40);
 /// The records of `COMMIT` and `COMMIT PREPARED` (`xact.h`).
@@ -39,6 +39,21 @@ struct Log {
 
 fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..at + N)?.try_into().ok()
+}
+
+/// Where the main data of a record without blocks begins. Before it come a replication origin and a top-level
+/// transaction id, both optional, and its own length (`xlogrecord.h`).
+pub(crate) fn main_data(record: &[u8]) -> Option<usize> {
+    let mut next = RECORD as usize;
+    loop {
+        match record.get(next)? {
+            252 => next += 5,
+            253 => next += 3,
+            254 => return Some(next + 5),
+            255 => return Some(next + 2),
+            _ => return None,
+        }
+    }
 }
 
 impl Log {
@@ -98,18 +113,8 @@ impl Log {
         }
         let length = u64::from(u32::from_ne_bytes(number(&head, 0)?));
         let record = self.record(at, length.min(64))?;
-        let mut next = RECORD as usize;
-        // The main data begins with the time. Before it come a replication origin and a top-level
-        // transaction id, both optional, and its own length (`xlogrecord.h`).
-        loop {
-            match record.get(next)? {
-                252 => next += 5,
-                253 => next += 3,
-                254 => break number(&record, next + 5).map(i64::from_ne_bytes),
-                255 => break number(&record, next + 2).map(i64::from_ne_bytes),
-                _ => break None,
-            }
-        }
+        // The main data begins with the time.
+        number(&record, main_data(&record)?).map(i64::from_ne_bytes)
     }
 
     /// The end of a record of that length; `None` if the record is incomplete.

@@ -1,5 +1,6 @@
 //! Routes with real PgBouncer, HAProxy and BIND, and a virtual IP in a network namespace.
 
+use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -494,4 +495,52 @@ fn pgbouncer_stops_announcing_a_standby_when_the_same_node_resumes() {
 
     cluster.until_sql("node-1", "SELECT pg_is_in_recovery()", "f");
     comes_true("app gets a writable session", 30, || connects("read-write"));
+}
+
+#[test]
+fn a_login_that_meets_the_end_of_a_pause_is_refused_and_pgbouncer_goes_on() {
+    let options = Options { pgbouncer: true, reclaim_after_s: 600, ..quick() };
+    let mut cluster = Cluster::prepared(options, |lab| {
+        let limit = "    pgbouncer:\n      pause_limit_s: 1\n";
+        edit(&lab.join("cluster.yaml"), "    pgbouncer:\n", limit);
+        let ini = lab.join("pgbouncer/pgbouncer.ini");
+        let rules = lab.join("pgbouncer/rules");
+        std::fs::write(&rules, "host all slow 0.0.0.0/0 password\nhost all all 0.0.0.0/0 trust\n")
+            .unwrap();
+        edit(
+            &ini,
+            "auth_type = trust",
+            &format!("auth_type = hba\nauth_hba_file = {}", rules.display()),
+        );
+        edit(&lab.join("pgbouncer/users.txt"), "\"postgres\"", "\"slow\" \"a\"\n\"postgres\"");
+    });
+    let route = cluster.routes().remove(0);
+    let primary = cluster.routed(&route.client).primary.unwrap();
+    let [idle, admin] = [&route.client, &route.pooler().unwrap().admin]
+        .map(|login| cluster.runtime.block_on(Postgres::connect(login)).unwrap());
+    // This client is asked for its password, and never sends it.
+    let mut slow = std::net::TcpStream::connect(("127.0.0.1", route.client.port)).unwrap();
+    slow.write_all(b"\0\0\0\x25\0\x03\0\0user\0slow\0database\0postgres\0\0").unwrap();
+    let mut request = [0; 9];
+    slow.read_exact(&mut request).unwrap();
+    assert_eq!(request[0], b'R');
+
+    cluster.lab().kill_plane().unwrap();
+    cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();
+    comes_true("the KILL", 30, || cluster.runtime.block_on(idle.rows("SELECT 1")).is_err());
+    slow.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
+    slow.read_to_end(&mut vec![]).expect("the login outlives its pool");
+    let shown =
+        |command: &str, column: &str| {
+            let rows = cluster.runtime.block_on(admin.rows(command)).unwrap();
+            Vec::from_iter(rows.iter().map(|row| {
+                [row.get(0), row.get(column)].map(|it| it.unwrap_or_default().to_owned())
+            }))
+        };
+    comes_true("the database is enabled", 30, || {
+        shown("SHOW DATABASES", "disabled").contains(&["postgres", "0"].map(String::from))
+    });
+    assert!(
+        shown("SHOW CONFIG", "value").contains(&["client_login_timeout", "60"].map(String::from))
+    );
 }

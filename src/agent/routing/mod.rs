@@ -12,6 +12,7 @@
 pub mod dns;
 pub mod haproxy;
 mod in_flight;
+mod kill;
 pub(crate) mod pause_guard;
 mod peer;
 pub mod pgbouncer;

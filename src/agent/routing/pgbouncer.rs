@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_postgres::SimpleQueryRow;
 
 use super::pause_guard::PauseGuard;
-use super::{Target, in_flight};
+use super::{Target, in_flight, kill};
 use crate::model::Span;
 use crate::model::inspection::Intervened;
 use crate::model::message::{Message, message};
@@ -41,10 +41,9 @@ pub(crate) fn file(pooler: &Pooler, target: &Target) -> String {
     text
 }
 
-async fn lock(pooler: &Pooler) -> Result<File, String> {
-    let path = pooler.file.with_extension("lock");
+pub(super) async fn lock(path: &Path) -> Result<File, String> {
     let failed = |error| format!("cannot lock {}: {error}", path.display());
-    let file = File::options().create(true).append(true).open(&path).map_err(failed)?;
+    let file = File::options().create(true).read(true).append(true).open(path).map_err(failed)?;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
@@ -112,7 +111,7 @@ pub(in crate::agent) async fn pools(pooler: &Pooler) -> Result<Pools, String> {
 }
 
 /// A command for one database, or for all of them if that is the fallback entry.
-fn command(verb: &str, name: &str) -> String {
+pub(super) fn command(verb: &str, name: &str) -> String {
     if name == FALLBACK { verb.into() } else { format!("{verb} \"{}\"", name.replace('"', "\"\"")) }
 }
 
@@ -186,7 +185,7 @@ pub(super) fn has_resumed(pooler: &Pooler, target: &Target) -> bool {
 /// # Errors
 /// If the file has a newer epoch, or PgBouncer does not show the new address afterwards.
 pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, Message> {
-    let _lock = lock(pooler).await?;
+    let _lock = lock(&pooler.file.with_extension("lock")).await?;
     let path = pooler.file.display();
     let old = match std::fs::read_to_string(&pooler.file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -254,7 +253,7 @@ pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, Message> {
 pub(super) async fn disconnect(admin: &Postgres, pooler: Pooler) -> Result<(), String> {
     // KILL leaves a database paused.
     let paused = Paused::guarded(pooler, Span::ZERO).await?;
-    paused.kill(admin).await?;
+    kill::kill(admin, &paused.pooler).await?;
     paused.resume().await;
     Ok(())
 }
@@ -286,13 +285,6 @@ impl Paused {
         let lock = record().map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         let guard = PauseGuard::start(&pooler, lasts + COMMAND_MAX + COMMAND_MAX).await?;
         Ok(Self { pooler, guard, _lock: lock })
-    }
-
-    async fn kill(&self, admin: &Postgres) -> Result<(), String> {
-        for name in self.pooler.databases.keys() {
-            admin.rows(&command("KILL", name)).await?;
-        }
-        Ok(())
     }
 
     /// Sends every `PAUSE` over `sender`, which is of no use afterwards: PgBouncer answers several of them once.
@@ -333,7 +325,7 @@ impl Paused {
     ) -> Result<(), Message> {
         let admin = Postgres::connect(&pooler.admin).await?;
         let Some(target) = target else {
-            self.kill(&admin).await?;
+            kill::kill(&admin, &self.pooler).await?;
             self.resume().await;
             return Ok(());
         };
@@ -479,6 +471,7 @@ async fn busy_client(paused: &Pooler) -> Option<String> {
 pub(super) async fn resume(pooler: &Pooler) -> Result<(), String> {
     let all = async {
         let admin = Postgres::connect(&pooler.admin).await?;
+        kill::finish(&admin, pooler).await?;
         for name in pooler.databases.keys() {
             match admin.rows(&command("RESUME", name)).await {
                 Err(why) if !why.contains("is not paused") && !why.contains("no such database") => {

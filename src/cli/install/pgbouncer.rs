@@ -199,16 +199,21 @@ fn first_files(node: &Node, (route, pooler): (&Route, &Pooler), plan: &mut Plan)
     Ok(())
 }
 
-/// systemd's default allows about a thousand clients.
-fn raise_file_limit(plan: &mut Plan) -> Result<()> {
-    let what = format!("allow PgBouncer {CLIENTS_MAX} clients, also in {DROP_IN}");
-    plan.write(
-        &what,
-        DROP_IN.as_ref(),
-        format!("[Service]\nLimitNOFILE={FILES_MAX}\n"),
-        Access::PUBLIC,
-    )?;
-    plan.systemctl("", &["daemon-reload"]);
+/// Debian's unit leaves a PgBouncer that has crashed down, and systemd's default allows about a thousand clients.
+fn adjust_unit(has_settings: bool, plan: &mut Plan) -> Result<()> {
+    let mut text = String::from("[Service]\nRestart=on-failure\nRestartSec=1\n");
+    let mut what = format!("in {DROP_IN}, restart PgBouncer after a crash");
+    if has_settings {
+        text += &format!("LimitNOFILE={FILES_MAX}\n");
+        what += &format!(", and allow it {CLIENTS_MAX} clients");
+    }
+    if plan.write(&what, DROP_IN.as_ref(), text, Access::PUBLIC)? {
+        plan.systemctl("", &["daemon-reload"]);
+    }
+    Ok(())
+}
+
+fn raise_file_limit(plan: &mut Plan) {
     let running = systemctl(&["show", "--value", "--property=MainPID", "pgbouncer"]).ok();
     if let Some(pid) = running.and_then(|pid| os::processes::pid(pid.parse().ok()?)) {
         plan.step("", move || {
@@ -219,7 +224,6 @@ fn raise_file_limit(plan: &mut Plan) -> Result<()> {
             Ok(())
         });
     }
-    Ok(())
 }
 
 /// Has PgBouncer look up passwords, and apply the server's rules. Returns the lines to add to its settings.
@@ -272,7 +276,7 @@ fn admit_clients(
         lines = ini.include_settings(pooler);
         // Only the first time, so that the owner can take it back.
         lines.extend((query.is_none() && ini.is_local()).then(|| OPEN.into()));
-        raise_file_limit(plan)?;
+        raise_file_limit(plan);
         if !has_prepared_statements(&require("pgbouncer", "pgbouncer", plan)) {
             plan.announced.push(
                 "WARNING: this PgBouncer is older than 1.21, so prepared statements fail through it. Set \
@@ -355,6 +359,7 @@ pub(super) fn plan(
             route.name
         ));
     }
+    adjust_unit(ini.includes_settings(pooler), plan)?;
     let restarts = lacking.iter().any(|(_, line)| line == OPEN);
     lacking.iter().for_each(|(section, line)| ini.add(section, line));
     lacking.extend(

@@ -79,6 +79,9 @@ struct PoolerEntry {
     /// `pg_hba` says that PgBouncer [applies the server's rules](../start/applications.md#the-poolers-access-rules), so
     /// the servers admit it ahead of them. `own` accepts that it admits clients in its own way. Default: neither.
     access_rules: Option<crate::model::route::AccessRules>,
+    /// Whether PgBouncer [resets a server connection](../start/applications.md#session-state) after each transaction.
+    /// `false` lets a client inherit another's session. Default: neither, and a finding asks you to choose.
+    reset_sessions: Option<bool>,
     /// An [address](../start/applications.md#the-poolers-address) that stays on one of the route's hosts, whichever
     /// node is the primary. Default: none.
     ip: Option<VirtualIpEntry>,
@@ -327,6 +330,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
         databases,
         read_only: entry.read_only.clone(),
         access_rules: entry.access_rules,
+        resets_sessions: entry.reset_sessions,
         ip: entry.ip.as_ref().map(|ip| ip.check(path)).transpose()?,
         pause_budget: Span::millis(within(
             path,

@@ -27,7 +27,7 @@ pub(super) fn section(
 ) -> String {
     format!(
         "routes:\n  - name: pooler\n    nodes: [{}]\n    client: {{address: \"127.0.0.1:{port}\"{}}}\n    \
-         pgbouncer:\n      file: {:?}\n      databases: {{postgres: dbname=postgres}}\n",
+         pgbouncer:\n      file: {:?}\n      reset_sessions: true\n      databases: {{postgres: dbname=postgres}}\n",
         nodes.join(", "),
         password_file.map(|file| format!(", password_file: {file:?}")).unwrap_or_default(),
         home.join("pgbouncer/quorate.ini")
@@ -45,9 +45,10 @@ pub(super) fn add_files(
     let text = format!(
         "[databases]\n%include {0}/quorate.ini\n\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
          unix_socket_dir =\nauth_type = {1}\nauth_file = {0}/users.txt\nadmin_users = postgres\n\
-         pool_mode = transaction\nserver_login_retry = 0.05\nlog_connections = 0\nlog_disconnections = 0\n",
+         pool_mode = transaction\nserver_login_retry = 0.05\nlog_connections = 0\nlog_disconnections = 0\n{2}\n",
         dir.join(&own).display(),
-        password.map_or("trust", |_| "scram-sha-256")
+        password.map_or("trust", |_| "scram-sha-256"),
+        crate::agent::routing::session_reset::lines().join("\n")
     );
     files.add(own.join("pgbouncer.ini"), text);
     files

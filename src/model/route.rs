@@ -76,6 +76,9 @@ pub struct Pooler {
     /// Whose rules admit its clients; `None` in a route that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access_rules: Option<AccessRules>,
+    /// Whether a server connection is reset after each transaction; `None` in a route that does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) resets_sessions: Option<bool>,
     /// An address that stays on one of the route's hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ip: Option<VirtualIp>,
@@ -219,6 +222,9 @@ pub struct RouteReport {
     /// How its pooler differs from `pg_hba.conf`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<super::pooler_access::Gap>,
+    /// A client of its pooler can inherit another's session, and the route does not accept that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) leaks_sessions: bool,
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<Message>,

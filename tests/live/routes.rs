@@ -544,3 +544,31 @@ fn a_login_that_meets_the_end_of_a_pause_is_refused_and_pgbouncer_goes_on() {
         shown("SHOW CONFIG", "value").contains(&["client_login_timeout", "60"].map(String::from))
     );
 }
+
+#[test]
+fn a_pooled_client_inherits_nothing_and_a_pooler_that_leaks_is_a_finding() {
+    let mut cluster = Cluster::prepared(Options { pgbouncer: true, ..quick() }, |lab| {
+        edit(&lab.join("cluster.yaml"), "dbname=postgres}", "dbname=postgres pool_size=1}");
+    });
+    let route = cluster.routes().remove(0);
+    let primary = cluster.routed(&route.client).primary.unwrap();
+    cluster.ok(primary.as_str(), "CREATE ROLE tenant");
+    let leave = "CREATE TEMP TABLE cart (); PREPARE own AS SELECT 1; LISTEN news; SELECT pg_advisory_lock(7); \
+        DECLARE rows CURSOR WITH HOLD FOR SELECT 1; SET app.tenant = 'acme'; SET synchronous_commit = off; \
+        SET default_transaction_read_only = on; SET statement_timeout = '1s'; SET ROLE tenant; SELECT pg_backend_pid()";
+    let inherited = "SELECT concat_ws(' ', pg_backend_pid(), current_user, current_setting('app.tenant'), \
+        current_setting('synchronous_commit'), to_regclass('cart'), (SELECT count(*) FROM pg_prepared_statements), \
+        (SELECT count(*) FROM pg_listening_channels()), (SELECT count(*) FROM pg_cursors), \
+        (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'))";
+    let first = cluster.runtime.block_on(Postgres::connect(&route.client)).unwrap();
+    let rows = cluster.runtime.block_on(first.rows(leave)).unwrap();
+    let server = rows.last().unwrap().get(0).unwrap();
+    let found = cluster.ask_through(&route.client, inherited).unwrap().unwrap();
+    assert_eq!(found, format!("{server} postgres  on 0 0 0 0"));
+
+    cluster.edit_file("pgbouncer/pgbouncer.ini", "_always = 1", "_always = 0");
+    cluster.ask_through(&route.pooler().unwrap().admin, "RELOAD").unwrap();
+    comes_true("the finding", 60, || {
+        cluster.quorate(&["status"]).1.contains("pooler_leaks_sessions")
+    });
+}

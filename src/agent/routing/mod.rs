@@ -18,6 +18,7 @@ mod peer;
 pub mod pgbouncer;
 pub(crate) mod pooler_files;
 pub(crate) mod pooler_ip;
+pub(crate) mod session_reset;
 mod test_write;
 pub mod virtual_ip;
 mod weights;

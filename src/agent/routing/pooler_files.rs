@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use sha2::{Digest as _, Sha256};
 
-use super::pgbouncer::{FALLBACK, await_logins, text};
+use super::pgbouncer::{self, FALLBACK, await_logins, text};
+use super::session_reset;
 use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
 use crate::agent::adapter::postgres::lookups::LOOKUP;
 use crate::agent::encryption;
@@ -55,6 +56,9 @@ pub(crate) fn settings(pooler: &Pooler, features: &Features) -> String {
     );
     text.extend(features.has_lookup.then(|| format!("auth_query = {LOOKUP}\n")));
     text.extend(features.has_prepared_statements.then_some("max_prepared_statements = 200\n"));
+    if pooler.resets_sessions == Some(true) {
+        text.extend(session_reset::lines().map(|line| line + "\n"));
+    }
     if let Some(digest) = &features.certificate {
         // PgBouncer loads some CA file in any case, and does not start on a host that lacks the system's.
         let _ = writeln!(
@@ -211,6 +215,8 @@ pub(super) struct PoolerFiles {
     delayed_since: Option<Instant>,
     rules: Option<Rules>,
     refused: BTreeSet<Client>,
+    /// A client can inherit another's session, as of the last [`Self::follow`].
+    pub(super) leaks_sessions: bool,
 }
 
 impl PoolerFiles {
@@ -295,6 +301,12 @@ impl PoolerFiles {
         let found =
             BTreeMap::from_iter(rows.iter().map(|row| (text(row, "key"), text(row, "value"))));
         let value = |key: &str| found.get(key).map_or("", String::as_str);
+        let leaked =
+            std::mem::replace(&mut self.leaks_sessions, session_reset::leaks(pooler, value));
+        if leaked && !self.leaks_sessions {
+            // The idle connections still have what their last clients left.
+            pgbouncer::reconnect(pooler).await?;
+        }
         let is_included = Path::new(value("auth_hba_file")) == pooler.hba_file();
         let mut written = match server {
             Some(Ok(server)) => {
@@ -304,7 +316,10 @@ impl PoolerFiles {
             None => Ok(()),
         };
         if !looked_up_databases(route).is_empty() {
-            let has_prepared_statements = found.contains_key("max_prepared_statements");
+            let version = admin.rows("SHOW VERSION").await?;
+            let has_prepared_statements = version
+                .iter()
+                .any(|row| session_reset::keeps_prepared_statements(pooler, &text(row, "version")));
             written = self
                 .write_settings(config, pooler, has_prepared_statements)
                 .map_err(Message::from)

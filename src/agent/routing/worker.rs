@@ -357,6 +357,8 @@ impl Worker {
             let rules = self.pool.rules.take();
             let gap = self.files.follow(&self.config, (&self.route, pooler), &admin, rules).await;
             self.report.gap = gap.unwrap_or_else(|why| Some(Gap::Stale(why.into())));
+            self.report.leaks_sessions =
+                self.files.leaks_sessions && pooler.resets_sessions != Some(false);
             if let Some((_, open)) = &mut self.holdable {
                 *open = Some(admin);
             }

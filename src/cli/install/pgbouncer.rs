@@ -14,6 +14,7 @@ use super::plan::{self, Access, Plan, systemctl};
 use super::routes::{agents_file, require};
 use crate::agent::adapter::postgres::lookups::LOOKUP;
 use crate::agent::routing::pooler_files::{self, CLIENTS_MAX, Features};
+use crate::agent::routing::session_reset;
 use crate::model::link::sql::identifier;
 use crate::model::pooler_access::Gap;
 use crate::model::route::{AccessRules, Login, Pooler, Route};
@@ -142,6 +143,29 @@ impl Ini {
         self.section("pgbouncer").any(|(_, line)| line == settings_line(pooler))
     }
 
+    /// The lines that make this file reset sessions as the route says. The agent's settings do that otherwise.
+    fn lacking_for_reset(&self, pooler: &Pooler) -> Vec<(&'static str, String)> {
+        let is_wanted = pooler.resets_sessions == Some(true);
+        let lacks = |line: &String| {
+            let (key, wanted) = line.split_once(" = ").unwrap_or_default();
+            match self.value(key) {
+                Some(own) if is_wanted => own != wanted,
+                None => is_wanted && !self.includes_settings(pooler),
+                Some(_) => false,
+            }
+        };
+        let mut lines = Vec::from_iter(session_reset::lines().into_iter().filter(lacks));
+        let [query, always] = session_reset::lines();
+        let has_both = [query, always].iter().all(|own| self.0.iter().any(|line| line == own));
+        if pooler.resets_sessions == Some(false)
+            && has_both
+            && self.value("server_reset_query_always") == Some("1")
+        {
+            lines.push("server_reset_query_always = 0".into());
+        }
+        lines.into_iter().map(|line| ("pgbouncer", line)).collect()
+    }
+
     /// Includes the agent's settings first, so that the owner's lines override them. Returns the lines that have to
     /// override the owner's, because those only repeat a default or leave something out.
     fn include_settings(&mut self, pooler: &Pooler) -> Vec<String> {
@@ -162,13 +186,10 @@ fn settings_line(pooler: &Pooler) -> String {
     format!("%include {}", pooler.settings_file().display())
 }
 
-/// Whether PgBouncer keeps prepared statements across transactions, which it does from 1.21 on.
-fn has_prepared_statements(program: &Path) -> bool {
+fn has_prepared_statements(pooler: &Pooler, program: &Path) -> bool {
     let output = std::process::Command::new(program).arg("--version").output();
-    let text =
-        String::from_utf8_lossy(&output.map(|it| it.stdout).unwrap_or_default()).into_owned();
-    let version = text.split_whitespace().nth(1).unwrap_or_default().split('.');
-    Vec::from_iter(version.filter_map(|part| part.parse::<u32>().ok())) >= vec![1, 21]
+    let version = output.map(|it| it.stdout).unwrap_or_default();
+    session_reset::keeps_prepared_statements(pooler, &String::from_utf8_lossy(&version))
 }
 
 /// Creates the files that the agent keeps up to date, so that PgBouncer can start before that.
@@ -277,9 +298,9 @@ fn admit_clients(
         // Only the first time, so that the owner can take it back.
         lines.extend((query.is_none() && ini.is_local()).then(|| OPEN.into()));
         raise_file_limit(plan);
-        if !has_prepared_statements(&require("pgbouncer", "pgbouncer", plan)) {
+        if !has_prepared_statements(pooler, &require("pgbouncer", "pgbouncer", plan)) {
             plan.announced.push(
-                "WARNING: this PgBouncer is older than 1.21, so prepared statements fail through it. Set \
+                "WARNING: this PgBouncer is older than 1.22, so prepared statements fail through it. Set \
                  prepareThreshold=0 for JDBC, and prepare_threshold=None for psycopg"
                     .into(),
             );
@@ -329,6 +350,7 @@ pub(super) fn plan(
     else {
         let mut lines = Ini(vec![]).lacking(&pooler.file, &admin);
         lines.extend(lookup.map(|_| ("pgbouncer", format!("auth_query = {LOOKUP}"))));
+        lines.extend(Ini(vec![]).lacking_for_reset(pooler));
         let lines = shown(&lines);
         let users = joined([admin].into_iter().chain(lookup.map(user)), " and ");
         plan.remaining.push(format!(
@@ -359,6 +381,7 @@ pub(super) fn plan(
             route.name
         ));
     }
+    lacking.extend(ini.lacking_for_reset(pooler));
     adjust_unit(ini.includes_settings(pooler), plan)?;
     let restarts = lacking.iter().any(|(_, line)| line == OPEN);
     lacking.iter().for_each(|(section, line)| ini.add(section, line));

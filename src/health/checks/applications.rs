@@ -14,7 +14,7 @@ use crate::model::notification::Severity;
 use crate::model::pooler_access::Gap;
 use crate::model::probe::ProbeState;
 use crate::model::resilience::first_unsurvived;
-use crate::model::route::{RouteState, RouteStatus};
+use crate::model::route::{Route, RouteState, RouteStatus};
 use crate::model::view::{ClusterState, NodeView};
 use crate::model::words::joined;
 use crate::model::writes::Writes;
@@ -83,6 +83,7 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
         });
     }
     poolers(case, answers);
+    pooled_sessions(case, answers);
     if let Some(peer) = &view.diverted_to {
         answers.add(Part::Routes, Code::ClientsDiverted.about(peer));
     } else if let Some(why) = case.engine.and_then(|engine| engine.diversion_refusal()) {
@@ -139,6 +140,34 @@ fn poolers(case: &Case<'_>, answers: &mut Answers) {
             }
         };
         answers.add(Part::Routes, found);
+    }
+}
+
+/// Whether a pooler's client can inherit another's settings, role or temporary tables.
+fn pooled_sessions(case: &Case<'_>, answers: &mut Answers) {
+    let mut leaking = BTreeMap::<_, Vec<_>>::new();
+    for report in case.view.nodes.iter().filter_map(|node| case.fresh(node)).map(Fresh::get) {
+        for (name, _) in report.routes.iter().filter(|(_, route)| route.leaks_sessions) {
+            leaking.entry(name).or_default().push(&report.member.node);
+        }
+    }
+    let routes = case.engine.map_or(&[][..], |engine| &engine.cluster().routes);
+    for (name, hosts) in leaking {
+        let hosts = joined(hosts, ", ");
+        let pooler = routes.iter().find(|route| route.name == *name).and_then(Route::pooler);
+        let remedy = match pooler.and_then(|pooler| pooler.resets_sessions) {
+            Some(true) => format!("run quorate install /etc/quorate on {hosts}"),
+            Some(false) => continue,
+            None => {
+                format!("add reset_sessions: true to route {name}, and run quorate config apply")
+            }
+        };
+        let detail = format!(
+            "PgBouncer on {hosts} does not reset its server connections, so a client gets the settings, role and \
+             temporary tables that another has left. If an application depends on that, set reset_sessions: false"
+        );
+        let found = Code::PoolerLeaksSessions.about(name).self_explained(true);
+        answers.add(Part::Routes, found.remedied(remedy).detailed(detail));
     }
 }
 

@@ -256,6 +256,8 @@ codes! {
         warning("replication from {} is not encrypted", "set replication_tls: true in cluster.yaml, and run quorate config apply"),
     PoolerAccessGap "pooler_access_gap" Routes [] =>
         warning("route {} does not follow pg_hba.conf", "run quorate install /etc/quorate on each host of route {}").after(10),
+    PoolerLeaksSessions "pooler_leaks_sessions" Routes [] =>
+        warning("clients of route {} inherit each other's sessions", "set reset_sessions in route {}").after(10),
     PasswordStale "password_stale" Configuration [Follow] =>
         warning("a password on {} may be out of date", "check its source; {} uses the last value meanwhile"),
     SecretUnreadable "secret_unreadable" Store [] =>

@@ -15,7 +15,7 @@ pub(crate) const IN_SIGHT: Span = Span::millis(3_500);
 pub(crate) enum Fitness {
     Fit,
     Drained,
-    /// Its pooler runs, but does not answer in time, or does not lead to the primary.
+    /// Its pooler runs, but does not answer in time, does not lead to the primary, or is blocked for other hosts.
     Impaired,
     /// Its pooler does not run, or its agent cannot add the address.
     #[default]
@@ -35,6 +35,34 @@ pub(crate) struct AddressReport {
     /// Why it could not take the address, or cannot serve it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<Message>,
+    /// Its last attempt to connect to the address, while another host has that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) probe: Option<Probe>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Probe {
+    pub(crate) holder: NodeId,
+    pub(crate) reach: Reach,
+}
+
+/// Whether one host can connect to the address on another. The greatest of several results counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Reach {
+    /// It has never reached any other host's pooler, so a firewall may admit only the applications.
+    Untested,
+    Blocked,
+    Reached,
+}
+
+/// What the other hosts have found; `None` until one has tried.
+pub(crate) fn reach_of<'a>(
+    holder: &NodeId,
+    reports: impl Iterator<Item = &'a AddressReport>,
+) -> Option<Reach> {
+    let probes = reports.filter_map(|report| report.probe.as_ref());
+    probes.filter(|probe| probe.holder == *holder).map(|probe| probe.reach).max()
 }
 
 /// Why a host gives the address up.
@@ -124,6 +152,21 @@ mod tests {
         }
         assert_eq!(steps([Unable, Drained, Fit], "c", true), [Step::Stay; 3]);
         assert_eq!(steps([Impaired, Unable, Drained], "c", true), [Step::Stay; 3]);
+    }
+
+    #[test]
+    fn the_address_is_blocked_only_if_no_other_host_reaches_it() {
+        use Reach::*;
+        let found = |probes: &[(&str, Reach)]| {
+            let report = |(holder, reach): &(&str, Reach)| AddressReport {
+                probe: Some(Probe { holder: NodeId::new(*holder), reach: *reach }),
+                ..AddressReport::default()
+            };
+            reach_of(&NodeId::new("a"), Vec::from_iter(probes.iter().map(report)).iter())
+        };
+        assert_eq!(found(&[("a", Blocked), ("a", Reached)]), Some(Reached));
+        assert_eq!(found(&[("a", Blocked), ("a", Untested)]), Some(Blocked));
+        assert_eq!(found(&[("b", Blocked)]), None, "that was about an earlier holder");
     }
 
     #[test]

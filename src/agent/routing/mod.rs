@@ -9,6 +9,7 @@
 //! resumes a paused PgBouncer if the agent cannot, `pooler_files` writes its access rules, `in_flight` ends its requests
 //! to a former primary, and `pooler_ip` keeps the poolers' address. A service has no primary: `weights` runs its routes.
 
+mod address_probe;
 pub mod dns;
 pub mod haproxy;
 mod in_flight;
@@ -138,7 +139,8 @@ impl Routing {
             reported.send_modify(|all| _ = all.insert(route.name.clone(), RouteReport::default()));
             let facts = facts.subscribe();
             let reported = reported.clone();
-            let keeper = pooler_ip::Keeper::new(me, &route, facts.clone(), reported.clone());
+            let keeper =
+                pooler_ip::Keeper::new(&cluster, me, &route, facts.clone(), reported.clone());
             let worker: BoxFuture<'static, ()> = match cluster.service.clone() {
                 Some(service) => {
                     Box::pin(weights::run((route, Arc::clone(&cluster), service), facts, reported))

@@ -5,12 +5,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::address_probe::AddressProbe;
 use super::worker::limited;
 use super::{Reports, pgbouncer, virtual_ip};
 use crate::agent::http::RouterFacts;
 use crate::model::message::{Message, message};
-use crate::model::pooler_ip::{AddressReport, Departure, Fitness, IN_SIGHT, Step, next_step};
+use crate::model::pooler_ip::{
+    AddressReport, Departure, Fitness, IN_SIGHT, Reach, Step, next_step, reach_of,
+};
 use crate::model::route::{Pooler, Route, VirtualIp};
+use crate::model::topology::Cluster;
 use crate::model::{NodeId, Span};
 use crate::os;
 use crate::wire::outbound::Postgres;
@@ -38,21 +42,31 @@ pub(super) struct Keeper {
     tried: Option<(Instant, Result<(), String>)>,
     /// When the kernel removes the address, unless it is extended.
     expires: Instant,
+    probe: AddressProbe,
+    /// No other host could connect while this one had the address. That holds until it has the address again, so
+    /// that the address does not return to it.
+    is_blocked: bool,
 }
 
 impl Keeper {
     /// `None` if the route has no such address.
     pub(super) fn new(
+        cluster: &Cluster,
         me: &NodeId,
         route: &Route,
         facts: watch::Receiver<RouterFacts>,
         reports: watch::Sender<Reports>,
     ) -> Option<Self> {
         let pooler = route.pooler()?;
+        let ip = pooler.ip.clone()?;
+        let others = route.nodes.iter().filter(|id| *id != me).filter_map(|id| cluster.node(id));
+        let hosts = others.map(|node| node.hostname.trim_matches(['[', ']']).to_owned());
         Some(Self {
             me: me.clone(),
             route: route.clone(),
-            ip: pooler.ip.clone()?,
+            probe: AddressProbe::new(ip.address, route.client.port, hosts.collect()),
+            is_blocked: false,
+            ip,
             pooler: pooler.clone(),
             facts,
             reports,
@@ -137,16 +151,39 @@ impl Keeper {
         limited(self.route.timeout, virtual_ip::is_answered(&self.ip)).await
     }
 
+    /// Tests the address on another host, or learns what the others have found for this one.
+    fn exchange_probes(&mut self) {
+        let facts = self.facts.borrow();
+        let peers = || facts.addresses(&self.route.name, os::now());
+        let holder = peers().find(|(_, peer)| peer.is_held && !self.report.is_held);
+        self.report.probe = self.probe.poll(holder.map(|(node, _)| node.clone()));
+        if self.report.is_held {
+            self.is_blocked = match reach_of(&self.me, peers().map(|(_, peer)| peer)) {
+                Some(reach) => reach == Reach::Blocked,
+                None => self.is_blocked && peers().next().is_some(),
+            };
+        }
+    }
+
     async fn examine(&mut self) {
+        self.exchange_probes();
         self.report.is_drained = self.facts.borrow().is_drained;
         let fault = match self.tried.clone() {
             Some((_, Err(why))) => Some((Fitness::Unable, why.into())),
             _ => self.pooler_fault().await,
         };
-        let usual = if self.report.is_drained { Fitness::Drained } else { Fitness::Fit };
+        let usual = match (self.is_blocked, self.report.is_drained) {
+            (true, _) => Fitness::Impaired,
+            (false, true) => Fitness::Drained,
+            (false, false) => Fitness::Fit,
+        };
         self.report.fitness = fault.as_ref().map_or(usual, |(fitness, _)| *fitness);
         if self.report.fitness == Fitness::Unable {
             self.report.problem = fault.map(|(_, why)| why);
+        } else if self.report.is_held && self.is_blocked {
+            let (address, port) = (self.ip.address, self.route.client.port);
+            let why = message!("no other host can connect to {address}:{port}");
+            self.report.problem = Some(why.hint("check this host's firewall"));
         } else if self.report.is_held || !matches!(self.step(), Step::Claim { .. }) {
             let is_cut_off = !self.report.is_held && !self.facts.borrow().sees_majority;
             self.report.problem = is_cut_off.then(|| "its agent reaches no majority".into());
@@ -220,6 +257,7 @@ impl Keeper {
         let why = match why {
             Departure::NoMajority => "its agent reaches no majority",
             Departure::Unfit(Fitness::Drained) => "it is drained",
+            Departure::Unfit(_) if self.is_blocked => "no other host can connect to it",
             Departure::Unfit(_) => "its PgBouncer has failed",
             Departure::Duplicate => "another host has it too",
         };

@@ -6,8 +6,8 @@ use crate::engine::decision::DecisionBuilder;
 use crate::engine::handlers::Routing;
 use crate::model::NodeId;
 use crate::model::command::{Command, Order};
-use crate::model::message::Message;
-use crate::model::pooler_ip::AddressReport;
+use crate::model::message::{Message, message};
+use crate::model::pooler_ip::{AddressReport, Reach, reach_of};
 use crate::model::route::{Route, RouteState, RouteStatus};
 
 impl<'a> Routing<'a> {
@@ -24,7 +24,7 @@ impl<'a> Routing<'a> {
         Vec::from_iter(routes.filter_map(Route::ip).map(|ip| ip.address)).into_iter()
     }
 
-    /// `None` if the route has no such address. It works if the pooler of its host does.
+    /// `None` if the route has no such address. It works if the pooler of its host does, and other hosts reach it.
     pub(super) fn address_status(
         &self,
         route: &Route,
@@ -37,12 +37,21 @@ impl<'a> Routing<'a> {
         let holder = route.nodes.iter().zip(&reports).find(holds);
         let own_problem = holder.and_then(|(_, report)| report.as_ref()?.problem.clone());
         let holder = holder.map(|(node, _)| node);
+        let reach = holder.and_then(|node| reach_of(node, reports.iter().flatten().copied()));
         let problems =
             Option::<Vec<_>>::from_iter(reports.iter().map(|it| it.as_ref()?.problem.as_ref()));
         let (state, why) = match (holder, problems.as_deref()) {
             // The pooler's own row says what is wrong with it.
             (Some(_), _) => match self.route_status(route, holder, primary).state {
                 RouteState::Routed if let Some(why) = own_problem => (RouteState::Failed, why),
+                RouteState::Routed if reach == Some(Reach::Untested) => {
+                    let port = route.client.port;
+                    let why = message!("no agent can connect to another host's port {port}");
+                    (
+                        RouteState::Unknown,
+                        why.hint("let the firewalls admit the route's hosts there"),
+                    )
+                }
                 state @ (RouteState::Routed | RouteState::Unknown) => (state, Message::default()),
                 _ => (RouteState::Updating, Message::default()),
             },

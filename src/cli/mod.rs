@@ -150,6 +150,9 @@ enum Command {
         redirection: crate::agent::adapter::postgres::backup::tablespaces::Redirection,
         file: PathBuf,
     },
+    /// End the sessions that have opened a replaced file (used in `recovery_end_command`).
+    #[command(hide = true)]
+    UnloggedReaders,
     /// Run a simulated database (started by the agent).
     ///
     /// Its data directory is the current directory.
@@ -433,6 +436,10 @@ pub fn main() -> ExitCode {
         Some(Command::WalTablespaces { redirection, file }) => {
             redirection.apply(&file).map(|()| Outcome::Done).map_err(Into::into)
         }
+        Some(Command::UnloggedReaders) => std::env::current_dir()
+            .and_then(|data_dir| crate::agent::adapter::postgres::unlogged::readers::end(&data_dir))
+            .map(|()| Outcome::Done)
+            .map_err(Into::into),
         Some(Command::SimDatabase { port }) => crate::agent::adapter::sim::database::run(port)
             .map(|()| Outcome::Done)
             .map_err(Into::into),

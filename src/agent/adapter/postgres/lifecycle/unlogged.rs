@@ -5,16 +5,19 @@ use tokio::task::spawn_blocking;
 
 use super::data_identity::is_shut_down;
 use crate::agent::adapter::postgres::files::{self, Control};
+use crate::agent::adapter::postgres::monitor::replay_block;
 use crate::agent::adapter::postgres::unlogged::keep::{self, Saved};
-use crate::agent::adapter::postgres::{Done, Driver, Failed, failed};
+use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, sql};
 use crate::agent::machine::{Restore, Upstream};
-use crate::model::Span;
 use crate::model::unlogged::{Restored, TransferFacts};
+use crate::model::{Lsn, Position, Span};
 use crate::os;
 
 const EMPTIED: &str = "the unlogged tables are emptied";
 /// How long a promotion waits for the server to load the command that restores the files.
 const RELOAD_MAX: Span = Span::secs(2);
+/// A replay that is paused or delayed goes on only with the promotion.
+const REPLAY_STALL_MAX: Span = Span::secs(1);
 
 impl Driver {
     pub(in crate::agent::adapter::postgres) fn transfer_facts(&self) -> TransferFacts {
@@ -121,6 +124,23 @@ impl Driver {
         Ok(())
     }
 
+    /// Waits while replay advances towards `end`, because it may still create init forks.
+    async fn await_replay(&mut self, end: Position) -> Done {
+        let (mut reached, mut since) = (Lsn(0), os::now());
+        while reached < end.lsn && os::now().since(since) < REPLAY_STALL_MAX {
+            let poll = sql::look_standby(self.connection.session().await?).await?;
+            if poll.replayed > reached {
+                (reached, since) = (poll.replayed, os::now());
+            } else {
+                let why = "this node is being promoted";
+                replay_block::terminate_blockers(&mut self.connection, &mut self.report, why)
+                    .await?;
+                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Makes the coming promotion restore them, or records why it does not.
     ///
     /// # Errors
@@ -150,6 +170,9 @@ impl Driver {
             None => self.wait_for_wal_end().await.ok(),
             known => known,
         };
+        if let Some(end) = end {
+            self.await_replay(end).await?;
+        }
         let armed = match is_in_force {
             true => spawn_blocking(move || keep::arm(&data_dir, end)).await?,
             false => Err(std::io::Error::other("the server does not reload its configuration")),

@@ -2,7 +2,11 @@
 //!
 //! The agent starts every server as a standby, which empties them. So before such a start, `save` links
 //! their files into a subdirectory. Before a promotion, `arm` checks that no WAL follows the shutdown
-//! checkpoint. `recovery_end_command` then moves the files back, before any session can read them.
+//! checkpoint. `recovery_end_command` then moves the files back, before any session can write.
+//!
+//! Just before that command, the server copies each init fork to its main fork. A session can read such a copy, as
+//! `pg_prewarm` does, and its pages would stay in the shared buffers. So `arm` replaces the init forks with empty
+//! files, and the same command moves the real ones back. `readers` ends the sessions that have opened a copy.
 //!
 //! They are all whole or all empty after a crash. Until that command has succeeded, the control file says
 //! that the server is in recovery, so its next start empties them. Once a promotion has written its first
@@ -18,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pages::{self, Method};
 use super::{database_directories, names_in, relations};
+use crate::agent::adapter::postgres::archive;
 use crate::agent::adapter::postgres::files::{self, Control};
 use crate::agent::adapter::postgres::monitor::wal_records;
 use crate::agent::adapter::postgres::rebuild::clone::remove;
@@ -31,7 +36,11 @@ pub(super) const SAVED: &str = "pgsql_tmp.quorate";
 const MANIFEST: &str = "pgsql_tmp.quorate/manifest.json";
 /// Lists the databases' directories, while the next promotion is to restore their files.
 const ARMED: &str = "pgsql_tmp.quorate/armed";
-/// Exists once a successor has been sent all the files.
+/// An empty file on its way to replace an init fork.
+const BLANK: &str = "pgsql_tmp.quorate-blank";
+/// Exists while init forks are among the saved files.
+const BLANKED: &str = "pgsql_tmp.quorate/blanked";
+/// Names the successor that has been sent all the files.
 const SENT: &str = "pgsql_tmp.quorate/sent";
 /// Runs in the data directory. PostgreSQL only warns of a status below 126, and would open with a table
 /// that lacks its index.
@@ -72,7 +81,8 @@ pub(crate) enum Saved {
 
 /// The value of `recovery_end_command` that restores the files, and then runs the owner's command.
 pub(crate) fn recovery_end_command(owners: &str) -> String {
-    if owners.is_empty() { RESTORE.into() } else { format!("{RESTORE}; {owners}") }
+    let own = format!("{RESTORE}; {} unlogged-readers || exit 127", archive::own_program());
+    if owners.is_empty() { own } else { format!("{own}; {owners}") }
 }
 
 /// Whether a `recovery_end_command` is one of those.
@@ -120,7 +130,44 @@ pub(crate) fn is_restored(data_dir: &Path) -> bool {
 
 /// Makes the next promotion leave the saved files where they are.
 pub(crate) fn disarm(data_dir: &Path) -> io::Result<()> {
-    remove(&data_dir.join(ARMED))
+    remove(&data_dir.join(ARMED))?;
+    if !data_dir.join(BLANKED).exists() {
+        return Ok(());
+    }
+    for database in database_directories(data_dir)? {
+        let directory = data_dir.join(database);
+        let saved = directory.join(SAVED);
+        for number in relations(&names_in(&saved).unwrap_or_default()) {
+            let name = format!("{number}_init");
+            std::fs::rename(saved.join(&name), directory.join(&name))?;
+            // Renaming does nothing if both names are links to one file.
+            remove(&saved.join(name))?;
+        }
+        remove(&directory.join(BLANK))?;
+        sync(&directory)?;
+    }
+    remove(&data_dir.join(BLANKED))
+}
+
+/// Puts the init forks among the saved files, and leaves empty files in their place. The names must stay, because
+/// the server may have yet to fsync them.
+fn blank_init_forks(data_dir: &Path, manifest: &Manifest) -> io::Result<()> {
+    os::write_durably(&data_dir.join(BLANKED), "")?;
+    for (database, _) in &manifest.databases {
+        let directory = data_dir.join(database);
+        let mut forks =
+            Vec::from_iter(relations(&names_in(&directory)?).map(|it| format!("{it}_init")));
+        forks.retain(|name| directory.join(name).metadata().is_ok_and(|file| file.len() > 0));
+        for name in &forks {
+            std::fs::hard_link(directory.join(name), directory.join(SAVED).join(name))?;
+        }
+        sync(&directory.join(SAVED))?;
+        for name in &forks {
+            File::create(directory.join(BLANK))?;
+            std::fs::rename(directory.join(BLANK), directory.join(name))?;
+        }
+    }
+    Ok(())
 }
 
 /// Removes the saved files.
@@ -267,5 +314,6 @@ pub(crate) fn arm(data_dir: &Path, end: Option<Position>) -> io::Result<()> {
             block += pages::reset_gist(&segment, block, saved.has_checksums)?;
         }
     }
+    blank_init_forks(data_dir, &saved)?;
     os::write_durably(&data_dir.join(ARMED), list)
 }

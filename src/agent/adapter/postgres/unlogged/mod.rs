@@ -6,6 +6,7 @@
 
 pub(super) mod keep;
 mod pages;
+pub(crate) mod readers;
 mod survey;
 pub(crate) mod transfer;
 

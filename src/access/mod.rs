@@ -204,7 +204,7 @@ pub(crate) fn check_accepted_by_policy(
     engine: crate::model::DatabaseKind,
 ) -> Option<Result<(), String>> {
     use crate::model::plan::PlanKind::{Failover, Switchover};
-    let (Order::Arm { plan, approvals } | Order::Demote { plan, approvals }) = order else {
+    let (Order::Arm { plan, approvals, .. } | Order::Demote { plan, approvals }) = order else {
         return None;
     };
     let is_automatic = plan.is_by_policy() && approvals.is_empty();
@@ -261,7 +261,7 @@ pub(crate) fn check_order(
     now: WallTime,
 ) -> Result<(), String> {
     match order {
-        Order::Arm { plan, approvals }
+        Order::Arm { plan, approvals, .. }
         | Order::Demote { plan, approvals }
         | Order::Pause { plan, approvals }
         | Order::Shift { plan, approvals } => {
@@ -407,7 +407,7 @@ mod tests {
                 max_loss_bytes: limit,
                 ..Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"))
             };
-            let order = Order::Arm { plan: Box::new(plan), approvals: vec![] };
+            let order = Order::Arm { plan: Box::new(plan), approvals: vec![], late_transfer: None };
             let message = check_order(&order, (strategy, 100), &list, WallTime(1));
             assert_eq!(message.is_ok(), good, "{limit} {strategy:?}: {message:?}");
         }

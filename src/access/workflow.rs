@@ -219,7 +219,7 @@ mod tests {
     fn accepted(plan: &Plan, approvals: Vec<Approval>) -> (bool, bool) {
         let (list, now) = (allowlist(), WallTime(1));
         let voter = check_claim(Some(&plan.digest()), &approvals, Strategy::Manual, &list, now);
-        let order = Order::Arm { plan: Box::new(plan.clone()), approvals };
+        let order = Order::Arm { plan: Box::new(plan.clone()), approvals, late_transfer: None };
         (check_order(&order, (Strategy::Manual, 0), &list, now).is_ok(), voter.is_ok())
     }
 

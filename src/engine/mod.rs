@@ -139,6 +139,9 @@ pub struct Run {
     /// What the role change loses besides commits, as last known before the fence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) avoidable: Vec<AvoidableLoss>,
+    /// The terms for unlogged tables that were found after the plan was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) late_transfer: Option<crate::model::unlogged::Transfer>,
     /// The candidate's report of its victory. Its agent forgets that when it restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) won: Option<Box<ArmedFacts>>,

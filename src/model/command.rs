@@ -24,6 +24,10 @@ pub enum Order {
         plan: Box<Plan>,
         /// Signatures over it.
         approvals: Vec<Approval>,
+        /// The terms for unlogged tables that were found after the plan was made. They only prevent a loss, so
+        /// they need no signature.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        late_transfer: Option<super::unlogged::Transfer>,
     },
     /// Step down as primary, according to this plan.
     Demote {

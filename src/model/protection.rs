@@ -6,9 +6,11 @@ use super::topology::{Cluster, Node};
 use super::{NodeId, Span, SyncSet};
 
 /// The version of the agents' protocol. A peer of 0.16.2 turns features off below this one.
-pub(crate) const PROTOCOL: u32 = 5;
+pub(crate) const PROTOCOL: u32 = 6;
 /// The first version that knows plans which move unlogged tables.
 pub(crate) const MOVES_UNLOGGED: u32 = 5;
+/// The first version that moves unlogged tables which its plan does not mention.
+pub(crate) const MOVES_LATE_UNLOGGED: u32 = 6;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
 pub(crate) fn stall_limit(lease: Span) -> Span {

@@ -484,6 +484,9 @@ pub struct RunView {
     /// A switchover that did not complete had already stopped the primary, or begun to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) interrupted: bool,
+    /// The terms for unlogged tables that were found after the plan was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) late_transfer: Option<super::unlogged::Transfer>,
     /// The parts of the verification: name, whether it passed, and the finding.
     pub verification: Vec<super::words::Part>,
     /// Verification confidence, 0 to 100.

@@ -72,6 +72,8 @@ pub(crate) struct Attempt {
     why: String,
     /// When the former primary was first seen renewing, after this node was armed for a failover.
     contradicted: Option<Timestamp>,
+    /// The terms on which it fetches the unlogged tables.
+    pub(super) transfer: Option<crate::model::unlogged::Transfer>,
     pub(super) transferred: Option<Transferred>,
 }
 
@@ -97,7 +99,16 @@ impl Attempt {
         };
         let stage = Stage::Asking { next: now, answers: BTreeMap::new() };
         let (until, why) = (now + budget, String::new());
-        Self { reason, stage, highest, until, why, contradicted: None, transferred: None }
+        Self {
+            reason,
+            stage,
+            highest,
+            until,
+            why,
+            contradicted: None,
+            transfer: None,
+            transferred: None,
+        }
     }
 
     pub(super) fn plan(&self) -> Option<(&Plan, &Digest)> {

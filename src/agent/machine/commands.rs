@@ -51,7 +51,7 @@ impl Machine {
                 self.upgrade_step(&plan, step, output);
                 Ok(())
             }
-            Order::Arm { plan, approvals } => {
+            Order::Arm { plan, approvals, late_transfer } => {
                 authority?;
                 let digest = plan.digest();
                 if self.knows(&digest) {
@@ -83,8 +83,9 @@ impl Machine {
                 if matches!(self.goal, Goal::Stopped(_)) || plan.kind == PlanKind::Resume {
                     self.cut(output);
                 }
-                self.attempt =
-                    Some(Attempt::new(now, Reason::Armed { plan, digest, approvals }, Epoch(0)));
+                let transfer = plan.unlogged.clone().or(late_transfer);
+                let reason = Reason::Armed { plan, digest, approvals };
+                self.attempt = Some(Attempt::new(now, reason, Epoch(0)).moving(transfer));
                 output.effects.push(Effect::Report);
                 Ok(())
             }

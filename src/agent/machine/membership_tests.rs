@@ -347,7 +347,11 @@ fn an_estimate_needs_this_nodes_own_limits() {
         (Some(LagLimits { max_lag_bytes: 2, ..limits }), 0, true),
     ] {
         (machine.setup.lag_limits, machine.setup.synchronous_standbys) = (own, standbys);
-        let arm = crate::model::command::Order::Arm { plan: plan.clone(), approvals: vec![] };
+        let arm = crate::model::command::Order::Arm {
+            plan: plan.clone(),
+            approvals: vec![],
+            late_transfer: None,
+        };
         let refusal = machine.order(at(5), arm, Ok(())).1.unwrap_err();
         assert_eq!(!refusal.contains("accept_estimated_loss"), accepts, "{refusal}");
     }

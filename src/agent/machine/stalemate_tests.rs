@@ -78,7 +78,11 @@ fn a_claim_with_unacceptable_data_loss_waits_for_outstanding_grants() {
         let (mut machine, _) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
         let plan = Box::new(Plan::sample(Epoch(2), member("n1"), member("n2")));
         let _ = play(&mut machine, 0, 3_000, &[]);
-        let (_, taken) = machine.order(at(3_000), Order::Arm { plan, approvals: vec![] }, Ok(()));
+        let (_, taken) = machine.order(
+            at(3_000),
+            Order::Arm { plan, approvals: vec![], late_transfer: None },
+            Ok(()),
+        );
         taken.expect("it fits");
         let given_back = ReleaseNotice {
             epoch: Epoch(2),
@@ -105,7 +109,11 @@ fn a_timeline_number_that_a_voter_reports_as_taken_is_not_used() {
     let (mut machine, _) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
     let plan = Box::new(Plan::sample(Epoch(2), member("n1"), member("n2")));
     let _ = play(&mut machine, 0, 3_000, &[]);
-    let (_, armed) = machine.order(at(3_000), Order::Arm { plan, approvals: vec![] }, Ok(()));
+    let (_, armed) = machine.order(
+        at(3_000),
+        Order::Arm { plan, approvals: vec![], late_transfer: None },
+        Ok(()),
+    );
     armed.expect("it fits");
     let of_n3 = Testimony { position: position(), taken: Epoch(4), ..Testimony::default() };
     assert_eq!(play(&mut machine, 3_001, 5_000, &[("n3", 0, of_n3)]), 2);

@@ -554,7 +554,7 @@ fn every_command_is_answered_in_every_state() {
     };
     let orders = || {
         vec![
-            Order::Arm { plan: plan(), approvals: vec![] },
+            Order::Arm { plan: plan(), approvals: vec![], late_transfer: None },
             Order::Demote { plan: plan(), approvals: vec![] },
             Order::Shift { plan: plan(), approvals: vec![] },
             Order::Disarm { plan: plan().digest() },
@@ -628,7 +628,11 @@ fn every_command_is_answered_in_every_state() {
                 ..Resource::default()
             },
         ));
-        drop(machine.order(at(2), Order::Arm { plan: plan(), approvals: vec![] }, Ok(())));
+        drop(machine.order(
+            at(2),
+            Order::Arm { plan: plan(), approvals: vec![], late_transfer: None },
+            Ok(()),
+        ));
         machine
     };
     let states: Vec<(&str, Machine)> = vec![

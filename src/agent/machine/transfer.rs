@@ -3,6 +3,7 @@
 
 use super::attempt::{Attempt, Stage};
 use super::{Effect, LeaseState, Machine, Output};
+use crate::model::unlogged::Transfer;
 use crate::model::{Digest, NodeId, Timestamp};
 
 /// The transfer that the runtime is to carry out.
@@ -35,14 +36,19 @@ pub(crate) enum Restore {
 }
 
 impl Attempt {
+    pub(super) fn moving(mut self, transfer: Option<Transfer>) -> Self {
+        self.transfer = transfer;
+        self
+    }
+
     /// A former primary that is only cut off still has the rows, so the plane has to decide whether it is lost.
     pub(super) fn lacks_required_transfer(&self) -> bool {
-        let transfer = self.plan().and_then(|(plan, _)| plan.unlogged.as_ref());
-        transfer.is_some_and(|transfer| transfer.is_required) && self.transferred.is_none()
+        self.transfer.as_ref().is_some_and(|transfer| transfer.is_required)
+            && self.transferred.is_none()
     }
 
     pub(super) fn restore(&self) -> Restore {
-        match self.plan().and_then(|(plan, _)| plan.unlogged.as_ref()) {
+        match &self.transfer {
             Some(transfer)
                 if transfer.is_required && self.transferred == Some(Transferred::Files) =>
             {
@@ -77,7 +83,7 @@ impl Machine {
             return false;
         };
         let Some((plan, digest)) = attempt.plan() else { return false };
-        let (Some(terms), Some(from)) = (&plan.unlogged, &plan.from) else { return false };
+        let (Some(terms), Some(from)) = (&attempt.transfer, &plan.from) else { return false };
         if self.voter.record().released_by(plan.epoch, from).is_none() {
             return false;
         }

@@ -24,7 +24,11 @@ fn command(machine: &mut Machine, ms: u64, order: Order) {
 fn armed(plan: &Plan) -> Machine {
     let (mut machine, _) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
     drop(machine.observed(at(1), Resource { has_data: true, ..Resource::default() }));
-    command(&mut machine, 2, Order::Arm { plan: plan.clone().into(), approvals: vec![] });
+    command(
+        &mut machine,
+        2,
+        Order::Arm { plan: plan.clone().into(), approvals: vec![], late_transfer: None },
+    );
     machine
 }
 

@@ -536,6 +536,7 @@ pub(super) fn failing_over() -> ClusterView {
         ways_out: vec![WayOut::new(Act::Wait, Ground::Runs { kind: PlanKind::Failover })],
     };
     view.run = Some(RunView {
+        late_transfer: None,
         interrupted: false,
         losses: None,
         ended: None,

@@ -103,7 +103,8 @@ impl Runner<'_> {
             ));
         }
         self.triggers.gathering_since = None;
-        let run = Run {
+        let mut run = Run {
+            late_transfer: None,
             slots: self.ranking().slots_before(&plan),
             avoidable: self.ranking().avoidable_losses(&plan),
             won: None,
@@ -121,6 +122,7 @@ impl Runner<'_> {
             doubted: None,
             replays: None,
         };
+        self.ranking().add_late_transfer(&mut run);
         procedure.start(self, decision, &run);
         self.phases().set_phase(phase_of(run.due().unwrap_or(StepKind::Arm)));
         self.durable.run = Some(run);
@@ -467,6 +469,7 @@ impl Runner<'_> {
         let verification = ending.verification.map_or(vec![], |found| found.parts);
         let confidence = confidence(&verification);
         self.durable.last_run = Some(RunView {
+            late_transfer: run.late_transfer.clone(),
             interrupted,
             plan: run.digest,
             body: run.plan,

@@ -5,7 +5,7 @@ use crate::engine::handlers::{Evidence, Ranking};
 use crate::model::avoidable_loss::{LossKind, Unlogged, UnloggedPolicy};
 use crate::model::observation::{NodeReport, ResourceState};
 use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::protection::MOVES_UNLOGGED;
+use crate::model::protection::{MOVES_LATE_UNLOGGED, MOVES_UNLOGGED};
 use crate::model::size::Size;
 use crate::model::unlogged::{Files, Obstacle, TimeLimit, Transfer, TransferFacts};
 use crate::model::view::{StepState, StepView};
@@ -26,9 +26,15 @@ fn with_names(text: String, tables: &str) -> String {
 }
 
 /// Whether a run that must keep the unlogged tables has told the primary to stop.
-pub(crate) fn has_stopped_with_unlogged(plan: &Plan, steps: &[StepView]) -> bool {
-    plan.unlogged.as_ref().is_some_and(|transfer| transfer.is_required)
+pub(crate) fn has_stopped_with_unlogged(transfer: Option<&Transfer>, steps: &[StepView]) -> bool {
+    transfer.is_some_and(|transfer| transfer.is_required)
         && steps.iter().any(|step| step.kind == StepKind::Fence && step.state != StepState::Waiting)
+}
+
+impl Run {
+    pub(crate) fn transfer(&self) -> Option<&Transfer> {
+        self.plan.unlogged.as_ref().or(self.late_transfer.as_ref())
+    }
 }
 
 impl<'a> Evidence<'a> {
@@ -46,7 +52,8 @@ impl<'a> Evidence<'a> {
     pub(crate) fn keeper_of_unlogged(&self) -> Option<&'a NodeId> {
         let run = self.durable.last_run.as_ref()?;
         let from = run.body.from.as_ref()?;
-        let was_stopped = has_stopped_with_unlogged(&run.body, &run.steps);
+        let transfer = run.body.unlogged.as_ref().or(run.late_transfer.as_ref());
+        let was_stopped = has_stopped_with_unlogged(transfer, &run.steps);
         let is_last = self.durable.epoch == run.body.epoch || self.is_unwritten();
         let report = self.report(&from.node)?;
         let facts = self.transfer_facts(&from.node)?;
@@ -61,7 +68,7 @@ impl<'a> Evidence<'a> {
 
     /// Whether the new primary has the rows of the unlogged tables. `None` if there were none.
     pub(crate) fn unlogged_part(&self, run: &Run) -> Option<Part> {
-        let planned = run.plan.unlogged.as_ref().map(|transfer| transfer.tables.clone());
+        let planned = run.transfer().map(|transfer| transfer.tables.clone());
         let emptied = run.avoidable.iter().find_map(|loss| loss.tables());
         let tables = emptied.map(Unlogged::to_string).or(planned)?;
         let to = &run.plan.to.node;
@@ -70,7 +77,7 @@ impl<'a> Evidence<'a> {
         let (is_kept, result) = match restored.filter(|it| Some(it.timeline) == timeline) {
             Some(restored) if restored.has_rows => (true, "kept".into()),
             _ if tables.is_empty() => return None,
-            None if run.plan.unlogged.is_some() => {
+            None if run.transfer().is_some() => {
                 (false, format!("not checked, because the agent of {to} has restarted"))
             }
             _ => (false, "emptied".into()),
@@ -123,6 +130,31 @@ impl Ranking<'_> {
             step.budget = step.budget + *limit;
         }
         plan.unlogged = Some(transfer);
+    }
+
+    /// The terms for a planned change whose primary had no unlogged table when the plan was made.
+    pub(crate) fn late_transfer(&self, plan: &Plan) -> Option<Transfer> {
+        let target = self.evidence().report(&plan.to.node)?;
+        let is_wanted = plan.kind.is_planned()
+            && plan.unlogged.is_none()
+            && !plan.accepted_losses.contains(&LossKind::UnloggedTables);
+        if is_wanted && target.vote.protocol >= MOVES_LATE_UNLOGGED {
+            self.transfer(plan)?.ok()
+        } else {
+            None
+        }
+    }
+
+    /// Gives a run those terms, before its candidate is armed.
+    pub(crate) fn add_late_transfer(&self, run: &mut Run) {
+        let Some(transfer) = self.late_transfer(&run.plan) else { return };
+        run.avoidable.retain(|loss| loss.tables().is_none());
+        if run.late_transfer.is_none() {
+            for step in run.steps.iter_mut().filter(|step| step.kind == StepKind::Claim) {
+                step.budget = step.budget + transfer.limit;
+            }
+        }
+        run.late_transfer = Some(transfer);
     }
 
     fn terms(

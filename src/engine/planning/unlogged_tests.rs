@@ -166,3 +166,17 @@ fn after_a_failed_transfer_no_failover_begins_while_the_former_primary_can_resum
         assert!(failover.is_some_and(|at| tenths.contains(&at)), "{is_lost}: {failover:?}");
     }
 }
+
+#[test]
+fn tables_that_are_found_after_the_plan_are_moved_too() {
+    for (protocol, is_moved) in [(PROTOCOL, true), (5, false)] {
+        let mut world = World::steady(Strategy::Automatic);
+        let plan = draft(&world, "ann", &[]).unwrap();
+        let mut reports = with_tables(report);
+        reports[1].vote.protocol = protocol;
+        receive(&mut world, reports);
+        assert_eq!(world.engine.planner().plan_changes(&plan).is_empty(), is_moved);
+        let terms = world.engine.ranking().late_transfer(&plan);
+        assert_eq!(terms.map(|it| it.is_required), is_moved.then_some(true));
+    }
+}

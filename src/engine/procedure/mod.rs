@@ -211,6 +211,9 @@ fn source_change(planner: &Planner<'_>, plan: &Plan, has_stepped_down: bool) -> 
 
 /// The losses that have arisen since the plan was made.
 fn new_losses(planner: &Planner<'_>, plan: &Plan) -> impl Iterator<Item = Moved> + use<> {
-    let losses = planner.ranking().unaccepted_losses(plan, &plan.accepted_losses);
+    let mut losses = planner.ranking().unaccepted_losses(plan, &plan.accepted_losses);
+    if planner.ranking().late_transfer(plan).is_some() {
+        losses.retain(|loss| loss.tables().is_none());
+    }
     losses.into_iter().map(|loss| Moved::Loses { loss })
 }

@@ -233,6 +233,7 @@ impl Status<'_> {
         let loss = armed.and_then(|a| a.loss.as_ref());
         let losses = self.redis().losses(run, loss);
         Some(RunView {
+            late_transfer: run.late_transfer.clone(),
             interrupted: false,
             plan: run.digest.clone(),
             body: run.plan.clone(),

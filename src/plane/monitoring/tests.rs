@@ -23,6 +23,7 @@ fn healthy() -> (ClusterView, Plan) {
 fn run(plan: &Plan, number: u64, kind: PlanKind, outcome: Option<Outcome>) -> RunView {
     let body = Plan { number, kind, ..plan.clone() };
     RunView {
+        late_transfer: None,
         interrupted: false,
         losses: None,
         plan: body.digest(),

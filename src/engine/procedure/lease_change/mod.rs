@@ -106,13 +106,19 @@ impl Procedure for LeaseChange {
         let plan = Box::new(run.plan.clone());
         let approvals = run.approvals.clone();
         let (node, order) = match (kind, run.plan.kind, &run.plan.from) {
-            (StepKind::Arm, _, _) => (run.plan.to.node.clone(), Order::Arm { plan, approvals }),
+            (StepKind::Arm, _, _) => (
+                run.plan.to.node.clone(),
+                Order::Arm { plan, approvals, late_transfer: run.late_transfer.clone() },
+            ),
             (StepKind::Fence, PlanKind::Switchover | PlanKind::Failback, Some(from)) => {
                 (from.node.clone(), Order::Demote { plan, approvals })
             }
             // A candidate whose agent restarted has lost its plan.
             (StepKind::Fence | StepKind::Claim, _, _) if runner.evidence().armed(run).is_none() => {
-                (run.plan.to.node.clone(), Order::Arm { plan, approvals })
+                (
+                    run.plan.to.node.clone(),
+                    Order::Arm { plan, approvals, late_transfer: run.late_transfer.clone() },
+                )
             }
             (StepKind::Checkpoint, _, Some(from)) => (from.node.clone(), Order::Checkpoint),
             (StepKind::Verify, _, _) => (run.plan.to.node.clone(), Order::Prove),
@@ -215,7 +221,8 @@ impl Procedure for LeaseChange {
             runner.remember_role_change(run);
         }
         // Only the former primary has the unlogged tables, so it resumes without waiting for a successor.
-        if let Some(from) = plan.demoted().filter(|_| has_stopped_with_unlogged(plan, &run.steps))
+        if let Some(from) = plan.demoted()
+            && has_stopped_with_unlogged(run.transfer(), &run.steps)
             && matches!(ending.outcome, Outcome::Aborted | Outcome::Unknown)
         {
             runner.send_disarm(decision, from.clone(), run.digest.clone());

@@ -28,6 +28,7 @@ pub(super) fn recheck_plan(planner: &Planner<'_>, run: &mut Run, done: StepStatu
         run.doubted = None;
         run.slots = planner.ranking().slots_before(&run.plan);
         run.avoidable = planner.ranking().avoidable_losses(&run.plan);
+        planner.ranking().add_late_transfer(run);
         return done;
     }
     if planner.now.since(*run.doubted.get_or_insert(planner.now))

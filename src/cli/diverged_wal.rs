@@ -157,10 +157,26 @@ struct Commit {
     when: String,
 }
 
+fn show_unlogged(copy: &Fork, tables: &str, place: &Where) {
+    if matches!(Format::or_default(place.output), Format::Json) {
+        return output::json(copy);
+    }
+    say!("{}  the files of unlogged tables, from {}", copy.name, copy.kept.rfc3339());
+    say!("  largest tables: {}", crate::model::text::visible(tables));
+    say!("  directory: {}", copy.folder.display());
+    say!(
+        "  To get the rows back, see docs/reference/postgresql.md, \"Recovering emptied tables\"."
+    );
+}
+
 /// The most transactions that the table lists; the rest are only counted.
 const SHOWN: usize = 20;
 
 fn show(diverged: &Fork, place: &Where) -> Result<Outcome> {
+    if let Some(tables) = &diverged.unlogged_tables {
+        show_unlogged(diverged, tables, place);
+        return Ok(Outcome::Done);
+    }
     let config = place.config()?;
     let programs = match &config.postgres {
         Some(postgres) => Programs::of(postgres)?,

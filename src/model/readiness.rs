@@ -76,6 +76,9 @@ pub struct Serving {
     /// Diverged WAL saved on this host, in bytes.
     #[serde(default)]
     pub(crate) forks: u64,
+    /// The newest copy of unlogged tables that is saved on this host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kept_unlogged: Option<super::unlogged::KeptUnlogged>,
     /// The version of the installed binaries, which may differ from the running server's; empty if
     /// unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]

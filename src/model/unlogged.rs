@@ -44,6 +44,15 @@ pub(crate) struct Restored {
     pub(crate) has_rows: bool,
 }
 
+/// The files that a former primary has kept, because its successor did not get them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptUnlogged {
+    /// The copy's name in `quorate diverged-wal list`.
+    pub(crate) name: String,
+    /// The names of the largest tables; empty if they are unknown.
+    pub(crate) tables: String,
+}
+
 /// A node's report for such a move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -180,6 +180,9 @@ pub(crate) fn data(view: &ClusterView) -> Said {
     };
     // Redis is always at risk, which the first sentence has just shown.
     let is_urgent = matches!(ink, Ink::Warn | Ink::Bad) && view.engine != DatabaseKind::Redis;
+    let kept = view.nodes.iter().find_map(|node| {
+        Some((&node.node, node.report.as_ref()?.resource.serving.as_ref()?.kept_unlogged.as_ref()?))
+    });
     let past = match past.or(last.and_then(|run| run.rpo.as_ref())) {
         Some(LossAccount::Unknown { .. }) if last.is_some_and(|run| run.body.restore.is_some()) => {
             (Ink::Warn, "The restore discarded later commits".into())
@@ -208,6 +211,17 @@ pub(crate) fn data(view: &ClusterView) -> Said {
         Some(LossAccount::AtMost { bytes, .. }) => {
             (Ink::Bad, format!("The failover lost up to {}", number::bytes(*bytes)))
         }
+        _ if let Some((node, kept)) = kept => {
+            let tables = crate::model::text::visible(&kept.tables);
+            (Ink::Warn, format!("Unlogged rows are only on {node}: {tables}"))
+        }
+        Some(LossAccount::None { .. }) if let Some((node, commits)) = unreplicated(view) => {
+            let commits = crate::model::text::counted(commits as usize, "commit");
+            (
+                Ink::Warn,
+                format!("No synchronous commit lost; {node} saved {commits} that no standby had"),
+            )
+        }
         Some(LossAccount::None { .. }) if view.primary.is_some() => {
             let kind = view.run.as_ref().map_or("failover", |run| run.body.kind.word());
             (
@@ -219,6 +233,13 @@ pub(crate) fn data(view: &ClusterView) -> Said {
     };
     let rank = if is_urgent { 0 } else { SPARE };
     Said::new().say(past.0, past.1).then(rank, ". ").say(ink, now)
+}
+
+/// The commits in a former primary's diverged WAL. Each was asynchronous, or was never acknowledged.
+fn unreplicated(view: &ClusterView) -> Option<(&str, u64)> {
+    let diverged = view.incidents.recent.first()?.diverged.iter();
+    let counts = diverged.map(|(node, wal)| (node.as_str(), wal.commits));
+    counts.filter(|(_, commits)| *commits > 0).max_by_key(|(_, commits)| *commits)
 }
 
 /// The loss of the last failover: its estimate, until the former primary's WAL has been measured.

@@ -176,6 +176,8 @@ pub(crate) struct Handle {
     pub acceptance: watch::Sender<Acceptance>,
     /// What the next promotion does about another node's unlogged tables.
     pub restore: watch::Sender<Restore>,
+    /// The policy, or the plan that ended this node's last term, accepts that its unlogged tables are emptied.
+    pub discards_unlogged: watch::Sender<bool>,
     /// Whether the database is idle.
     pub rest: Rest,
     /// Messages from the adapter.
@@ -211,6 +213,8 @@ pub struct Port {
     pub(crate) acceptance: watch::Receiver<Acceptance>,
     /// What the next promotion does about another node's unlogged tables.
     pub(crate) restore: watch::Receiver<Restore>,
+    /// Whether the loss of this node's unlogged tables is accepted.
+    pub(crate) discards_unlogged: watch::Receiver<bool>,
     /// Set by the adapter while the database is idle.
     pub(crate) rest: Rest,
     /// Messages to the runtime.
@@ -240,6 +244,7 @@ pub(crate) fn pair() -> (Handle, Port) {
         unsynchronised,
         acceptance,
         restore: Default::default(),
+        discards_unlogged: Default::default(),
         rest: rest.clone(),
         backup: watch::Sender::new(None),
         seen,
@@ -252,6 +257,7 @@ pub(crate) fn pair() -> (Handle, Port) {
         unsynchronised: unsynchronised_port,
         acceptance: acceptance_port,
         restore: handle.restore.subscribe(),
+        discards_unlogged: handle.discards_unlogged.subscribe(),
         rest,
         seen: seen_port,
         backup: handle.backup.subscribe(),

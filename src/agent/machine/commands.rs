@@ -121,6 +121,9 @@ impl Machine {
                 }
                 *stopping = Some((digest, now + PLANNED_STOP_MAX));
                 self.is_hand_over_abandoned = false;
+                self.is_unlogged_loss_accepted = plan
+                    .accepted_losses
+                    .contains(&crate::model::avoidable_loss::LossKind::UnloggedTables);
                 let record = self.voter.begin_hand_over(plan.epoch);
                 Self::persist(output, Some(record));
                 self.attempt = None;

@@ -125,6 +125,7 @@ impl Machine {
             self.complaint.clear();
         }
         (self.found_reclaim, self.is_hand_over_abandoned) = (None, false);
+        self.is_unlogged_loss_accepted = false;
         self.lease_state =
             LeaseState::Holding { holder, renew_at: now, since: now, promoted, stopping: None };
         output.effects.push(Effect::Report);

@@ -327,6 +327,8 @@ pub(crate) struct Machine {
     is_hand_over_abandoned: bool,
     /// What the promotion of the last won attempt does about unlogged tables.
     restore: Restore,
+    /// The plan that ended this node's last term accepts the loss of its unlogged tables.
+    is_unlogged_loss_accepted: bool,
     /// The end of the lease as last sent to the guard.
     guarded_until: Option<Timestamp>,
     /// Since when the guard has not acknowledged the newest deadline.
@@ -419,6 +421,7 @@ impl Machine {
             cancelled: None,
             is_hand_over_abandoned: false,
             restore: Restore::Unplanned,
+            is_unlogged_loss_accepted: false,
             guarded_until: None,
             unguarded: None,
             saves: true,

@@ -68,6 +68,10 @@ impl Machine {
         }
     }
 
+    pub(crate) fn is_unlogged_loss_accepted(&self) -> bool {
+        self.is_unlogged_loss_accepted
+    }
+
     pub(crate) fn restore(&self) -> Restore {
         match (&self.lease_state, &self.attempt) {
             (LeaseState::Holding { promoted: None, .. }, _) => self.restore,

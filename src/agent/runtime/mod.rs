@@ -524,6 +524,7 @@ impl Agent {
         self.publish_acceptance();
         let restore = self.machine.restore();
         self.adapter.restore.send_if_modified(|known| std::mem::replace(known, restore) != restore);
+        self.adapter.discards_unlogged.send_replace(self.discards_unlogged());
         for effect in output.effects {
             let ends = matches!(effect, Effect::Renounce(_));
             self.act(effect);

@@ -47,8 +47,8 @@ impl<'a> Evidence<'a> {
         Some(&self.report(node)?.resource.serving.as_ref()?.transfer)
     }
 
-    /// The former primary, if it has stopped for a switchover that then failed, and can resume with its
-    /// unlogged tables. A failover would empty them.
+    /// The former primary, if it has stopped for a switchover that then failed, and may resume with its
+    /// unlogged tables. A failover would empty them. One that is silent may only be cut off.
     pub(crate) fn keeper_of_unlogged(&self) -> Option<&'a NodeId> {
         let run = self.durable.last_run.as_ref()?;
         let from = run.body.from.as_ref()?;
@@ -59,10 +59,8 @@ impl<'a> Evidence<'a> {
         let facts = self.transfer_facts(&from.node)?;
         let has_crashed =
             matches!(report.resource.state, ResourceState::Stopped(_)) && !facts.is_saved;
-        let can_resume = self.has_fresh_report(&from.node)
-            && report.member == *from
-            && report.data_fault.is_none()
-            && facts.exits_in.is_none();
+        let can_resume =
+            report.member == *from && report.data_fault.is_none() && facts.exits_in.is_none();
         (was_stopped && is_last && can_resume && !has_crashed).then_some(&from.node)
     }
 

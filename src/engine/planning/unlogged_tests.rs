@@ -145,7 +145,7 @@ fn a_failover_waits_for_them_only_if_a_shutdown_leaves_the_time() {
 }
 
 #[test]
-fn after_a_failed_transfer_no_failover_begins_while_the_former_primary_can_resume() {
+fn after_a_failed_transfer_no_failover_begins_while_the_former_primary_may_resume() {
     for is_lost in [false, true] {
         let mut world = world_with(|_| {});
         world.begin_planned();
@@ -162,8 +162,7 @@ fn after_a_failed_transfer_no_failover_begins_while_the_former_primary_can_resum
             world.pass(100);
             world.engine.snapshot().run.is_some()
         });
-        let tenths = if is_lost { 0..50 } else { 300..320 };
-        assert!(failover.is_some_and(|at| tenths.contains(&at)), "{is_lost}: {failover:?}");
+        assert!(failover.is_some_and(|at| (300..320).contains(&at)), "{is_lost}: {failover:?}");
     }
 }
 

@@ -345,6 +345,7 @@ pub(crate) fn chores(node: &NodeId, runs: &str, serving: &Serving) -> Vec<Chore>
         list.push(Chore::Restart { settings, node });
     }
     list.extend(serving.gaps.then_some(Chore::Gaps));
+    list.extend(serving.kept_unlogged.clone().map(Chore::Unlogged));
     if serving.forks >= DIVERGED_WAL_BYTES_MIN {
         list.push(Chore::Forks { bytes: serving.forks });
     }

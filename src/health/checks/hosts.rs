@@ -133,6 +133,7 @@ fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
             Code::ReloadPending.about(node).remedied("run quorate reload").by(Action::Reload)
         }
         Chore::Libraries { .. } => Code::LibrariesMissing.about(node),
+        Chore::Unlogged(_) => Code::UnloggedKept.about(node),
         Chore::Forks { .. } => Code::DivergedWalKept.about(node),
         Chore::Preloads { .. } | Chore::Lacks { .. } | Chore::NoRebuild { .. } => return None,
     };

@@ -384,6 +384,8 @@ codes! {
     RestartPending "restart_pending" Configuration [] => info("the server of {} needs a restart", "restart the server of {}"),
     ReloadPending "reload_pending" Configuration [] => info("{} has changed files that are not applied", "reload them on {}"),
     LibrariesMissing "libraries_missing" Configuration [Serve] => info("{} lacks libraries that functions need", "install them on {}"),
+    UnloggedKept "unlogged_kept" Disks [] =>
+        info("{} has the only copy of emptied unlogged tables", "see quorate diverged-wal list on {}; recover them, or prune the copy"),
     DivergedWalKept "diverged_wal_kept" Disks [] => info("{} keeps much diverged WAL", "see quorate diverged-wal list, and prune it"),
     RepeatedRefusals "repeated_refusals" Credentials [] =>
         info("requests of {} keep being refused", "see quorate audit").alerts(RepeatedRefusals),

@@ -226,6 +226,8 @@ pub enum Chore {
         /// The peer's error message.
         said: String,
     },
+    /// The files of unlogged tables that a role change has emptied are saved on the node.
+    Unlogged(super::unlogged::KeptUnlogged),
     /// Diverged WAL is saved on the node.
     Forks {
         /// Its total size.

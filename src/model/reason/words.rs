@@ -165,6 +165,14 @@ impl Chore {
             Self::NoRebuild { from, said } => message!("a rewind or clone from {from} would fail")
                 .because(said)
                 .and("allow that user to connect to that database in its pg_hba.conf"),
+            Self::Unlogged(kept) => {
+                message!("this node has the rows of unlogged tables that a role change emptied")
+                    .because(crate::model::text::visible(&kept.tables).into_owned())
+                    .hint(format!(
+                        "run quorate diverged-wal show {} there",
+                        crate::model::text::visible(&kept.name)
+                    ))
+            }
             Self::Forks { bytes } => message!(
                 "{} MiB of diverged WAL saved on this node (quorate diverged-wal list, prune)",
                 bytes >> 20

@@ -176,6 +176,7 @@ struct Driver {
     checks: HealthChecks,
     backup: tokio::sync::watch::Receiver<Option<crate::model::backup::BackupSettings>>,
     restore: watch::Receiver<Restore>,
+    discards_unlogged: watch::Receiver<bool>,
 }
 
 /// What the adapter shares with the agent's main loop, which cannot wait for its reports.
@@ -205,6 +206,7 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
         rest: port.rest,
         backup: port.backup,
         restore: port.restore,
+        discards_unlogged: port.discards_unlogged,
     };
     driver.checks.liveness.progress = shared.progress;
     driver.checks.test_writer.log = shared.writes;

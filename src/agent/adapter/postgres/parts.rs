@@ -81,6 +81,7 @@ pub(crate) struct DataState {
     pub(super) fingerprints: WalFingerprints,
     /// Size of the saved diverged WAL, in bytes.
     pub(super) diverged_bytes: u64,
+    pub(super) kept_unlogged: Option<crate::model::unlogged::KeptUnlogged>,
 }
 
 /// The server's configuration, compared with what the agent needs.
@@ -153,7 +154,12 @@ impl Downstream {
 
 impl DataState {
     pub(super) fn new(expected: watch::Receiver<DataMark>) -> Self {
-        Self { expected, fingerprints: WalFingerprints::default(), diverged_bytes: 0 }
+        Self {
+            expected,
+            fingerprints: WalFingerprints::default(),
+            diverged_bytes: 0,
+            kept_unlogged: None,
+        }
     }
 }
 

@@ -90,6 +90,11 @@ impl Agent {
         }
     }
 
+    pub(super) fn discards_unlogged(&self) -> bool {
+        self.config.policy.unlogged_tables == UnloggedPolicy::Disposable
+            || self.machine.is_unlogged_loss_accepted()
+    }
+
     /// The primary of this standby, if it has unlogged tables that a switchover would move here.
     fn primary_to_measure(&self) -> Option<NodeId> {
         let Goal::Standby { upstream: Some(upstream), .. } = self.machine.goal() else {

@@ -55,12 +55,13 @@ pub(in crate::agent::runtime) fn answer(
     if !own.is_some_and(has_released) {
         return Err(Status::unavailable("it is not a primary that has stepped down"));
     }
+    let successor = node.node_id.clone();
     let send = move || async move {
         let mut told = Timestamp(0);
         let sent = super::with_data(&config, {
             let messages = messages.clone();
             move |data_dir, control| {
-                transfer::send(data_dir, control, |message| {
+                transfer::send(data_dir, control, &successor, |message| {
                     if os::now().since(told) >= PROGRESS_INTERVAL {
                         told = os::now();
                         let _ = main_loop.try_send(Inward::SendsUnlogged);

@@ -211,6 +211,10 @@ impl Driver {
             self.data.mark_if_opened(&self.setup, &mut self.report).await?;
             self.data.verify_wal(&self.setup);
             rebuild::drop_histories_it_left(&self.setup).await?;
+            // A rewind or a clone would remove their files.
+            if let Some(upstream) = upstream.filter(|u| u.history.is_some()) {
+                self.give_up_unlogged(upstream).await?;
+            }
         }
         if let Some(upstream) = upstream
             && let Err(why) = self.make_followable(upstream).await
@@ -432,7 +436,7 @@ impl Driver {
     async fn follow(&mut self, upstream: &Upstream) -> Result<Reached, Failed> {
         crate::agent::adapter::postgres::unlogged::keep::disarm(&self.setup.config.data_dir)?;
         if let Some(history) = &upstream.history {
-            self.give_up_unlogged().await?;
+            self.give_up_unlogged(upstream).await?;
             if self.archiving.archive.close(&self.setup)? {
                 self.apply_settings(None)?;
             }

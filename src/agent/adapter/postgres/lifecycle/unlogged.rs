@@ -6,6 +6,7 @@ use tokio::task::spawn_blocking;
 use super::data_identity::is_shut_down;
 use crate::agent::adapter::postgres::files::{self, Control};
 use crate::agent::adapter::postgres::monitor::replay_block;
+use crate::agent::adapter::postgres::unlogged::abandoned;
 use crate::agent::adapter::postgres::unlogged::keep::{self, Saved};
 use crate::agent::adapter::postgres::{Done, Driver, Failed, failed, sql};
 use crate::agent::machine::{Restore, Upstream};
@@ -40,8 +41,8 @@ impl Driver {
         control: &Control,
     ) -> Result<Vec<String>, Failed> {
         let data_dir = self.setup.config.data_dir.clone();
-        if upstream.is_some_and(|upstream| upstream.history.is_some()) {
-            self.give_up_unlogged().await?;
+        if let Some(upstream) = upstream.filter(|upstream| upstream.history.is_some()) {
+            self.give_up_unlogged(upstream).await?;
             return Ok(vec![]);
         }
         let control = control.clone();
@@ -63,13 +64,32 @@ impl Driver {
         Ok(vec![])
     }
 
-    /// Records the tables that this node had as primary. The plane may not have known of them.
-    pub(super) async fn give_up_unlogged(&mut self) -> Done {
+    /// Keeps and records the tables that this node had as primary. The plane may not have known of them.
+    pub(super) async fn give_up_unlogged(&mut self, upstream: &Upstream) -> Done {
+        let setup = self.setup.clone();
+        let data_dir = &setup.config.data_dir;
         // What the successor has made of them is in the record of its plan.
-        let was_sent = keep::was_sent(&self.setup.config.data_dir);
-        if let Some(names) = self.checks.unlogged.tables().filter(|_| !was_sent) {
-            self.report
-                .note_found("another node has become primary", format!("{EMPTIED}: {names}"));
+        if keep::was_sent(data_dir, &upstream.node) {
+            return self.discard_unlogged().await;
+        }
+        let tables = self.checks.unlogged.tables().map(|tables| tables.to_string());
+        let mut done = tables.as_ref().map(|names| format!("{EMPTIED}: {names}"));
+        let is_stopped_primary = self.server.pid().is_none() && is_shut_down(data_dir);
+        if !*self.discards_unlogged.borrow() && (is_stopped_primary || keep::exists(data_dir)) {
+            let control = Control::read(&setup.programs, data_dir).await?;
+            let kept = spawn_blocking(move || {
+                if is_stopped_primary {
+                    keep::save(&setup.config.data_dir, &control)?;
+                }
+                abandoned::set_aside(&setup, &tables.unwrap_or_default())
+            });
+            if let Some(directory) = kept.await?? {
+                let emptied = done.unwrap_or(EMPTIED.into());
+                done = Some(format!("{emptied}; their files are in {}", directory.display()));
+            }
+        }
+        if let Some(done) = done {
+            self.report.note_found("another node has become primary", done);
         }
         self.discard_unlogged().await
     }

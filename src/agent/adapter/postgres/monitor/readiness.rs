@@ -253,6 +253,7 @@ impl Driver {
             offers: self.settings.offers.clone(),
             owed: self.archiving.backlog.owed.clone(),
             forks: self.data.diverged_bytes,
+            kept_unlogged: self.data.kept_unlogged.clone(),
             senders: self.downstream.senders.clone(),
             unlogged: self.checks.unlogged.tables(),
             transfer: self.transfer_facts(),
@@ -356,7 +357,8 @@ impl Driver {
             rows.iter().map(|row| Sender { name: row.get(0), is_encrypted: row.get(1) }).collect()
         });
         self.archiving.backlog.update(&self.setup, &mut self.connection).await;
-        self.data.diverged_bytes = diverged_wal::prune(&self.setup, &mut self.report);
+        (self.data.diverged_bytes, self.data.kept_unlogged) =
+            diverged_wal::prune(&self.setup, &mut self.report);
         self.settings.report_overridden(&self.setup, &mut self.connection, &mut self.report).await;
         // The recorded collation version is replicated, so maintenance on the primary changes the
         // result here.

@@ -1,6 +1,7 @@
 //! Saves diverged WAL. Before a rewind or a clone, the WAL that it would erase is copied to a
 //! directory, because it may contain commits that the cluster lost. The oldest copies are removed
-//! when the total exceeds `forks_max_mb`.
+//! when the total exceeds `forks_max_mb`. The files of unlogged tables are kept in the same place, and only an
+//! operator removes those.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -10,7 +11,9 @@ use serde::Serialize;
 use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::monitor::wal_records::last_end;
 use crate::agent::adapter::postgres::report::Report;
+use crate::agent::adapter::postgres::unlogged::abandoned;
 use crate::agent::adapter::postgres::{Done, Failed, Setup, failed, files};
+use crate::model::unlogged::KeptUnlogged;
 use crate::model::{Lsn, Position, Span, TimelineHistory, WallTime};
 use crate::os;
 
@@ -19,6 +22,14 @@ const FREE_SPACE_RESERVE: u64 = 64 << 20;
 
 /// Diverged WAL is kept at least this long, so that an operator can inspect it.
 const KEPT_MIN: Span = Span::secs(7 * 86_400);
+
+/// The first word in the name of a saved copy.
+const WAL: &str = "fork";
+pub(crate) const UNLOGGED: &str = "unlogged";
+
+pub(crate) fn name(kind: &str, timeline: u32, from: Lsn) -> String {
+    format!("{kind}-timeline-{timeline}-from-{:X}-{:X}", from.0 >> 32, from.0 & 0xFFFF_FFFF)
+}
 
 /// A saved copy of one timeline's WAL that is not part of the cluster's history.
 #[derive(Clone, Debug, Serialize)]
@@ -37,6 +48,16 @@ pub(crate) struct Fork {
     pub bytes: u64,
     /// When the last segment was saved.
     pub kept: WallTime,
+    /// If it has the files of unlogged tables instead of WAL: the largest of those tables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unlogged_tables: Option<String>,
+}
+
+fn bytes_below(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| bytes_below(&entry.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
 }
 
 /// Lists the diverged WAL saved on this node, oldest first.
@@ -86,13 +107,21 @@ fn inspect(directory: &Path) -> Option<Fork> {
     }
     let since = kept.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let kept = WallTime(i64::try_from(since.as_millis()).unwrap_or(i64::MAX));
-    let (name, directory) = (name.to_owned(), directory.to_owned());
-    Some(Fork { name, folder: directory, timeline, from, segments, bytes, kept })
+    let mut unlogged_tables = None;
+    if name.starts_with(UNLOGGED) {
+        segments = 0;
+        bytes = bytes_below(directory);
+        unlogged_tables =
+            Some(os::read_text(directory.join(abandoned::TABLES)).unwrap_or_default());
+    }
+    let (name, folder) = (name.to_owned(), directory.to_owned());
+    Some(Fork { name, folder, timeline, from, segments, bytes, kept, unlogged_tables })
 }
 
 /// Parses the timeline and start LSN from the directory name of a saved copy.
 fn begins(name: &str) -> Option<(u32, Lsn)> {
-    let (timeline, from) = name.strip_prefix("fork-timeline-")?.split_once("-from-")?;
+    let rest = name.strip_prefix(WAL).or(name.strip_prefix(UNLOGGED))?;
+    let (timeline, from) = rest.strip_prefix("-timeline-")?.split_once("-from-")?;
     Some((timeline.parse().ok()?, from.replacen('-', "/", 1).parse().ok()?))
 }
 
@@ -160,11 +189,15 @@ pub(crate) fn save(
     Ok(())
 }
 
-/// Returns the total size of the saved WAL, in bytes. If it exceeds the limit, removes at most
+/// Returns the total size of the saved WAL, in bytes, and the saved unlogged tables. If the WAL exceeds the limit, removes at most
 /// one copy in each call.
-pub(crate) fn prune(setup: &Setup, report: &mut Report) -> u64 {
+pub(crate) fn prune(setup: &Setup, report: &mut Report) -> (u64, Option<KeptUnlogged>) {
     let config = &setup.config;
-    let saved = all(&setup.state_dir, &config.data_dir).unwrap_or_default();
+    let mut saved = all(&setup.state_dir, &config.data_dir).unwrap_or_default();
+    let unlogged = saved.iter().rev().find_map(|copy| {
+        Some(KeptUnlogged { name: copy.name.clone(), tables: copy.unlogged_tables.clone()? })
+    });
+    saved.retain(|copy| copy.unlogged_tables.is_none());
     let limit = config.forks_max_mb.saturating_mul(1 << 20);
     if let Some(Fork { name, folder: directory, kept, .. }) =
         surplus(&saved, limit, os::wall()).first()
@@ -185,7 +218,7 @@ pub(crate) fn prune(setup: &Setup, report: &mut Report) -> u64 {
             }
         });
     }
-    saved.iter().map(|diverged| diverged.bytes).sum()
+    (saved.iter().map(|diverged| diverged.bytes).sum(), unlogged)
 }
 
 /// Records for the audit log which WAL diverged and where it is saved. A retried rebuild does
@@ -286,11 +319,7 @@ fn keep(
     from: Lsn,
     segment_bytes: u64,
 ) -> std::io::Result<(PathBuf, usize)> {
-    let directory = into.join(format!(
-        "fork-timeline-{timeline}-from-{:X}-{:X}",
-        from.0 >> 32,
-        from.0 & 0xFFFF_FFFF
-    ));
+    let directory = into.join(name(WAL, timeline, from));
     std::fs::create_dir_all(&directory)?;
     let mut kept = 0;
     for (path, name) in forked(data_dir, timeline, from, segment_bytes) {

@@ -26,7 +26,7 @@ use crate::agent::adapter::postgres::archive;
 use crate::agent::adapter::postgres::files::{self, Control};
 use crate::agent::adapter::postgres::monitor::wal_records;
 use crate::agent::adapter::postgres::rebuild::clone::remove;
-use crate::model::Position;
+use crate::model::{NodeId, Position};
 use crate::os;
 
 /// The subdirectory, in the data directory and in each database's. PostgreSQL, its tools and pgBackRest
@@ -103,15 +103,34 @@ pub(crate) fn exists(data_dir: &Path) -> bool {
     data_dir.join(SAVED).exists()
 }
 
-pub(super) fn note_sent(data_dir: &Path) -> io::Result<()> {
+pub(super) fn note_sent(data_dir: &Path, successor: &NodeId) -> io::Result<()> {
     // The successor may be primary by now, and the directory gone.
-    File::create(data_dir.join(SENT))
-        .map(drop)
+    std::fs::write(data_dir.join(SENT), successor.as_str())
         .or_else(|e| if exists(data_dir) { Err(e) } else { Ok(()) })
 }
 
-pub(crate) fn was_sent(data_dir: &Path) -> bool {
-    data_dir.join(SENT).exists()
+pub(crate) fn was_sent(data_dir: &Path, successor: &NodeId) -> bool {
+    os::read_text(data_dir.join(SENT))
+        .is_ok_and(|name| name.is_empty() || name == successor.as_str())
+}
+
+/// This node's own saved files.
+pub(crate) struct OwnFiles {
+    pub(crate) checkpoint: Position,
+    /// Each file, and its usual path relative to the data directory.
+    pub(crate) files: Vec<(PathBuf, PathBuf)>,
+}
+
+/// `None` if there are none, or they are a copy of another node's.
+pub(crate) fn own_files(data_dir: &Path) -> io::Result<Option<OwnFiles>> {
+    let Some(saved) = manifest(data_dir).filter(|saved| !saved.is_fetched) else { return Ok(None) };
+    let mut files = vec![];
+    for (database, _) in &saved.databases {
+        let directory = data_dir.join(database).join(SAVED);
+        let names = names_in(&directory)?.into_iter();
+        files.extend(names.map(|name| (directory.join(&name), database.join(name))));
+    }
+    Ok((!files.is_empty()).then_some(OwnFiles { checkpoint: saved.checkpoint, files }))
 }
 
 /// It stays so only while the same server runs, and receives no WAL.

@@ -1,9 +1,11 @@
 //! Unlogged relations: `survey` reports those with data, and `keep` brings them through a clean stop and
 //! start. `transfer` copies them to a successor, and `pages` knows the contents of their files.
+//! `abandoned` keeps the files that no successor got.
 //!
 //! A relation is unlogged if it has an init fork. PostgreSQL removes its other forks when recovery
 //! begins, and copies the init fork when recovery ends (`reinit.c`).
 
+pub(crate) mod abandoned;
 pub(super) mod keep;
 mod pages;
 pub(crate) mod readers;

@@ -12,6 +12,7 @@ use super::keep::{self, Manifest, SAVED, Saved};
 use super::{database_directories, is_number, names_in};
 use crate::agent::adapter::postgres::files::Control;
 use crate::agent::adapter::postgres::monitor::wal_records;
+use crate::model::NodeId;
 use crate::model::size::Size;
 use crate::os;
 use crate::wire::proto::Envelope;
@@ -81,6 +82,7 @@ impl Listing {
 pub(crate) fn send(
     data_dir: &Path,
     control: &Control,
+    successor: &NodeId,
     mut emit: impl FnMut(Envelope) -> io::Result<()>,
 ) -> io::Result<()> {
     let manifest = match keep::save(data_dir, control)? {
@@ -112,7 +114,7 @@ pub(crate) fn send(
         }
         emit(wire::seal(unlogged::CHECKSUM, &checksum.sum()))?;
     }
-    keep::note_sent(data_dir)
+    keep::note_sent(data_dir, successor)
 }
 
 /// Stores all files of the stream durably, or none. Returns whether it has any.
@@ -232,7 +234,7 @@ mod tests {
         let rows = Vec::from_iter((0..600_000).map(|n| n as u8));
         let source = data_dir(&[("base/5/9", &rows), ("base/5/9_init", b""), ("base/5/9_vm", b"")]);
         let mut stream = vec![];
-        send(source.path(), &control("shut down"), |message| {
+        send(source.path(), &control("shut down"), &"b".into(), |message| {
             stream.push(message);
             Ok(())
         })

@@ -11,6 +11,8 @@ pub(crate) const PROTOCOL: u32 = 6;
 pub(crate) const MOVES_UNLOGGED: u32 = 5;
 /// The first version that moves unlogged tables which its plan does not mention.
 pub(crate) const MOVES_LATE_UNLOGGED: u32 = 6;
+/// The first version that sends its last WAL to a successor.
+pub(crate) const SENDS_LAST_WAL: u32 = 6;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
 pub(crate) fn stall_limit(lease: Span) -> Span {

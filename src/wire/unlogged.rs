@@ -1,6 +1,6 @@
-//! The stream in which an agent sends the files of unlogged tables to its successor.
+//! The stream in which an agent sends the files of unlogged tables, or its last WAL, to its successor.
 //!
-//! It begins with a `LISTING`. Each file follows in that order, as `DATA` and then a `CHECKSUM`.
+//! For the tables, it begins with a `LISTING`. Each file follows in that order, as `DATA` and then a `CHECKSUM`.
 
 use serde::{Deserialize, Serialize};
 use tonic::{Status, Streaming};
@@ -29,6 +29,8 @@ pub(crate) enum Request {
     Files,
     /// Only `DATA` of random bytes, to measure the speed.
     Sample,
+    /// Only `DATA`, with the WAL pages from this position on.
+    LastWal(crate::model::Position),
 }
 
 pub(crate) fn data(body: Vec<u8>) -> Envelope {

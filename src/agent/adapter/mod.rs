@@ -34,6 +34,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::{mpsc, watch};
 
+use self::postgres::replication::last_wal::LastWal;
 use super::machine::{Goal, Resource, Restore};
 use crate::model::backup::BackupSettings;
 use crate::model::database::ReplicationId;
@@ -176,6 +177,8 @@ pub(crate) struct Handle {
     pub acceptance: watch::Sender<Acceptance>,
     /// What the next promotion does about another node's unlogged tables.
     pub restore: watch::Sender<Restore>,
+    /// What the next promotion gets from the former primary.
+    pub last_wal: watch::Sender<LastWal>,
     /// The policy, or the plan that ended this node's last term, accepts that its unlogged tables are emptied.
     pub discards_unlogged: watch::Sender<bool>,
     /// Whether the database is idle.
@@ -213,6 +216,8 @@ pub struct Port {
     pub(crate) acceptance: watch::Receiver<Acceptance>,
     /// What the next promotion does about another node's unlogged tables.
     pub(crate) restore: watch::Receiver<Restore>,
+    /// What the next promotion gets from the former primary.
+    pub(crate) last_wal: watch::Receiver<LastWal>,
     /// Whether the loss of this node's unlogged tables is accepted.
     pub(crate) discards_unlogged: watch::Receiver<bool>,
     /// Set by the adapter while the database is idle.
@@ -244,6 +249,7 @@ pub(crate) fn pair() -> (Handle, Port) {
         unsynchronised,
         acceptance,
         restore: Default::default(),
+        last_wal: Default::default(),
         discards_unlogged: Default::default(),
         rest: rest.clone(),
         backup: watch::Sender::new(None),
@@ -257,6 +263,7 @@ pub(crate) fn pair() -> (Handle, Port) {
         unsynchronised: unsynchronised_port,
         acceptance: acceptance_port,
         restore: handle.restore.subscribe(),
+        last_wal: handle.last_wal.subscribe(),
         discards_unlogged: handle.discards_unlogged.subscribe(),
         rest,
         seen: seen_port,

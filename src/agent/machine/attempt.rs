@@ -627,6 +627,7 @@ impl Machine {
                 why: String::new(),
             });
         }
+        self.last_wal = self.attempt.as_ref().and_then(|attempt| self.source_for(attempt));
         self.restore = self.attempt.take().map(|attempt| attempt.restore()).unwrap_or_default();
         // The guard gets its deadline before the database may write.
         self.begin_holding(now, holder, promoted, output);

@@ -20,6 +20,7 @@ mod data;
 mod estimate;
 mod fallback;
 mod fetching;
+mod last_wal;
 mod late_poll;
 mod lease_state;
 mod membership;
@@ -49,6 +50,7 @@ use attempt::fine;
 pub(crate) use attempt::{Attempt, Reason};
 pub(crate) use data::MARK_INTERVAL;
 
+pub(crate) use last_wal::LastWalSource;
 pub(crate) use lease_state::LeaseState;
 pub(crate) use transfer::{Restore, Transferred, Transferring};
 
@@ -327,6 +329,8 @@ pub(crate) struct Machine {
     is_hand_over_abandoned: bool,
     /// What the promotion of the last won attempt does about unlogged tables.
     restore: Restore,
+    /// Where the running promotion gets the last WAL from.
+    last_wal: Option<LastWalSource>,
     /// The plan that ended this node's last term accepts the loss of its unlogged tables.
     is_unlogged_loss_accepted: bool,
     /// The end of the lease as last sent to the guard.
@@ -421,6 +425,7 @@ impl Machine {
             cancelled: None,
             is_hand_over_abandoned: false,
             restore: Restore::Unplanned,
+            last_wal: None,
             is_unlogged_loss_accepted: false,
             guarded_until: None,
             unguarded: None,

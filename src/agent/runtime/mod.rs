@@ -17,6 +17,7 @@ pub(super) mod heartbeat;
 pub(crate) mod host_checks;
 mod inputs;
 mod inspection;
+mod last_wal;
 mod logical;
 mod lookups;
 mod maintenance;
@@ -150,6 +151,7 @@ struct Agent {
     vitals: vitals::Collector,
     warmer: warming::Warmer,
     mover: unlogged::Mover,
+    last_wal: Option<last_wal::Fetch>,
     /// Why there is no guard; empty when there is.
     unguarded: String,
     /// A server that is not adopted yet.
@@ -325,6 +327,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
             .map_err(|e| other("cannot start the agent's threads", e))?,
         hba_problem: hba::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,
+        last_wal: None,
         mover: unlogged::Mover::new(reloader.running(), credentials.clone()),
         reloader,
         machine,
@@ -524,6 +527,7 @@ impl Agent {
         self.publish_acceptance();
         let restore = self.machine.restore();
         self.adapter.restore.send_if_modified(|known| std::mem::replace(known, restore) != restore);
+        self.assign_last_wal();
         self.adapter.discards_unlogged.send_replace(self.discards_unlogged());
         for effect in output.effects {
             let ends = matches!(effect, Effect::Renounce(_));

@@ -53,6 +53,7 @@ impl Half {
             backup: outer.backup.clone(),
             acceptance: outer.acceptance.clone(),
             restore: outer.restore.clone(),
+            last_wal: outer.last_wal.clone(),
             discards_unlogged: outer.discards_unlogged.clone(),
             rest: outer.rest.clone(),
             seen: seen_port,

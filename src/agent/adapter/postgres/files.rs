@@ -423,6 +423,11 @@ pub(crate) fn segments(data_dir: &Path) -> Vec<(PathBuf, String)> {
         .collect()
 }
 
+/// The name of the segment that has this LSN.
+pub(crate) fn segment_name(timeline: u32, lsn: u64, segment_bytes: u64) -> String {
+    format!("{timeline:08X}{:08X}{:08X}", lsn >> 32, (lsn & 0xFFFF_FFFF) / segment_bytes)
+}
+
 /// The history of a timeline from its file; the first timeline has none.
 pub(crate) fn history(data_dir: &Path, timeline: u32) -> TimelineHistory {
     let text = os::read_text(data_dir.join("pg_wal").join(format!("{timeline:08X}.history")))

@@ -176,6 +176,7 @@ struct Driver {
     checks: HealthChecks,
     backup: tokio::sync::watch::Receiver<Option<crate::model::backup::BackupSettings>>,
     restore: watch::Receiver<Restore>,
+    last_wal: watch::Receiver<replication::last_wal::LastWal>,
     discards_unlogged: watch::Receiver<bool>,
 }
 
@@ -206,6 +207,7 @@ async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
         rest: port.rest,
         backup: port.backup,
         restore: port.restore,
+        last_wal: port.last_wal,
         discards_unlogged: port.discards_unlogged,
     };
     driver.checks.liveness.progress = shared.progress;

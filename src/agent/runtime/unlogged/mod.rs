@@ -68,6 +68,10 @@ impl Mover {
         Self { job: watch::Sender::new(None), worker, outcomes }
     }
 
+    pub(super) fn credentials(&self) -> &Credentials {
+        &self.worker.credentials
+    }
+
     pub(super) fn speed(&self) -> Option<Speed> {
         self.worker.speed.borrow().clone()
     }

@@ -1,4 +1,4 @@
-//! Answers a standby's request for the unlogged tables of this former primary, or for a sample.
+//! Answers a standby's request for the unlogged tables or the last WAL of this former primary, or for a sample.
 
 use std::io;
 use std::sync::Arc;
@@ -42,6 +42,14 @@ pub(in crate::agent::runtime) fn answer(
                 }
             }
         });
+        return Ok(stream.into());
+    }
+    if let Request::LastWal(from) = request {
+        // Data that was replaced, or run manually, may have another history under the same names.
+        if own.is_none_or(|own| own.data_fault.is_some()) {
+            return Err(Status::aborted("its data is not known to be the cluster's"));
+        }
+        crate::agent::runtime::last_wal::send(config, from, messages);
         return Ok(stream.into());
     }
     let rules = &config.policy.constraints.residency;

@@ -334,8 +334,7 @@ impl Catalog {
     fn name(&self, number: u64) -> String {
         let left = self.history.left.iter().find(|(_, at)| number < at.0 / self.segment_bytes);
         let timeline = left.map_or(self.history.timeline, |(timeline, _)| *timeline);
-        let per_file = (1 << 32) / self.segment_bytes;
-        format!("{timeline:08X}{:08X}{:08X}", number / per_file, number % per_file)
+        files::segment_name(timeline, number * self.segment_bytes, self.segment_bytes)
     }
 
     /// The last archived segment of this history.

@@ -92,6 +92,13 @@ impl Comparison<'_> {
         self.is_own_wal && !self.has_diverged()
     }
 
+    /// Whether a primary that has crashed can follow without a rewind. `end` is the end of its WAL.
+    pub(crate) fn continues_crash(self, end: Position) -> bool {
+        let is_last_timeline =
+            self.data.line.as_ref().is_some_and(|own| own.timeline == end.timeline);
+        self.is_related() && is_last_timeline && self.history.continues(end)
+    }
+
     /// `newest` is the newest history file in `pg_wal`.
     pub(crate) fn stopped(self, control: &Control, newest: Option<&TimelineHistory>) -> Stopped {
         if !self.is_related() {

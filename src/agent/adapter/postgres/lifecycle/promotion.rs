@@ -121,6 +121,7 @@ impl Driver {
                 self.report
                     .note_found_once(what, "all WAL is replayed now for the promotion".into());
             }
+            self.append_last_wal().await?;
             let mut asked = os::now();
             let mut shown = asked;
             let mut furthest = Lsn(0);

@@ -23,6 +23,7 @@ pub(super) mod volumes;
 
 use super::files::{self, Control};
 use super::lifecycle::choice::{Comparison, Rejoin, Stopped};
+use super::monitor::wal_records;
 use super::{Done, Driver, Failed, Setup};
 use crate::agent::machine::Upstream;
 use crate::model::message::message;
@@ -68,7 +69,18 @@ impl Driver {
         let newest = files::newest_history(&data_dir);
         match self.data.compared_with(&self.report, history).stopped(&control, newest.as_ref()) {
             Stopped::Start => Ok(()),
-            Stopped::Rejoin => self.rewind(upstream, history, &control).await,
+            Stopped::Rejoin => {
+                let end = self.end_of_wal(&control).await?;
+                let local = self.data.compared_with(&self.report, history);
+                if !control.is_clean() && end.is_some_and(|end| local.continues_crash(end)) {
+                    tracing::info!(
+                        "{} has all of this node's WAL, so no rewind is needed",
+                        upstream.node
+                    );
+                    return Ok(());
+                }
+                self.rewind(upstream, history, &control).await
+            }
             Stopped::Replace => {
                 tracing::warn!(
                     "the local data needs WAL that is not in its newest timeline history: cloning"
@@ -77,6 +89,12 @@ impl Driver {
                 self.reclone(upstream).await
             }
         }
+    }
+
+    async fn end_of_wal(&self, control: &Control) -> Result<Option<Position>, Failed> {
+        let (data_dir, checkpoint) = (self.setup.config.data_dir.clone(), control.checkpoint);
+        Ok(tokio::task::spawn_blocking(move || wal_records::end_of_wal(&data_dir, checkpoint))
+            .await?)
     }
 
     /// Stops and rewinds a running standby that is past the switch point.

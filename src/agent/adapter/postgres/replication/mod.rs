@@ -8,6 +8,7 @@
 //!   archive or a clone if the WAL it needs is gone. `source` has its queries.
 
 pub(super) mod busy_upstream;
+pub(crate) mod last_wal;
 pub(super) mod receivers;
 pub mod slots;
 pub(super) mod source;

@@ -79,6 +79,14 @@ impl Comparison<'_> {
             && own.left.iter().any(|(timeline, at)| self.history.left_at(*timeline) != Some(*at))
     }
 
+    /// Whether the local timeline is one of the history's, with the same switch points.
+    pub(crate) fn is_on_known_timeline(self) -> bool {
+        let is_known = |own: &TimelineHistory| {
+            own.timeline == self.history.timeline || self.history.left_at(own.timeline).is_some()
+        };
+        self.data.line.as_ref().is_some_and(is_known) && !self.has_conflicting_timeline()
+    }
+
     /// Whether the data has diverged, wherever its WAL ends.
     pub(crate) fn has_diverged(self) -> bool {
         // A promotion may have opened the timeline, and died before its first record.

@@ -90,8 +90,8 @@ pub(crate) fn segments(data_dir: &Path) -> Option<(u64, Vec<Segment>)> {
     Some((size, all.into_iter().filter_map(segment).collect()))
 }
 
-/// The hash of the WAL just before `end`, for each timeline that has that segment.
-pub(crate) fn hashes(size: u64, all: &[Segment], end: u64) -> Vec<(u32, u64)> {
+/// The WAL just before `end`, for each timeline that has that segment.
+fn ranges(size: u64, all: &[Segment], end: u64) -> Vec<(u32, Vec<u8>)> {
     let Some(last) = end.checked_sub(1) else { return vec![] };
     let begins = last - last % size;
     let at = begins.max(end.saturating_sub(LENGTH));
@@ -99,10 +99,30 @@ pub(crate) fn hashes(size: u64, all: &[Segment], end: u64) -> Vec<(u32, u64)> {
         let mut bytes = vec![0; usize::try_from(end - at).ok()?];
         let file = std::fs::File::open(&segment.path).ok()?;
         file.read_exact_at(&mut bytes, at - begins).ok()?;
-        let first = Sha256::digest(&bytes).first_chunk().copied()?;
-        Some((segment.timeline, u64::from_be_bytes(first)))
+        Some((segment.timeline, bytes))
     };
     all.iter().filter(|s| s.begins == begins).filter_map(read).collect()
+}
+
+/// The hash of each of those.
+pub(crate) fn hashes(size: u64, all: &[Segment], end: u64) -> Vec<(u32, u64)> {
+    let hash = |(timeline, bytes): (u32, Vec<u8>)| {
+        Some((timeline, u64::from_be_bytes(*Sha256::digest(&bytes).first_chunk()?)))
+    };
+    ranges(size, all, end).into_iter().filter_map(hash).collect()
+}
+
+/// The bytes that identify the WAL which ends at `end`. After a segment switch they are empty, so the segment's
+/// last written ones count.
+pub(crate) fn last_bytes(data_dir: &Path, end: &mut Position) -> Option<Vec<u8>> {
+    let (size, all) = segments(data_dir)?;
+    loop {
+        let found = ranges(size, &all, end.lsn.0).into_iter().find(|it| it.0 == end.timeline)?.1;
+        if found.iter().any(|byte| *byte != 0) {
+            return Some(found);
+        }
+        end.lsn.0 -= found.len() as u64;
+    }
 }
 
 /// The fingerprint of the WAL that ends at `at`; `None` if that WAL is missing. Only the timeline

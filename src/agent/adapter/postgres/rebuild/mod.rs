@@ -152,7 +152,21 @@ impl Driver {
         if local.rejoin(control, has_own_files) == Rejoin::Replace {
             // Otherwise the cluster has that timeline up to the switch point, and the rest is saved.
             if !local.is_related() {
-                diverged_wal::save_rogue(&self.setup, &mut self.report, control)?;
+                let is_in_history = local.is_on_known_timeline();
+                // A fresh copy of the upstream has no WAL of its own.
+                let is_copy = match self.end_of_wal(control).await? {
+                    Some(end)
+                        if is_in_history
+                            && files::newest_timeline(&self.setup.config.data_dir)
+                                == Some(end.timeline) =>
+                    {
+                        self.source(upstream).has_same_wal(end, control.segment_bytes).await
+                    }
+                    _ => false,
+                };
+                if !is_copy {
+                    diverged_wal::save_rogue(&self.setup, &mut self.report, control)?;
+                }
             }
             return self.replace_data(upstream).await;
         }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::upstream::{ANSWER_MAX, Answer, segment_query};
 use crate::agent::adapter::postgres::backup::pgbackrest::SWITCH;
-use crate::agent::adapter::postgres::files::Control;
+use crate::agent::adapter::postgres::files::{self, Control};
 use crate::agent::adapter::postgres::lifecycle::standby::in_database;
+use crate::agent::adapter::postgres::monitor::wal_fingerprint;
 use crate::agent::adapter::postgres::parts::PeerReports;
 use crate::agent::adapter::postgres::{Done, Driver, Failed, Setup, failed, rebuild, session};
 use crate::agent::machine::Upstream;
@@ -88,6 +89,20 @@ impl Source<'_> {
             )));
         }
         Ok(!answer.has && answer.end >= needs.lsn)
+    }
+
+    /// Whether the source has the same WAL up to `end`, the end of the local one. False if either lacks that segment.
+    pub(crate) async fn has_same_wal(&self, mut end: Position, segment_bytes: u64) -> bool {
+        let Some(own) = wal_fingerprint::last_bytes(&self.setup.config.data_dir, &mut end) else {
+            return false;
+        };
+        let start = end.lsn.0 - own.len() as u64;
+        let name = files::segment_name(end.timeline, start, segment_bytes);
+        let (offset, length) = (start % segment_bytes, own.len());
+        let sql = format!(
+            "SELECT encode(pg_read_binary_file('pg_wal/{name}', {offset}, {length}, true), 'hex')"
+        );
+        self.query(&sql).await.is_ok_and(|theirs| theirs.trim() == hex::encode(own))
     }
 
     /// Fails if the source has another system identifier. A rewind or clone must never replace the

@@ -393,6 +393,18 @@ async fn end_bystanders(setup: &Setup) {
     let _ = tokio::task::spawn_blocking(move || server.end_bystanders(until)).await;
 }
 
+/// What keeps a lock file from blocking a start.
+#[derive(Debug, PartialEq, Eq)]
+enum StaleLock {
+    Remove,
+    /// In a container, another container's server may be invisible. With a PID that cannot exist, PostgreSQL goes on to
+    /// check the shared memory that the file names.
+    ReplacePid,
+}
+
+/// No process has this number (`PID_MAX_LIMIT`, proc(5)).
+const UNUSED_PID: u32 = 1 << 22;
+
 /// Removes stale lock files. PostgreSQL refuses to start if the PID in a lock file exists
 /// (`CreateLockFile`, `miscinit.c`), even if it is a zombie, as in a container whose init does
 /// not reap children, or has been reused. The caller has just verified that no server process
@@ -401,32 +413,43 @@ fn remove_stale_locks(setup: &Setup) -> Done {
     let config = &setup.config;
     let socket = config.socket_dir.join(format!(".s.PGSQL.{}.lock", config.port));
     for lock in [config.data_dir.join("postmaster.pid"), socket] {
-        if is_stale_lock(setup, &lock) {
-            tracing::info!("removing stale lock file {}", lock.display());
-            std::fs::remove_file(lock)?;
+        let Some(stale) = stale_lock(setup, &lock) else { continue };
+        tracing::info!("the lock file {} is stale", lock.display());
+        match stale {
+            StaleLock::Remove => std::fs::remove_file(lock)?,
+            StaleLock::ReplacePid => {
+                let text = os::read_text(&lock)?;
+                let rest = text.split_once('\n').unwrap_or_default().1;
+                std::fs::write(lock, format!("{UNUSED_PID}\n{rest}"))?;
+            }
         }
     }
     Ok(())
 }
 
-fn is_stale_lock(setup: &Setup, lock: &Path) -> bool {
-    let Ok(text) = os::read_text(lock) else { return false };
+fn stale_lock(setup: &Setup, lock: &Path) -> Option<StaleLock> {
+    let text = os::read_text(lock).ok()?;
     let mut lines = text.lines();
     let Some(pid) = lines.next().and_then(|pid| pid.trim().parse::<i32>().ok()) else {
         // A power failure interrupted the write.
-        let written = std::fs::metadata(lock).and_then(|found| found.modified());
-        let age = written.ok().and_then(|at| at.elapsed().ok());
-        return text.trim().is_empty() && age.is_some_and(|age| age > WRITTEN_WITHIN);
+        let age = std::fs::metadata(lock).ok()?.modified().ok()?.elapsed().ok()?;
+        return (text.trim().is_empty() && age > WRITTEN_WITHIN).then_some(StaleLock::Remove);
     };
     let pid = pid.unsigned_abs();
     let its = lines.next().map(Path::new).map(real);
     if its != Some(real(&setup.config.data_dir)) || os::state_of(pid).is_none() {
-        return false;
+        return None;
     }
-    // In a container, another container's server may be invisible, so leave it to PostgreSQL.
     let memory = os::memory::segment_of(&setup.config.data_dir, pid);
-    let is_used = || memory.is_some_and(|of| !os::memory::attached_to(of).is_empty());
-    !os::runs(pid) || processes::are_all_seen() && !is_used()
+    if !os::runs(pid) {
+        Some(StaleLock::Remove)
+    } else if memory.is_some_and(|of| !os::memory::attached_to(of).is_empty()) {
+        None
+    } else if processes::are_all_seen() {
+        Some(StaleLock::Remove)
+    } else {
+        Some(StaleLock::ReplacePid)
+    }
 }
 
 /// Returns once the server has written its shutdown checkpoint and all WAL senders have exited,

@@ -15,17 +15,31 @@ fn the_primarys_postgres_is_killed() {
     let run = view.run.unwrap();
     assert_eq!(run.outcome, Some(Outcome::Verified));
     assert!(run.verification.iter().all(|(_, held, _)| *held), "{:?}", run.verification);
-    // The former primary rejoined as a standby automatically, and its diverged WAL was saved.
-    let forks = cluster.directory.path().join("lab/node-1/state/forks");
-    assert!(std::fs::read_dir(forks).unwrap().count() > 0);
-    cluster.until("the audit log records the saved diverged WAL", 10, |v| {
+
+    // The successor fetches the commits that the crashed server has flushed and not sent, also from a further segment.
+    let primary = cluster.primary();
+    cluster.ok(&primary, "CREATE TABLE events (n int)");
+    cluster.runs(&["reset-limits", "--reason", "test"]);
+    let fill = "INSERT INTO events SELECT generate_series(1, 50)";
+    cluster.commit_unreplicated(&primary, &format!("{fill}; SELECT pg_switch_wal(); {fill}"));
+    let epoch = cluster.until("the epoch", 10, |_| true).epoch;
+    cluster.lab().kill(&primary, quorate::lab::What::Postgres).unwrap();
+    cluster.until("a failover", 60, |view| view.epoch > epoch);
+    let next = cluster.steady().primary.unwrap().to_string();
+    assert!(next != primary && cluster.count(&next, "events") == 100);
+    assert!(!cluster.file(&primary, "state/forks").exists(), "it needs no rewind");
+
+    // A lost host has WAL that no other node gets, and saves it before it rejoins.
+    cluster.runs(&["reset-limits", "--reason", "test"]);
+    cluster.ok(&next, "CHECKPOINT");
+    cluster.crash_diverged(&next);
+    cluster.until("the audit log records the saved diverged WAL", 60, |v| {
         v.records
             .iter()
             .any(|r| r.record.rule == 105 && r.record.text.contains("diverged WAL was saved"))
     });
-    // And once more, back.
-    nothing_lost(&cluster.once(Event::Kill));
     cluster.steady();
+    assert!(std::fs::read_dir(cluster.file(&next, "state/forks")).unwrap().count() > 0);
 }
 
 #[test]

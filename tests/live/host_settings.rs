@@ -71,7 +71,7 @@ fn a_rewind_keeps_server_logs_and_local_scripts() {
         files.any(|file| std::fs::read_to_string(file.path()).unwrap().contains("before_the_crash"))
     };
     cluster.client_sees("the message in the server log", 30, || has_it(&cluster, "data/log"));
-    nothing_lost(&cluster.once(Event::Kill));
+    cluster.crash_diverged(&primary);
     cluster.steady();
     assert!(cluster.file(&primary, "data/archive.sh").exists());
     assert!(has_it(&cluster, "state/log-before-rebuild"));

@@ -51,7 +51,7 @@ fn a_rewind_completes_despite_a_concurrent_claim() {
     cluster.ok(&former, "checkpoint");
     let control = cluster.file(&former, "data/global/pg_control");
     let before = std::fs::metadata(&control).unwrap().ino();
-    cluster.lab().kill(&former, What::Postgres).unwrap();
+    cluster.crash_diverged(&former);
     cluster.client_sees("a rewind", 60, || directory.path().join("begun").exists());
     // The source steps down, which detaches its standbys.
     let source = cluster.until("the next primary", 30, |v| {
@@ -88,7 +88,7 @@ fn a_stalled_rewind_is_killed_and_the_node_is_cloned() {
     cluster.ok(&former, "checkpoint");
     let control = cluster.file(&former, "data/global/pg_control");
     let before = std::fs::metadata(&control).unwrap().ino();
-    cluster.lab().kill(&former, What::Postgres).unwrap();
+    cluster.crash_diverged(&former);
     cluster.client_sees("a rewind", 60, || directory.path().join("begun").exists());
     cluster.client_sees("a clone", 150, || {
         std::fs::metadata(&control).is_ok_and(|found| found.ino() != before)
@@ -111,7 +111,7 @@ fn an_orphaned_rewind_is_killed_before_the_next_rebuild() {
     let mut cluster = Cluster::start(options);
     let former = cluster.primary();
     cluster.ok(&former, "checkpoint");
-    cluster.lab().kill(&former, What::Postgres).unwrap();
+    cluster.crash_diverged(&former);
     cluster.client_sees("a rewind", 60, || pid.exists());
     let pid = std::fs::read_to_string(pid).unwrap().trim().parse().unwrap();
     let rewind = quorate::os::Process::of(pid).unwrap();

@@ -224,12 +224,56 @@ fn a_failed_transfer_aborts_the_switchover_and_a_lost_primary_is_failed_over() {
     cluster.hold_transfer("node-1", "node-2");
     cluster.lab().kill("node-1", What::Host).unwrap();
     assert!(!switchover.wait().unwrap().success());
-    let primary = cluster.writer(60);
+    let primary = cluster.writer(90);
     assert_eq!(cluster.check_unlogged(&primary), EMPTY);
     comes_true("the record", 30, || cluster.runs(&["audit"]).contains("emptied: public.ballast"));
     cluster.lab().heal("node-1").unwrap();
     cluster.steady();
     cluster.assert_no_leftovers();
+
+    // The returning node keeps the only copy, and the manual's steps read it.
+    comes_true("the status", 60, || {
+        cluster
+            .quorate(&["status", "--output", "table"])
+            .1
+            .contains("Unlogged rows are only on node-1")
+    });
+    let kept = cluster.on_host("node-1", "diverged-wal list", &["--output", "json"]).0;
+    let kept: Vec<serde_json::Value> = serde_json::from_str(&kept).unwrap();
+    let kept = kept.iter().find(|copy| copy["unlogged_tables"].is_string()).unwrap();
+    let script = format!(
+        "cd '{dir}' && PATH='{bin}':$PATH && pg_basebackup -h 127.0.0.1 -p {port} -U postgres -c fast -D copy && \
+         echo 'local all all trust' >copy/rules && \
+         start() {{ pg_ctl -s -l copy.log -D copy -o \"-c config_file=/dev/null -c data_directory=copy -c hba_file=copy/rules -k $PWD \
+         -c listen_addresses= -c archive_mode=off -c synchronous_standby_names=\" start; }} && \
+         start && pg_ctl -s -D copy stop && cp -r --keep-directory-symlink {files}/. copy/ && start && \
+         psql -h $PWD -U postgres -Atc 'SELECT count(*) FROM ballast'; pg_ctl -s -D copy stop",
+        dir = cluster.dir("node-1").display(),
+        bin = cluster.program("").display(),
+        port = cluster.port(&primary),
+        files = kept["folder"],
+    );
+    assert_eq!(cluster.postgres("/bin/sh", &["-c", &script]).trim(), "100000");
+}
+
+#[test]
+fn a_session_that_reads_an_index_during_the_promotion_leaves_it_sound() {
+    let (mut cluster, hash) = filled();
+    cluster.ok("node-1", "CREATE EXTENSION IF NOT EXISTS pg_prewarm");
+    cluster.until_sql(
+        "node-2",
+        "SELECT count(*) FROM pg_extension WHERE extname = 'pg_prewarm'",
+        "1",
+    );
+    let read = "DO $$ DECLARE r regclass; BEGIN WHILE pg_is_in_recovery() LOOP \
+        FOR r IN SELECT oid FROM pg_class WHERE relpersistence = 'u' LOOP \
+        BEGIN PERFORM pg_prewarm(r); EXCEPTION WHEN OTHERS THEN END; END LOOP; COMMIT; END LOOP; END $$";
+    let mut psql = Command::new(cluster.program("psql"));
+    psql.args(["-h", "127.0.0.1", "-U", "postgres", "-p", &cluster.port("node-2").to_string()]);
+    let _reader =
+        crate::harness::Killed(psql.args(["-qc", read]).stderr(Stdio::null()).spawn().unwrap());
+    assert!(cluster.begin_switchover("node-1", "node-2").wait().unwrap().success());
+    assert_eq!(cluster.check_unlogged("node-2"), hash);
 }
 
 #[test]

@@ -50,6 +50,26 @@ impl Cluster {
         load
     }
 
+    /// Commits on the primary, and keeps that WAL from its standbys until the server is killed.
+    pub(crate) fn commit_unreplicated(&mut self, primary: &str, sql: &str) {
+        // A paused sender would make the client's commits wait.
+        self.invariants.as_ref().unwrap().client_is_silent();
+        for sender in self.ok(primary, "SELECT pid FROM pg_stat_replication") {
+            super::signal("STOP", &sender);
+        }
+        self.ok(primary, &format!("SET synchronous_commit = local; {sql}"));
+    }
+
+    /// Loses the primary's host with WAL that only it has, and brings it back after the failover.
+    pub(crate) fn crash_diverged(&mut self, primary: &str) {
+        self.commit_unreplicated(primary, "SELECT pg_logical_emit_message(true, 'x', 'y')");
+        self.lab().kill(primary, What::Host).unwrap();
+        self.until("a new primary", 60, |view| {
+            view.primary.as_ref().is_some_and(|node| node.as_str() != primary)
+        });
+        self.lab().heal(primary).unwrap();
+    }
+
     /// Kills the host and waits until that is detected, so that later checks do not see a stale
     /// status.
     pub(crate) fn ends(&mut self, node: &str) {

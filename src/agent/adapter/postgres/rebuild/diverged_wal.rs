@@ -390,6 +390,7 @@ mod tests {
             segments: 1,
             bytes: 100,
             kept: WallTime((50 - days) * day),
+            unlogged_tables: None,
         };
         let saved = [diverged(30), diverged(20), diverged(8), diverged(6), diverged(0)];
         let go = |limit| surplus(&saved, limit, WallTime(50 * day)).len();

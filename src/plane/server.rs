@@ -186,6 +186,7 @@ async fn receive(
     let mut process = None;
     // They may arrive before the report that names their process.
     let mut settings = None;
+    let mut revisions = vec![];
     while let Ok(Some(Ok(envelope))) = tokio::time::timeout(AGENT_SILENCE_MAX, up.next()).await
         && is_allowed()
         && !cluster.requests.is_closed()
@@ -209,6 +210,18 @@ async fn receive(
         if envelope.kind == wire::WORKLOAD {
             if let Ok(reply) = wire::open(wire::WORKLOAD, &envelope) {
                 cluster.inbox.add_workload(node.clone(), reply);
+            }
+            continue;
+        }
+        if envelope.kind == wire::REVISION {
+            match wire::open(wire::REVISION, &envelope) {
+                Ok(Some(_)) if revisions.len() == wire::REVISIONS_MAX => return None,
+                Ok(Some(revision)) => revisions.push(revision),
+                Ok(None) => {
+                    let chain = std::mem::take(&mut revisions);
+                    cluster.requests.send(Inward::Revisions(chain)).await.ok()?;
+                }
+                Err(status) => cluster.requests.send(unreadable(status)).await.ok()?,
             }
             continue;
         }

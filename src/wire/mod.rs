@@ -97,6 +97,11 @@ pub(crate) const PLANE_METADATA: [(&str, &str); 5] = [
     ("quorate-takes-changes", "1"),
 ];
 
+/// One of the revisions that the plane has asked for, oldest first, or `null` after the last.
+pub(crate) const REVISION: &str = "revision";
+/// The most revisions that are fetched at once.
+pub(crate) const REVISIONS_MAX: usize = 1_000;
+
 /// Kinds of envelope on an agent's stream.
 pub(crate) const VITALS: &str = "vitals";
 pub(crate) const READS: &str = "reads";

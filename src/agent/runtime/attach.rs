@@ -12,6 +12,7 @@ use super::audit_heads::AuditHeads;
 use super::grpc::MESSAGE_BYTES_MAX;
 use super::peers::ping_after;
 use super::reload::Reloader;
+use super::revisions::send_newer;
 use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
 use crate::model::leader::LeaderToken;
 use crate::model::observation::NodeReport;
@@ -168,6 +169,8 @@ async fn session(
                     Ok(ToAgent::Command(command)) => command,
                     Ok(ToAgent::Revision(number)) => {
                         reloader.offer(number, "plane");
+                        let (config, up) = (reloader.config(), up.clone());
+                        tokio::task::spawn_blocking(move || send_newer(&config, number, &up));
                         continue;
                     }
                     Ok(ToAgent::Intervene(number, asked)) => {

@@ -1,4 +1,5 @@
-//! Fetches the revisions and the revocations that this agent has missed, from its peers or the plane.
+//! Fetches the revisions and the revocations that this agent has missed, from its peers or the plane, and
+//! gives the plane the revisions that it has missed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,20 +7,20 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::peers::ping_after;
 use super::reload::Reloader;
 use crate::access::revision::Source;
 use crate::config::AgentConfig;
+use crate::config::revisions::Archive;
 use crate::model::NotDone;
 use crate::model::revision::{Revision, RevisionQuery};
-use crate::wire::Client;
+use crate::wire::proto::Envelope;
 use crate::wire::tls::Credentials;
+use crate::wire::{self, Client};
 
 const RETRY: Duration = Duration::from_secs(5);
-/// The most revisions that are fetched at once.
-const CHAIN_MAX: usize = 1_000;
 
 /// Its presence in the state directory says that no revision from before 0.7.0 is left to fetch.
 const SIGN_OFF_REQUIRED: &str = "sign-off-required";
@@ -53,6 +54,22 @@ pub(super) async fn catch_up(
         reloader.note_refusal(problem.map(|refusal| (newest, refusal.why.into())));
         if has_failed {
             tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+/// Sends the plane the revisions after `theirs`, which it runs. This reads the disk.
+pub(super) fn send_newer(config: &AgentConfig, theirs: u64, plane: &mpsc::Sender<Envelope>) {
+    let own = config.sources.revision().map_or(0, |own| own.number);
+    if own <= theirs {
+        return;
+    }
+    let archive = Archive::in_directory(&config.state_dir);
+    let numbers = (theirs + 1..=own).take(wire::REVISIONS_MAX);
+    let chain = numbers.filter_map(|number| archive.get(number).ok());
+    for revision in chain.map(Some).chain([None]) {
+        if plane.blocking_send(wire::seal(wire::REVISION, &revision)).is_err() {
+            return;
         }
     }
 }
@@ -120,7 +137,7 @@ async fn fetch(
     let names = [from].into_iter().chain(others);
     let hosts = Vec::from_iter(names.filter_map(|name| client(&config, credentials, name)));
     let mut sources = hosts.iter().peekable();
-    for number in (own.saturating_add(1)..=newest).take(CHAIN_MAX) {
+    for number in (own.saturating_add(1)..=newest).take(wire::REVISIONS_MAX) {
         chain.push(loop {
             let source = sources.peek().ok_or_else(|| {
                 NotDone::new("revision", format!("no reachable host has revision {number}"))

@@ -10,6 +10,10 @@ use crate::wire::message::{CallReply, CallRequest};
 
 impl Plane {
     pub(super) fn call(&mut self, who: &str, request: &CallRequest, caller: Caller) {
+        if let Some(refusal) = self.outdated_for(who, request) {
+            let _ = caller.send(Ok(CallReply::Refused(refusal)));
+            return;
+        }
         let (answer, decision) = self.controller.request(self.now(), os::wall(), who, request);
         let is_refused =
             request.is_change() && matches!(answer, Answer::Reply(CallReply::Refused(_)));

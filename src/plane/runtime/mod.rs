@@ -104,6 +104,8 @@ pub(super) enum Request {
     FromAgent(NodeId, FromAgent),
     /// Who has read that node's queries and logs.
     Reads(NodeId, crate::model::reads::Reads),
+    /// The revisions that this plane has asked an agent for, oldest first.
+    Revisions(Vec<crate::model::revision::Revision>),
     /// The result of a simulation.
     Simulated(Box<Simulated>),
     /// An agent sent something that cannot be read, and why.
@@ -174,6 +176,7 @@ struct Plane {
     config: PlaneConfig,
     running: watch::Sender<Arc<Running>>,
     reloader: Reloader,
+    catching_up: revisions::CatchingUp,
     notifications: Notifications,
     prober: Prober,
     controller: Controller,
@@ -280,6 +283,7 @@ fn open(
         running,
         notifications: Notifications::start(&config, store.local(), audit_log.count())?,
         reloader: Reloader::start(current.clone(), credentials.clone(), requests_in.clone()),
+        catching_up: Default::default(),
         prober: Prober::default(),
         controller,
         last: now,
@@ -428,6 +432,7 @@ impl Plane {
                 self.observed.drift.receive(node.clone(), process, *settings);
                 self.follow_counted_agent(&node);
             }
+            Request::Revisions(chain) => self.take_revisions(chain),
             Request::Hangup => self.reloader.signalled(),
             Request::Record { rule, actor, text, data, stored } => {
                 let rule = (rule, "configuration");

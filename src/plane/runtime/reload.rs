@@ -15,7 +15,9 @@ use crate::config::revisions::Archive;
 use crate::config::sources::{self, Texts};
 use crate::model::plan::Approval;
 use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
-use crate::model::{NodeId, NotDone, WallTime};
+use crate::model::revision::Revision;
+use crate::model::text::visible;
+use crate::model::{NodeId, NotDone, Timestamp, WallTime};
 use crate::os;
 use crate::plane::running::Running;
 use crate::store::{self, Batch, MANAGED, Store, StoreError};
@@ -37,9 +39,10 @@ const WAITING_MAX: usize = 8;
 struct Job {
     who: String,
     request: ReloadRequest,
-    /// `None` for a signal.
+    /// `None` for a signal, and for an agent's revisions.
     caller: Option<Caller>,
     from: Option<IpAddr>,
+    source: Source,
 }
 
 /// The files as the background task found them.
@@ -90,7 +93,23 @@ impl Reloader {
         request: ReloadRequest,
         caller: Option<Caller>,
     ) {
-        if let Err(full) = self.jobs.try_send(Job { who: who.to_owned(), from, request, caller }) {
+        self.queue(Job { who: who.to_owned(), from, request, caller, source: Source::User });
+    }
+
+    /// Takes revisions that an agent has accepted earlier.
+    pub(super) fn catch_up(&self, revisions: Vec<Revision>) {
+        let request = ReloadRequest { revisions, ..ReloadRequest::default() };
+        self.queue(Job {
+            who: "plane".into(),
+            from: None,
+            request,
+            caller: None,
+            source: Source::Host,
+        });
+    }
+
+    fn queue(&self, job: Job) {
+        if let Err(full) = self.jobs.try_send(job) {
             let why = "too many reloads are waiting; is the configuration's disk responding?";
             tracing::error!("{why}");
             let reply = CallReply::Refused(invalid(why));
@@ -129,6 +148,13 @@ impl Plane {
         let reply = match found.and_then(|(change, new)| self.apply(&job, change, new)) {
             Ok(change) => CallReply::Reloaded(Box::new(change)),
             Err(refusal) if job.request.dry_run => CallReply::Refused(refusal),
+            Err(refusal) if job.source != Source::User => {
+                tracing::error!(
+                    "the agents' revision is not accepted: {}",
+                    visible(refusal.why.as_ref())
+                );
+                CallReply::Refused(refusal)
+            }
             Err(refusal) => {
                 let who = if job.caller.is_some() { job.who.as_str() } else { "plane" };
                 let asked = (who, &CallRequest::Reload(job.request));
@@ -138,10 +164,15 @@ impl Plane {
                 CallReply::Refused(refusal)
             }
         };
+        if job.source != Source::User {
+            self.catching_up.awaited_until = Timestamp::default();
+        }
         self.publish();
         match (job.caller, reply) {
             (Some(caller), reply) => _ = caller.send(Ok(reply)),
-            (None, CallReply::Reloaded(change)) => tracing::info!("SIGHUP: {}", change.summary()),
+            (None, CallReply::Reloaded(change)) => {
+                tracing::info!("{}: {}", job.who, change.summary())
+            }
             (None, _) => {}
         }
     }
@@ -150,7 +181,7 @@ impl Plane {
         let running = self.running();
         let wall = os::wall();
         let chain = &job.request.revisions;
-        let receiver = Receiver { node: None, wall, source: Source::User };
+        let receiver = Receiver { node: None, wall, source: job.source };
         let Some(applied) = decide(
             &mut change,
             (running.files(), new.files()),

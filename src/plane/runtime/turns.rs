@@ -297,7 +297,7 @@ impl Plane {
             },
         };
         self.observed.unreadable.remove(&node);
-        self.offer_revision(&report);
+        self.compare_revision(&report);
         let decision = self.controller.report(at.max(self.now()), wall, report, json.as_deref());
         self.settle(decision);
         self.follow_counted_agent(&node);

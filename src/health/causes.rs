@@ -38,8 +38,15 @@ const fn includes(wholes: &'static [Code], scope: Scope, parts: &'static [Code])
 }
 
 const HOST_LOST: &[Code] = &[RegionLost, NodeDown, NodeUnreachable];
-const NO_PRIMARY: &[Code] =
-    &[PrimaryFailed, NoPrimary, NoQuorum, PrimaryUnknown, PrimarySuspect, RegionLost];
+const NO_PRIMARY: &[Code] = &[
+    PrimaryFailed,
+    NoPrimary,
+    NoQuorum,
+    PrimaryUnknown,
+    PrimarySuspect,
+    RegionLost,
+    ClusterEmptied,
+];
 #[rustfmt::skip]
 const NODE_OUT: &[Code] = &[
     RegionLost, NodeDown, NodeUnreachable, AgentSilent, Partitioned, FullSyncLoop, RecoveryFailing,
@@ -60,6 +67,7 @@ const CLIENTS_WAIT: &[Code] = &[
 #[rustfmt::skip]
 const TABLE: &[Row] = &[
     includes(&[NoQuorum], Scope::Any, &[NodeDown, NodeUnreachable]),
+    includes(&[ClusterEmptied], Scope::Any, &[ServerDown, ServerRecovering, MemberUnhealthy]),
     includes(&[Wraparound], Scope::Same, &[WraparoundNear]),
     includes(&[WritesRefused, SomeWritesRefused], Scope::Same, &[MemoryFilling]),
     includes(&[ConnectionsFull], Scope::Same, &[ConnectionsFilling]),

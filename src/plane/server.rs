@@ -306,6 +306,7 @@ impl Attach for Service {
             let _ = cluster.requests.try_send(Inward::Unreadable(node, why.clone()));
             return Err(Status::aborted(why));
         }
+        let has_had_primary = cluster.published.has_had_primary();
         let (down, down_stream) = mpsc::channel(16);
         let ending = |_| Status::unavailable("the control plane is shutting down");
         cluster
@@ -334,6 +335,9 @@ impl Attach for Service {
             Response::new(Box::pin(self.host.while_leading(stream)) as Self::AttachStream);
         for (key, value) in wire::PLANE_METADATA {
             response.metadata_mut().insert(key, MetadataValue::from_static(value));
+        }
+        if has_had_primary {
+            response.metadata_mut().insert(wire::FOUNDED, MetadataValue::from_static("1"));
         }
         leader::add_token(response.metadata_mut(), token);
         Ok(response)

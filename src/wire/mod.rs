@@ -97,6 +97,9 @@ pub(crate) const PLANE_METADATA: [(&str, &str); 5] = [
     ("quorate-takes-changes", "1"),
 ];
 
+/// The metadata of the plane's reply if the cluster has had a primary, so that it must not be founded again.
+pub(crate) const FOUNDED: &str = "quorate-founded";
+
 /// One of the revisions that the plane has asked for, oldest first, or `null` after the last.
 pub(crate) const REVISION: &str = "revision";
 /// The most revisions that are fetched at once.

@@ -292,6 +292,18 @@ pub(crate) struct Found {
     pub adopted: bool,
 }
 
+/// Whether the bootstrap node may create an empty database. If every node has lost its disks, only the plane
+/// knows that the cluster is not new.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Founding {
+    /// The plane knows of no earlier primary, or the cluster has no plane.
+    Permitted,
+    /// The plane has not answered yet.
+    Unconfirmed,
+    /// The plane knows of an earlier primary.
+    Repeated,
+}
+
 /// The agent's state machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Machine {
@@ -309,6 +321,7 @@ pub(crate) struct Machine {
     /// The latest hello from each peer.
     met: BTreeMap<NodeId, Met>,
     found_at: Timestamp,
+    founding: Founding,
     found_reclaim: Option<Timestamp>,
     /// When a stopped former primary that has no upstream starts as a detached standby.
     idle_at: Option<Timestamp>,
@@ -414,6 +427,7 @@ impl Machine {
             resource: Resource::default(),
             met: BTreeMap::new(),
             found_at: now,
+            founding: Founding::Permitted,
             found_reclaim: None,
             idle_at: None,
             kept_elsewhere: BTreeMap::new(),

@@ -2,14 +2,17 @@
 
 use super::membership::REACHABLE_WITHIN;
 use super::{
-    Attempt, BOOTSTRAP_INTERVAL, Effect, FIRST_VERSION, Goal, LeaseState, Machine, Met, Output,
-    Reason, Resource, Upstream,
+    Attempt, BOOTSTRAP_INTERVAL, Effect, FIRST_VERSION, Founding, Goal, LeaseState, Machine, Met,
+    Output, Reason, Resource, Upstream,
 };
 use crate::lease::{Ack, Refusal, ReleaseNotice, Renew};
 use crate::model::injected_bugs::{Bug, planted};
 use crate::model::protection::PROTOCOL;
 use crate::model::{Epoch, NodeId, Position, Timestamp, VoterSet};
 use crate::wire::message::{Hello, PeerMessage, PeerReply};
+
+const UNCONFIRMED: &str = "waiting for the control plane to confirm that the cluster is new";
+const REPEATED: &str = "cannot bootstrap: this node has no data, but the cluster has had a primary";
 
 impl Machine {
     /// Handles a peer's message. The reply may be sent only after the output's record is durable.
@@ -356,6 +359,22 @@ impl Machine {
         })
     }
 
+    pub(crate) fn set_founding(&mut self, founding: Founding) {
+        self.founding = founding;
+    }
+
+    /// The reason not to bootstrap with an empty database.
+    fn refuses_empty_database(&self) -> Option<&'static str> {
+        if self.resource.has_data || self.adopted || !self.never_had_primary() {
+            return None;
+        }
+        match self.founding {
+            Founding::Permitted => None,
+            Founding::Unconfirmed => Some(UNCONFIRMED),
+            Founding::Repeated => Some(REPEATED),
+        }
+    }
+
     /// Bootstraps the cluster. The bootstrap node creates the first voter set once it has reached
     /// every node in the cluster file and none has a set. It then claims the first epoch.
     pub(super) fn found(&mut self, now: Timestamp, output: &mut Output) {
@@ -383,6 +402,13 @@ impl Machine {
         }
         if let Some(why) = self.data_without_an_epoch() {
             self.complaint = why;
+            return self.broadcast(&PeerMessage::Hello, output);
+        }
+        if [UNCONFIRMED, REPEATED].contains(&self.complaint.as_str()) {
+            self.complaint.clear();
+        }
+        if let Some(why) = self.refuses_empty_database() {
+            (if self.peers_belong() { belongs } else { why }).clone_into(&mut self.complaint);
             return self.broadcast(&PeerMessage::Hello, output);
         }
         if self.voter.record().voters.is_none() {

@@ -14,6 +14,7 @@ use super::peers::ping_after;
 use super::reload::Reloader;
 use super::revisions::send_newer;
 use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
+use crate::agent::machine::Founding;
 use crate::model::leader::LeaderToken;
 use crate::model::observation::NodeReport;
 
@@ -122,6 +123,14 @@ async fn session(
     // Every command on this stream is that plane's, and the agent has no other stream.
     obeyed.admit(leader::token_in(&announced)).await?;
     leaderless.send_replace(None);
+    let founding = if announced.contains_key(wire::FOUNDED) {
+        Founding::Repeated
+    } else {
+        Founding::Permitted
+    };
+    if requests.send(Inward::Founding(founding)).await.is_err() {
+        return Ok(());
+    }
     // Aborted when the session ends.
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(crate::os::tasks::boxed(super::settings::report(reloader.running(), up.clone())));

@@ -57,6 +57,7 @@ impl Agent {
                     let _ = answer.send(reply);
                 }
             }
+            Request::Founding(founding) => self.machine.set_founding(founding),
             Request::SendsUnlogged => {
                 self.machine.note_sending(now);
                 self.leaving.iter_mut().for_each(Leaving::extend_grace);

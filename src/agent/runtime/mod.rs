@@ -62,7 +62,7 @@ use super::encryption;
 use super::fencing::guard_supervisor::{Keeper, Kept};
 use super::fencing::self_fence::Fence;
 use super::http::{self, RouterFacts};
-use super::machine::{Effect, Found, Goal, LeaseState, Machine, Manner, Output, Setup};
+use super::machine::{Effect, Found, Founding, Goal, LeaseState, Machine, Manner, Output, Setup};
 use super::routing::Routing;
 use super::start_error::other;
 use crate::config::AgentConfig;
@@ -97,6 +97,8 @@ pub(crate) enum Request {
     Order(Command, oneshot::Sender<CommandReply>),
     /// The successor is fetching this node's unlogged tables.
     SendsUnlogged,
+    /// What the plane knows about earlier primaries.
+    Founding(Founding),
 }
 
 /// The state that the loop publishes to other tasks.
@@ -248,6 +250,10 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
     setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
     let (mut machine, output) =
         Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
+    // A service has no data that a second start could hide.
+    if config.plane.is_some() && config.cluster.engine != crate::model::DatabaseKind::Service {
+        machine.set_founding(Founding::Unconfirmed);
+    }
     machine.note_boot(os::processes::boot_id());
     if joins.is_none() && was_adopted_alone(&config.state_dir) {
         machine.adopt_alone();

@@ -9,6 +9,7 @@ use crate::model::notification::Severity;
 use crate::model::observation::ResourceState;
 use crate::model::reason::{LastLease, LastWrites, NodeReason, StateReason};
 use crate::model::rollout::RolloutState;
+use crate::model::topology::Role;
 use crate::model::view::{ClusterState, Maker, NodeView, Verdict};
 use crate::model::vitals::Vital;
 use crate::model::words::CheckName;
@@ -82,6 +83,9 @@ pub(super) fn outage(case: &Case<'_>) -> Option<Finding> {
     if matches!(case.view.source, Maker::Agent(_)) {
         return without_plane(case);
     }
+    if let Some(found) = emptied(case) {
+        return Some(found);
+    }
     let symptom = symptom(case)?;
     let view = case.view;
     let silent = Vec::from_iter(view.nodes.iter().filter(|node| case.fresh(node).is_none()));
@@ -108,6 +112,23 @@ pub(super) fn outage(case: &Case<'_>) -> Option<Finding> {
         return Some(symptom);
     };
     Some(symptom.recast(cause))
+}
+
+/// The cluster has had a primary, but no node has anything left of it. The agents create no new database.
+fn emptied(case: &Case<'_>) -> Option<Finding> {
+    let view = case.view;
+    let mut data_nodes = view.nodes.iter().filter(|node| node.declared != Role::Witness);
+    let is_blank = |node| case.fresh(node).is_some_and(|report| report.get().is_blank());
+    if view.last_primary.is_none() || !data_nodes.all(is_blank) {
+        return None;
+    }
+    let found = Code::ClusterEmptied.about("cluster");
+    Some(match view.engine {
+        DatabaseKind::Redis => {
+            found.remedied("mount the nodes' volumes, or install a new cluster from a backup")
+        }
+        _ => found,
+    })
 }
 
 /// The engine's conclusion as a finding.

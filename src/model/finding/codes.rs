@@ -116,6 +116,8 @@ codes! {
         critical("a server on {} accepts writes without the lease", "stop that server on {}").writes(Unknown).data(AtRisk),
     PromotionReplaying "promotion_replaying" Primary [] =>
         info("{} replays WAL before it accepts writes", "wait for the replay on {}"),
+    ClusterEmptied "cluster_emptied" Primary [] =>
+        critical("every node has lost its data and its vote", "mount the nodes' volumes, or restore a backup with quorate init --from-backup").data(AtRisk),
     NoQuorum "no_quorum" Primary [] => critical("too few voters are reachable", "bring the voters back").blocks(),
     PrimaryFailed "primary_failed" Primary [Promote] => critical("primary {} has failed", "fail over, or bring {} back").failure(),
     NoPrimary "no_primary" Primary [] => critical("there is no primary", "take the first recovery option of quorate why"),

@@ -147,6 +147,11 @@ impl Published {
         snapshot.current(os::now()).map(|_| Arc::clone(&snapshot.view))
     }
 
+    /// An old view answers this as well as a current one.
+    pub(super) fn has_had_primary(&self) -> bool {
+        self.0.borrow().view.last_primary.is_some()
+    }
+
     /// Whether the loop is stuck, and not only waiting behind other clusters.
     pub(super) fn is_hung(&self) -> bool {
         self.0.borrow().is_hung(os::now())

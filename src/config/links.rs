@@ -35,6 +35,10 @@ pub(super) struct LinkEntry {
     database: Spanned<String>,
     /// 1 to 500 tables, each as `schema.table` without quotes, or as `table` in `public`. Required.
     tables: Vec<Spanned<String>>,
+    /// With `direction: both`, tables that each cluster keeps for itself, such as a list of migrations. Any
+    /// other table that is not linked refuses a diversion. Default: none.
+    #[serde(default)]
+    local_tables: Vec<Spanned<String>>,
     /// The `host:port` of each server that can be the peer's primary. Required for a subscriber.
     #[serde(default)]
     hosts: Vec<Spanned<String>>,
@@ -185,6 +189,7 @@ impl LinkEntry {
             subscribes: self.direction != Direction::Publish,
             database: name(&self.database)?,
             tables: tables.into_iter().collect(),
+            local_tables: self.local_tables.iter().map(table).collect::<Result<_, _>>()?,
             hosts: hosts
                 .iter()
                 .map(|host| names::host_and_port(path, host, "hosts"))

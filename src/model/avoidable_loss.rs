@@ -20,6 +20,8 @@ pub enum LossKind {
     RedisKeys,
     /// In an adoption: standbys that commits wait for now.
     SynchronousStandbys,
+    /// In a diversion: the rows of tables that are not linked.
+    UnlinkedTables,
 }
 
 impl LossKind {
@@ -101,6 +103,8 @@ pub enum AvoidableLoss {
         /// Its `maxmemory`, in bytes.
         limit: u64,
     },
+    /// Diverted clients find none of this cluster's rows in these tables.
+    Unlinked(Vec<String>),
 }
 
 impl AvoidableLoss {
@@ -111,6 +115,7 @@ impl AvoidableLoss {
             }
             Self::Slots { .. } => LossKind::LogicalSlots,
             Self::Keys { .. } => LossKind::RedisKeys,
+            Self::Unlinked(_) => LossKind::UnlinkedTables,
         }
     }
 
@@ -120,7 +125,7 @@ impl AvoidableLoss {
             Self::Unlogged(tables)
             | Self::UnloggedNotMoved { tables, .. }
             | Self::UnloggedAtRestart(tables) => Some(tables),
-            Self::Slots { .. } | Self::Keys { .. } => None,
+            Self::Slots { .. } | Self::Keys { .. } | Self::Unlinked(_) => None,
         }
     }
 
@@ -145,6 +150,7 @@ impl AvoidableLoss {
             }
             Self::Slots { .. } => "try again once it has a copy, drop the slot".into(),
             Self::Keys { node, .. } => format!("raise maxmemory on {node}"),
+            Self::Unlinked(_) => "add them to the link's tables or local_tables".into(),
         };
         format!("{self}. Hint: either {fix}, or accept the loss once with {}", self.kind().option())
     }
@@ -170,6 +176,12 @@ impl AvoidableLoss {
                 "Redis on {node} has more data than its maxmemory ({limit} bytes), so it would \
                  evict keys as primary"
             ),
+            Self::Unlinked(tables) => {
+                message!(
+                    "diverted clients would not find the rows of unlinked tables: {}",
+                    tables.join(", ")
+                )
+            }
         }
     }
 }

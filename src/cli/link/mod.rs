@@ -11,7 +11,7 @@ use color_eyre::Result;
 use super::Outcome;
 use super::identity::{IdentityArguments, refused};
 use super::output::{self, Format, say};
-use super::submission::{Submission, submit};
+use super::submission::{AcceptLoss, Submission, submit};
 use crate::config::Identity;
 use crate::model::link::schema::End;
 use crate::model::link::{Divert, LinkState, LinkStatus};
@@ -89,6 +89,8 @@ enum Command {
         #[arg(long)]
         no_drain: bool,
         #[command(flatten)]
+        losses: AcceptLoss,
+        #[command(flatten)]
         submission: Submission,
     },
 }
@@ -113,12 +115,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Command::Remove { link, confirm, local } => {
             runtime.block_on(setup::remove(link, confirm, *local))
         }
-        Command::Divert { to, back, no_drain, submission } => {
+        Command::Divert { to, back, no_drain, losses, submission } => {
             let divert = Some(Divert { back: *back, skips_drain: *no_drain });
             submit(
                 submission,
                 Proposal {
                     divert,
+                    accept_loss: losses.accept_loss.clone(),
                     divert_to: to.as_deref().map(Into::into),
                     ..Proposal::default()
                 },

@@ -5,11 +5,17 @@ use crate::engine::handlers::Ranking;
 use crate::model::NodeId;
 use crate::model::avoidable_loss::{AvoidableLoss, LossKind, UnloggedPolicy};
 use crate::model::logical::SlotPolicy;
-use crate::model::plan::{Plan, PlanKind};
+use crate::model::plan::{Plan, PlanKind, StepKind};
 
 impl Ranking<'_> {
     /// What the plan would lose if it ran now, whether or not that is accepted.
     pub(crate) fn avoidable_losses(&self, plan: &Plan) -> Vec<AvoidableLoss> {
+        // A diversion that does not drain is for a lost cluster, and nothing refuses it.
+        if plan.kind == PlanKind::Diversion
+            && plan.steps.iter().any(|step| step.kind == StepKind::Drain)
+        {
+            return Vec::from_iter(self.unlinked_tables());
+        }
         let Some(from) = plan.demoted() else { return vec![] };
         let to = &plan.to.node;
         let tables = self.evidence().unlogged_tables(from);
@@ -31,6 +37,13 @@ impl Ranking<'_> {
         }
     }
 
+    /// The tables that the primary's active-active links leave out.
+    pub(crate) fn unlinked_tables(&self) -> Option<AvoidableLoss> {
+        let primary = self.evidence().primary()?;
+        let tables = self.evidence().report(&primary)?.unlinked_tables();
+        (!tables.is_empty()).then_some(AvoidableLoss::Unlinked(tables))
+    }
+
     /// The keys that the node's Redis would evict as primary.
     pub(crate) fn evictions(&self, node: &NodeId) -> Option<AvoidableLoss> {
         let limit = self.evidence().report(node)?.resource.redis()?.evicts_above?;
@@ -47,7 +60,7 @@ impl Ranking<'_> {
         let is_declared = |kind| match kind {
             LossKind::UnloggedTables => self.policy.unlogged_tables == UnloggedPolicy::Disposable,
             LossKind::LogicalSlots => self.cluster.slot_policy() == Some(SlotPolicy::Keep),
-            LossKind::RedisKeys | LossKind::SynchronousStandbys => false,
+            LossKind::RedisKeys | LossKind::SynchronousStandbys | LossKind::UnlinkedTables => false,
         };
         let mut losses = if plan.is_forced() { vec![] } else { self.avoidable_losses(plan) };
         losses.retain(|loss| !is_declared(loss.kind()) && !accepted.contains(&loss.kind()));

@@ -349,6 +349,11 @@ pub(super) fn links(case: &Case<'_>, answers: &mut Answers) {
             link_problems(link, &label).into_iter().chain(conflicts)
         });
     }
+    let unlinked = case.primary().map(|report| report.get().unlinked_tables()).unwrap_or_default();
+    if !unlinked.is_empty() {
+        let detail = format!("a diversion would leave behind {}", unlinked.join(", "));
+        answers.add(Part::Links, Code::TablesUnlinked.about("cluster").detailed(detail));
+    }
 }
 
 fn link_problems(link: &LinkStatus, label: &str) -> Vec<Finding> {

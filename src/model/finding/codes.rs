@@ -391,6 +391,8 @@ codes! {
     DivergedWalKept "diverged_wal_kept" Disks [] => info("{} keeps much diverged WAL", "see quorate diverged-wal list, and prune it"),
     RepeatedRefusals "repeated_refusals" Credentials [] =>
         info("requests of {} keep being refused", "see quorate audit").alerts(RepeatedRefusals),
+    TablesUnlinked "tables_unlinked" Links [] =>
+        advice("an active-active database has tables that are not linked", "add them to the link's tables or local_tables"),
     SettingUnsafe "setting_unsafe" Vitals [] => advice("a setting that protects the data is off on {}", "turn it on"),
     KeyOld "key_old" Credentials [] => advice("the {} is due for rotation", "replace it").alerts(KeyRotationDue),
     ChannelUntested "channel_untested" Channels [] => advice("channel {} has delivered nothing yet", "run quorate notify test {}"),

@@ -39,6 +39,9 @@ pub struct Link {
     pub(crate) database: String,
     /// Each as `schema.table`, sorted.
     pub(crate) tables: Vec<String>,
+    /// Tables that a diversion may leave behind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) local_tables: Vec<String>,
     /// The peer's servers.
     pub(crate) hosts: Vec<(String, u16)>,
     pub(crate) user: String,

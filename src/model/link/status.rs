@@ -4,7 +4,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::flows::Flow;
 use crate::model::message::{Message, message};
+use crate::model::observation::NodeReport;
+use crate::model::text::visible;
 use crate::model::{ClusterId, Digest, NodeId, Span, WallTime};
+
+impl NodeReport {
+    /// The tables whose rows diverted clients would not find, each with its database.
+    pub(crate) fn unlinked_tables(&self) -> Vec<String> {
+        let links = self.logical.iter().flat_map(|own| own.links.values());
+        let tables = std::collections::BTreeSet::from_iter(links.flat_map(|link| &link.unlinked));
+        tables.into_iter().map(|table| visible(table).into_owned()).collect()
+    }
+}
 
 /// One end of a link, as seen on a primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +32,9 @@ pub(crate) struct LinkReport {
     /// Whether it leaves out partitions of its tables.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_partial: bool,
+    /// The first tables of an active-active database that are neither linked nor declared as local.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unlinked: Vec<String>,
     /// Whether its triggers have to be replaced before a verification can last.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) may_drop_rows: bool,

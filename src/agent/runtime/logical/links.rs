@@ -36,7 +36,9 @@ pub(super) async fn run(mut context: Context) {
                     Some(found) => found,
                     None => (open(&config, link).await?, Monitor::default()),
                 };
-                if let Some(why) = monitor.poll(&session, &config.state_dir).await? {
+                if let Some(why) =
+                    monitor.poll(&session, &config.cluster.links, &config.state_dir).await?
+                {
                     context.record(
                         format!("link {}: {why}", link.name),
                         format!("dropped the slot; {} must be reseeded", link.peer),

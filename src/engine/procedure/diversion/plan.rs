@@ -88,6 +88,9 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             true => {
                 LossAccount::unknown(format!("what {from} has not sent is lost unless it returns"))
             }
+            false if let Some(loss) = planner.ranking().unlinked_tables() => {
+                LossAccount::unknown(loss.to_string())
+            }
             false if is_partial => LossAccount::unknown(
                 "a link leaves out partitions of its tables; see quorate link status",
             ),

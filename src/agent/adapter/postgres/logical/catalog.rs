@@ -80,6 +80,27 @@ pub(super) fn left_out(link: &Link) -> String {
 }
 
 impl LinkSession {
+    /// The first tables of this database that no active-active link carries or declares as local. Empty ones
+    /// count, because diverted clients would fill the peer's.
+    pub(super) async fn unlinked_tables(&self, links: &[Link]) -> Result<Vec<String>> {
+        let links = links
+            .iter()
+            .filter(|link| link.is_active_active() && link.database == self.link.database);
+        let known = links.flat_map(|link| link.tables.iter().chain(&link.local_tables));
+        let query = format!(
+            "SELECT n.nspname || '.' || c.relname || ' in ' || current_database() FROM pg_class c
+            JOIN pg_namespace n ON n.oid = c.relnamespace
+            WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384
+                AND n.nspname NOT IN ('quorate', 'quorate_link', 'information_schema')
+                AND n.nspname || '.' || c.relname NOT IN ({})
+                AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass
+                    AND objid = c.oid AND deptype = 'e')
+            ORDER BY 1 LIMIT 10",
+            literals(&Vec::from_iter(known.cloned()))
+        );
+        Ok(self.session.values(&query).await?)
+    }
+
     pub(super) async fn end(&self) -> Result<End> {
         let Self { link, published, .. } = self;
         let subscription = self.subscription();

@@ -10,7 +10,7 @@ use crate::agent::adapter::postgres::monitor::server_log::subscription_error;
 use crate::agent::adapter::postgres::replication::slots::KEPT_ANYWAY;
 use crate::model::link::schema::Table;
 use crate::model::link::sql::{counter, literal};
-use crate::model::link::{Incoming, LinkReport, Outgoing};
+use crate::model::link::{Incoming, Link, LinkReport, Outgoing};
 use crate::model::{Span, Timestamp};
 use crate::os;
 
@@ -63,6 +63,7 @@ impl Monitor {
     pub(in crate::agent) async fn poll(
         &mut self,
         server: &LinkSession,
+        links: &[Link],
         state_dir: &Path,
     ) -> Result<Option<String>> {
         let now = os::now();
@@ -72,6 +73,9 @@ impl Monitor {
                 server.mark_verified(false).await?;
             }
             self.tables.clone_from(&end.tables);
+            if server.link.is_active_active() {
+                self.report.unlinked = server.unlinked_tables(links).await?;
+            }
             self.report.may_drop_rows = end.may_drop_rows();
             (self.report.notices, self.report.is_partial) =
                 (end.notices(), !end.left_out.is_empty());

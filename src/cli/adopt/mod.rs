@@ -19,9 +19,11 @@ use color_eyre::eyre::eyre;
 use serde::Serialize;
 
 use crate::agent::adapter::postgres::Programs;
+use crate::agent::adapter::postgres::lifecycle::release::query_peer;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::redis::unmanaged::PlainRedis;
 use crate::agent::adapter::unmanaged::{ALONE, BEGUN};
+use crate::cli::doctor::replication_tls::{STANDBYS_CONNINFO, weakened, weakened_here};
 use crate::cli::doctor::{Finding, Verdict};
 use crate::cli::output::{Format, say};
 use crate::cli::{Outcome, doctor, output};
@@ -176,6 +178,12 @@ pub(super) async fn inspect(config: &AgentConfig, accepted: &[LossKind]) -> Pref
                     && matches!(waits, "primary" | "standby")
                 {
                     missing.extend(postgres::login_problem(config, postgres, &node.node_id).await);
+                    let conninfo =
+                        query_peer(config, postgres, &node.node_id, STANDBYS_CONNINFO).await;
+                    let why = weakened(&conninfo.unwrap_or_default().concat(), config);
+                    missing.extend(why.map(|why| format!("{} {why}", node.node_id)));
+                } else if own && waits == "standby" {
+                    missing.extend(weakened_here(config).await);
                 }
                 if report.vote.voters > 0 {
                     missing.push(format!("{} is already a cluster member", node.node_id));

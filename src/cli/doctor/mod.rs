@@ -11,7 +11,7 @@ mod ages;
 pub(super) mod autostart;
 mod capacity;
 mod planes;
-mod replication_tls;
+pub(super) mod replication_tls;
 
 use std::collections::BTreeMap;
 use std::path::Path;

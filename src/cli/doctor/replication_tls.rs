@@ -6,7 +6,11 @@ use super::{Finding, Verdict};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::adapter::postgres::sql::LookError;
 use crate::agent::encryption::postgres::peer_options;
+use crate::config::AgentConfig;
 use crate::config::agent::PostgresConfig;
+
+pub(in crate::cli) const STANDBYS_CONNINFO: &str =
+    "SELECT current_setting('primary_conninfo') WHERE pg_is_in_recovery()";
 
 pub(super) async fn check(
     client: &Session,
@@ -23,6 +27,29 @@ pub(super) async fn check(
         findings.push(finding.but(Verdict::Wrong, advice.to_owned()));
     }
     Ok(())
+}
+
+/// Why adopting a standby with this `primary_conninfo` would weaken its connection.
+pub(in crate::cli) fn weakened(present: &str, config: &AgentConfig) -> Option<String> {
+    let postgres = config.postgres.as_ref()?;
+    let owners = postgres.replication_options.as_deref().unwrap_or_default();
+    let has_own_tls =
+        config.cluster.replication_tls == Some(true) && postgres.own_sslmode().is_none();
+    let own = if has_own_tls { "sslmode=require channel_binding=require" } else { "" };
+    let dropped = dropped(present, &format!("{owners} {own}")).join(" ");
+    (!dropped.is_empty()).then(|| {
+        format!(
+            "replicates with {dropped}, which the agent would not use. Hint: add these options to \
+             postgres.replication_options in every node's agent.yaml"
+        )
+    })
+}
+
+/// The same for the server on this host, if it is a running standby.
+pub(in crate::cli) async fn weakened_here(config: &AgentConfig) -> Option<String> {
+    let session = Session::connect(config.postgres.as_ref()?).await.ok()?;
+    let why = weakened(&session.values(STANDBYS_CONNINFO).await.ok()?.concat(), config)?;
+    Some(format!("this standby {why}"))
 }
 
 /// Each word of a connection string or URI with the next one, which for a key is its value.

@@ -13,6 +13,7 @@ use crate::agent::adapter::postgres::{Programs, STANDBY_SIGNAL, files, passfile}
 use crate::agent::encryption;
 use crate::agent::routing::pooler_files;
 use crate::cli::adopt::differences;
+use crate::cli::doctor::replication_tls::weakened_here;
 use crate::cli::{doctor, host};
 use crate::config::agent::PostgresConfig;
 use crate::config::hba;
@@ -58,6 +59,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     if !is_cloned {
         if node.stage != Stage::Managed {
             announce_access(node, postgres, plan)?;
+            plan.obstacles.extend(node.act(async || weakened_here(&node.config).await)?);
         }
         announce(node, postgres, plan)?;
     }

@@ -201,6 +201,9 @@ pub struct Slot {
     /// before 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failover: Option<bool>,
+    /// The oldest WAL that it retains; `None` if it retains none, and from agents before 0.19.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restart_lsn: Option<super::Lsn>,
 }
 
 impl Slot {

@@ -49,6 +49,7 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
         feeds_back: false,
         lost: false,
         failover: None,
+        restart_lsn: None,
     };
     let held =
         Held { by: "a paused replay".into(), lasts, mend: "resume it".into(), ..Held::default() };

@@ -39,6 +39,7 @@ use super::machine::{Goal, Resource, Restore};
 use crate::model::backup::BackupSettings;
 use crate::model::database::ReplicationId;
 use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
+use crate::model::readiness::Slot;
 use crate::model::topology::Unsynchronised;
 use crate::model::{DataMark, Lsn, NodeId, Position, Timestamp};
 use combined::Acceptance;
@@ -46,6 +47,9 @@ use combined::Acceptance;
 /// The error for a `Goal::Sharing`, which no database supports.
 pub(crate) const ONE_WRITER: &str =
     "this database has a single writer and cannot share traffic with other nodes";
+
+/// An idle agent reads its slots once a minute.
+const SLOTS_AGE_MAX: crate::model::Span = crate::model::Span::secs(120);
 
 /// A message from an adapter to the runtime.
 #[derive(Clone, Debug)]
@@ -98,6 +102,8 @@ pub struct Word {
     pub(crate) keeps: Vec<NodeId>,
     /// The names of the peer's logical replication slots.
     pub(crate) logical: Vec<String>,
+    /// The owner's physical slots that its standbys copy; `None` unless they were read recently.
+    pub(crate) physical: Option<Vec<Slot>>,
     /// It is a standby that was told to follow this node, whether or not it streams now.
     pub(crate) follows: bool,
     /// The database that its agent is configured for does not exist there.
@@ -136,8 +142,13 @@ impl Word {
     pub(crate) fn of(report: &NodeReport, asked: Timestamp, me: &NodeId) -> Self {
         let serving = report.resource.serving.as_ref();
         let slots = serving.map_or(&[][..], |s| &s.slots);
+        let is_primary = report.resource.state == ResourceState::Primary;
+        let is_shared = |slot: &&Slot| !slot.logical && (is_primary || slot.carried);
+        let are_read = serving.and_then(|own| own.age).is_some_and(|age| age < SLOTS_AGE_MAX)
+            && (is_primary || report.resource.state == ResourceState::Standby);
         Self {
             asked,
+            physical: are_read.then(|| slots.iter().filter(is_shared).cloned().collect()),
             redis: RedisWord::of(&report.resource).unwrap_or_default(),
             receiver: Receiver::of(report, me),
             flushed: report.resource.flushed,

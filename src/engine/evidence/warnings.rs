@@ -268,6 +268,7 @@ mod tests {
                 lost: false,
                 feeds_back,
                 failover: None,
+                restart_lsn: None,
             };
             view_with("n2", |r| serving(r).slots.push(slot.clone()))
         };

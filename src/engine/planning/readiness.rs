@@ -211,6 +211,7 @@ mod tests {
                 lost: false,
                 feeds_back: false,
                 failover: None,
+                restart_lsn: None,
             };
             for (node, slot) in [("n1", own.clone()), ("n2", Slot { carried, lost, ..own })] {
                 let mut told = report(node);
@@ -235,6 +236,7 @@ mod tests {
             carried,
             lost: false,
             failover: None,
+            restart_lsn: None,
         };
         assert!(slot(false, 80 << 20, false).is_left());
         assert!(!slot(true, 80 << 20, false).is_left());

@@ -280,6 +280,7 @@ impl Driver {
         // Also check often while writes are disabled, so that re-enabling them shows up promptly.
         let soon = self.downstream.slots.misses_a_receiver(&self.setup, &self.report)
             || self.has_new_logical_slot()
+            || self.has_physical_slot_to_copy()
             || self.downstream.senders.iter().flatten().any(|sender| {
                 sender.is_plain_between(&self.setup.default_sync) && is_required(&self.setup.config)
             })
@@ -303,11 +304,15 @@ impl Driver {
         if self.connection.session().await.is_err() {
             return;
         }
-        if self.list_slots(true).await.is_ok() {
+        let is_listed = self.list_slots(true).await.is_ok();
+        if is_listed {
             self.downstream.slots.checked = Some(now);
         }
         if let Err(failure) = self.keep_slots().await {
             tracing::debug!("cannot maintain the replication slots for the peers: {}", failure.0);
+        }
+        if is_listed && let Err(failure) = self.copy_physical_slots().await {
+            tracing::debug!("cannot maintain the copies of physical slots: {}", failure.0);
         }
         if let Ok(client) = self.connection.session().await
             && let Ok(unreadable) = sql::unreadable(client).await

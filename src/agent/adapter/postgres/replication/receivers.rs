@@ -184,6 +184,7 @@ mod tests {
             flushed,
             keeps,
             logical,
+            physical: None,
             follows: false,
             database_missing: false,
             redis: Default::default(),

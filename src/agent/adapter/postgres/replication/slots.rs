@@ -14,6 +14,7 @@ use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
 
+use super::physical_copies::Shared;
 use crate::agent::adapter::postgres::connection::Connection;
 use crate::agent::adapter::postgres::logical::copies;
 use crate::agent::adapter::postgres::parts::{Downstream, PeerReports};
@@ -58,6 +59,8 @@ pub(crate) struct Slots {
     trouble: BTreeMap<NodeId, String>,
     /// When the user's slots were last read, and when `pg_replslot` had last changed then.
     listed: (Timestamp, Option<SystemTime>),
+    /// `None` until it is read.
+    shared: Option<Shared>,
 }
 
 impl Slots {
@@ -161,7 +164,10 @@ impl Slots {
             return Ok(false);
         }
         let mut slots = sql::slots(connection.session().await?, major).await?;
-        slots.iter_mut().for_each(|slot| slot.carried |= copies::is_usable(&data_dir, &slot.name));
+        let shared = self.shared.get_or_insert_with(|| Shared::read(&setup.state_dir));
+        for slot in &mut slots {
+            slot.carried |= shared.is_copy(slot) || copies::is_usable(&data_dir, &slot.name);
+        }
         (self.all, self.listed) = (slots, (os::now(), changed));
         Ok(true)
     }
@@ -238,10 +244,11 @@ impl Slots {
         Ok(is_managed)
     }
 
-    /// Reports the user's replication slots, which a clone or rewind drops. The agent recreates
-    /// only its own.
+    /// Reports the user's replication slots, which a clone or rewind drops. The agent recreates its own, and
+    /// copies of the primary's.
     pub(crate) fn report_lost(&self, report: &mut Report) {
-        let others = self.all.iter().filter(|s| !s.carried && !are_ours(&s.name));
+        let is_shared = |slot: &Slot| self.shared.as_ref().is_some_and(|shared| shared.has(slot));
+        let others = self.all.iter().filter(|s| !s.carried && !are_ours(&s.name) && !is_shared(s));
         let names: Vec<&str> = others.map(|s| s.name.as_str()).collect();
         if !names.is_empty() {
             let what = format!(
@@ -256,7 +263,7 @@ impl Slots {
 
 /// What a peer's slot needs.
 #[derive(Debug, PartialEq, Eq)]
-enum Upkeep {
+pub(super) enum Upkeep {
     Create,
     Keep,
     Advance(Lsn),
@@ -270,7 +277,11 @@ fn is_obsolete(slot: &Kept, has_node: bool) -> bool {
 }
 
 /// `flushed` is what the peer's agent last reported. The disk is that of `pg_wal`, in bytes.
-fn upkeep(slot: Option<&Kept>, flushed: Option<Lsn>, (free, total): (u64, u64)) -> Upkeep {
+pub(super) fn upkeep(
+    slot: Option<&Kept>,
+    flushed: Option<Lsn>,
+    (free, total): (u64, u64),
+) -> Upkeep {
     let is_short = free < (total / LOW_DISK_DIVISOR).min(LOW_DISK_MAX_BYTES);
     match slot.filter(|slot| !slot.lost && !is_obsolete(slot, true)) {
         None => Upkeep::Create,
@@ -313,6 +324,37 @@ impl Driver {
         let Downstream { slots, peer_receivers, .. } = &self.downstream;
         !slots.carries
             && slots.should_carry(&self.setup, peer_receivers, self.upstream.following.as_ref())
+    }
+
+    /// The upstream with the physical slots that the whole cluster shares, if its agent has read them.
+    fn upstreams_physical_slots(&self) -> Option<(NodeId, Vec<Slot>)> {
+        let upstream = &self.upstream.following.as_ref()?.node;
+        let slots = self.downstream.peer_receivers.borrow().get(upstream)?.physical.clone()?;
+        Some((upstream.clone(), slots))
+    }
+
+    /// Whether the upstream has a physical slot more or less than this standby.
+    pub(crate) fn has_physical_slot_to_copy(&self) -> bool {
+        let Slots { shared, all, .. } = &self.downstream.slots;
+        let both = shared.as_ref().zip(self.upstreams_physical_slots());
+        both.is_some_and(|(shared, (_, theirs))| shared.differs_from(&theirs, all))
+    }
+
+    /// The slots must have just been read.
+    pub(crate) async fn copy_physical_slots(&mut self) -> Done {
+        let upstream = match self.upstreams_physical_slots() {
+            _ if self.report.resource.writable => None,
+            None => return Ok(()),
+            upstream => upstream,
+        };
+        let Slots { shared: Some(shared), all, .. } = &mut self.downstream.slots else {
+            return Ok(());
+        };
+        let upstream = upstream.as_ref().map(|(node, slots)| (node, &slots[..]));
+        if shared.maintain(&self.setup, &mut self.connection, all, upstream).await? {
+            self.list_slots(true).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn keep_slots(&mut self) -> Done {

@@ -36,7 +36,7 @@ macro_rules! slots {
             $carried,
             " AS carried, CASE WHEN slot_type = 'logical' THEN ",
             $failover,
-            " END AS failover, wal_status IS NOT DISTINCT FROM 'lost' AS lost, \
+            " END AS failover, restart_lsn::text, wal_status IS NOT DISTINCT FROM 'lost' AS lost, \
              pg_is_in_recovery() AND current_setting('hot_standby_feedback') = 'on' \
              AND coalesce(xmin, catalog_xmin) IS NOT NULL AS feeds_back, \
              greatest(coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery() THEN \
@@ -66,6 +66,7 @@ pub(crate) async fn slots(client: &Session, major: u32) -> Result<Vec<Slot>, Loo
         feeds_back: r.get("feeds_back"),
         lost: r.get("lost"),
         failover: r.get("failover"),
+        restart_lsn: r.get::<_, Option<String>>("restart_lsn").and_then(|lsn| lsn.parse().ok()),
     };
     Ok(rows.iter().map(slot).collect())
 }
@@ -127,6 +128,15 @@ pub(crate) async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError>
 /// [`LookError`].
 pub(crate) async fn make_slot(client: &Session, name: &str) -> Result<(), LookError> {
     let sql = "SELECT pg_create_physical_replication_slot($1::text::name, true)::text";
+    client.query(sql, &[&name]).await.map(|_| ())
+}
+
+/// Creates a physical slot that reserves no WAL until a consumer connects.
+///
+/// # Errors
+/// [`LookError`].
+pub(crate) async fn make_unused_slot(client: &Session, name: &str) -> Result<(), LookError> {
+    let sql = "SELECT pg_create_physical_replication_slot($1::text::name)::text";
     client.query(sql, &[&name]).await.map(|_| ())
 }
 

@@ -290,6 +290,21 @@ pub(crate) fn owners_part(file: impl AsRef<[u8]>) -> Result<BString, String> {
     open.map_or(Ok(text), |number| Err(format!("line {number} has no {END:?} after it")))
 }
 
+/// A file that [`with_blocks`] wrote, with another part of the owner's between its blocks.
+pub(crate) fn with_owners_part(file: &[u8], owners: &[u8]) -> BString {
+    let mut blocks = file.split_str(BEGIN).skip(1).map(|rest| {
+        let lines = rest.split_str(END).next().unwrap_or_default();
+        [BEGIN.as_bytes(), lines, END.as_bytes(), b"\n"].concat()
+    });
+    let mut text = BString::from(blocks.next().unwrap_or_default());
+    text.push_str(owners);
+    for block in blocks {
+        let separator: &[u8] = if text.ends_with(b"\n") { b"" } else { b"\n" };
+        text.push_str([separator, &block].concat());
+    }
+    text
+}
+
 /// The file with these blocks. Everything else is kept byte for byte.
 pub(crate) fn with_blocks(
     file: impl AsRef<[u8]>,

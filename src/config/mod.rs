@@ -20,6 +20,7 @@ pub(crate) mod drift;
 mod driver_urls;
 mod erased;
 pub(crate) mod hba;
+pub(crate) mod hba_edits;
 pub(crate) mod identity;
 mod layers;
 mod layout;

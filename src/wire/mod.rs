@@ -7,6 +7,7 @@
 //! the cluster view to consoles as a snapshot and patches. `signing` seals the audit log. `http`
 //! and `metrics` serve health checks and Prometheus.
 
+pub(crate) mod access_rules;
 pub(crate) mod certificates;
 pub mod channel;
 mod configuration;

@@ -7,6 +7,7 @@ use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status};
 
 use super::audit_heads::AuditHeads;
+use super::hba_edits::loaded_rules;
 use super::logical::Logical;
 use super::reads::ReadLog;
 use super::reload::Reloader;
@@ -22,6 +23,7 @@ use crate::engine::status::without_plane;
 use crate::model::NotDone;
 use crate::model::view::ClusterView;
 use crate::os;
+use crate::wire::access_rules;
 use crate::wire::certificates::{self, Recipient};
 use crate::wire::feed::{EventStream, Feed};
 use crate::wire::message::{CallReply, CallRequest, PeerMessage};
@@ -277,6 +279,17 @@ impl Console for Service {
             return Ok(Response::new(
                 super::warming::listing::answer(self.reloader.config()).await,
             ));
+        }
+        if request.get_ref().kind == access_rules::KIND {
+            self.allow(&request, is_node)?;
+            let known = wire::open(access_rules::KIND, request.get_ref())?;
+            let is_primary =
+                self.shown.borrow().report.as_ref().is_some_and(|own| own.holding.is_some());
+            let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
+            let read = move || runtime.block_on(loaded_rules(config.postgres.as_ref()?, &known));
+            let rules = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            let reply = access_rules::Reply { is_primary, rules };
+            return Ok(Response::new(wire::seal(access_rules::KIND, &reply)));
         }
         let call = wire::open("call", request.get_ref());
         let is_for_peers =

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::hba_edits::Watcher;
 use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::encryption;
@@ -16,6 +17,7 @@ use crate::config::{AgentConfig, hba};
 use crate::model::topology::Node;
 use crate::os;
 use crate::setup::files;
+use crate::wire::tls::Credentials;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
@@ -50,16 +52,22 @@ pub(super) fn check(running: &AgentConfig, new: &AgentConfig) -> Result<(), Stri
 /// The result says why the block is out of date.
 pub(super) fn start(
     mut running: watch::Receiver<Arc<AgentConfig>>,
+    credentials: Credentials,
 ) -> std::io::Result<watch::Receiver<Option<String>>> {
     let (problem, reported) = watch::channel(None);
     let Some(postgres) = running.borrow().postgres.clone() else { return Ok(reported) };
     os::on_own_thread("pg_hba", async move || {
         // An earlier agent may have written a block that the server could not load.
         let mut needs_load = postgres.manage_pg_hba;
+        let mut peers = Watcher::new(&running.borrow(), &credentials);
         loop {
             let config = Arc::clone(&running.borrow_and_update());
             let written = update(&config, &postgres, &mut needs_load).await;
-            let found = written.and(load(&postgres, &mut needs_load).await).err();
+            let loaded = load(&postgres, &mut needs_load).await;
+            let found = match written.and(loaded) {
+                Ok(()) if postgres.manage_pg_hba => repeat_edits(&mut peers, &postgres).await.err(),
+                result => result.err(),
+            };
             if problem.send_replace(found.clone()) != found {
                 found.inspect(|why| tracing::warn!("pg_hba.conf is out of date: {why}"));
             }
@@ -90,6 +98,38 @@ async fn load(postgres: &PostgresConfig, needs_load: &mut bool) -> Result<(), St
         *needs_load = false;
     }
     os::signal(server, rustix::process::Signal::HUP);
+    Ok(())
+}
+
+/// Shuts out the clients that the owner has shut out of the primary.
+async fn repeat_edits(peers: &mut Watcher, postgres: &PostgresConfig) -> Result<(), String> {
+    // A rewind or a clone may be replacing the file, and only a running server can check it.
+    if os::postmaster(&postgres.data_dir).is_none() {
+        return Ok(());
+    }
+    let now = peers.ask().await;
+    let path = file(postgres);
+    let about = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
+    let old = std::fs::read(&path).map_err(|error| about(&error))?;
+    let own = hba::owners_part(&old).map_err(|why| about(&why))?;
+    let edited = peers.repeat(own.clone(), &now);
+    if edited != own {
+        // The edit may change how the agent itself logs in.
+        let Ok(session) = Session::connect(postgres).await else { return Ok(()) };
+        let new = hba::with_owners_part(&old, &edited);
+        files::replace(&path, &new).map_err(|error| error.to_string())?;
+        let errors = session.values("SELECT coalesce(error, 'a line is invalid') FROM pg_hba_file_rules WHERE type IS NULL").await;
+        let errors = errors.unwrap_or_else(|why| vec![why.to_string()]);
+        if let Some(error) = errors.first() {
+            // The server would not start with this file.
+            files::replace(&path, &old).map_err(|error| error.to_string())?;
+            return Err(about(&format!(
+                "the primary's last edit cannot be repeated here: {error}"
+            )));
+        }
+        session.execute("SELECT pg_reload_conf()").await.map_err(|why| about(&why))?;
+    }
+    peers.save(now);
     Ok(())
 }
 

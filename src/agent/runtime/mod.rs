@@ -13,6 +13,7 @@ mod audit_heads;
 mod endpoints;
 pub(crate) mod grpc;
 pub(crate) mod hba;
+mod hba_edits;
 pub(super) mod heartbeat;
 pub(crate) mod host_checks;
 mod inputs;
@@ -331,7 +332,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
             .map_err(|e| other("cannot start the agent's threads", e))?,
         broken_lookups: lookups::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,
-        hba_problem: hba::start(reloader.running())
+        hba_problem: hba::start(reloader.running(), credentials.clone())
             .map_err(|e| other("cannot start the agent's threads", e))?,
         last_wal: None,
         mover: unlogged::Mover::new(reloader.running(), credentials.clone()),

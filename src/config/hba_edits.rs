@@ -1,0 +1,120 @@
+//! Repeats on a standby an edit that has shut a client out of the primary's `pg_hba.conf`. Replication does not
+//! carry that file, so a role change would admit the client again.
+//!
+//! The whole edit is repeated, because a narrowed rule is a removal and an addition. An edit that only admits more
+//! is left to the owner, and the status names the difference.
+
+use bstr::{BString, ByteSlice as _, ByteVec as _};
+
+use super::hba::{fields, split};
+
+const REMOVED: &str = "# removed on the primary: ";
+
+/// A line with its continuations, and its rule with single spaces. That is empty for a comment.
+struct Line {
+    text: BString,
+    rule: String,
+}
+
+fn lines(file: &[u8]) -> Vec<Line> {
+    let mut texts: Vec<BString> = vec![];
+    let mut continues = false;
+    for line in file.lines_with_terminator() {
+        match texts.last_mut() {
+            Some(last) if continues => last.push_str(line),
+            _ => texts.push(line.into()),
+        }
+        continues = line.trim_end_with(|end| end == '\r' || end == '\n').ends_with(b"\\");
+    }
+    let parsed = texts.into_iter().map(|text| {
+        let joined = text.to_str_lossy().replace('\r', "").replace("\\\n", "");
+        let rule = fields(split(&joined, &['#'])[0].trim()).join(" ");
+        Line { text, rule }
+    });
+    parsed.collect()
+}
+
+/// The rules of a file, in their order.
+pub(crate) fn rules(file: &[u8]) -> Vec<String> {
+    lines(file).into_iter().map(|line| line.rule).filter(|rule| !rule.is_empty()).collect()
+}
+
+fn rejects(rule: &str) -> bool {
+    rule.ends_with(" reject")
+}
+
+/// The file `own` after the edit from `before` to `after`; `None` if that shuts no one out, or changes nothing.
+pub(crate) fn repeat(own: &[u8], before: &[String], after: &[String]) -> Option<BString> {
+    let removed = Vec::from_iter(before.iter().filter(|rule| !after.contains(rule)));
+    let is_added = |rule: &String| !before.contains(rule);
+    // A rule that comes before another one that admits may also be stricter than that.
+    let last_old = after.iter().rposition(|rule| !is_added(rule) && !rejects(rule)).unwrap_or(0);
+    let tightens =
+        |(at, rule): (usize, &String)| is_added(rule) && (rejects(rule) || at < last_old);
+    if removed.iter().all(|rule| rejects(rule)) && !after.iter().enumerate().any(tightens) {
+        return None;
+    }
+    let mut lines = lines(own);
+    let position = |lines: &[Line], rule: &String| lines.iter().position(|line| line.rule == *rule);
+    for (at, rule) in after.iter().enumerate().rev() {
+        if is_added(rule) && position(&lines, rule).is_none() {
+            // The first rule that matches decides, so it has to precede the rules that follow it on the primary.
+            let next = after[at + 1..].iter().filter_map(|later| position(&lines, later)).min();
+            let line = Line { text: format!("{rule}\n").into(), rule: rule.clone() };
+            lines.insert(next.unwrap_or(lines.len()), line);
+        }
+    }
+    let mut edited = BString::default();
+    for Line { text, rule } in lines {
+        if edited.last().is_some_and(|last| *last != b'\n') {
+            edited.push(b'\n');
+        }
+        if removed.contains(&&rule) {
+            edited.push_str(format!("{REMOVED}{rule}\n"));
+        } else {
+            edited.push_str(text);
+        }
+    }
+    (edited != own).then_some(edited)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOCAL: &str = "local all all peer\n";
+    const VENDOR: &str = "host shop vendor 10.0.0.9/32 md5\n";
+    const OPEN: &str = "host all all all md5\n";
+
+    fn repeated(own: &str, before: &[&str], after: &[&str]) -> Option<String> {
+        let [before, after] = [before, after].map(|file| rules(file.concat().as_bytes()));
+        repeat(own.as_bytes(), &before, &after).map(|file| file.to_string())
+    }
+
+    #[test]
+    fn a_removed_rule_is_removed_however_the_standby_spells_it() {
+        for spelling in
+            [VENDOR, "host\tshop  vendor \\\r\n 10.0.0.9/32 md5 # theirs\r\n", VENDOR.trim_end()]
+        {
+            let own = format!("# mine\n{LOCAL}{spelling}");
+            let expected = format!("# mine\n{LOCAL}{REMOVED}{VENDOR}");
+            assert_eq!(repeated(&own, &[LOCAL, VENDOR], &[LOCAL]), Some(expected.clone()));
+            assert_eq!(repeated(&expected, &[LOCAL, VENDOR], &[LOCAL]), None);
+        }
+    }
+
+    #[test]
+    fn a_stricter_rule_keeps_its_place_and_a_mere_addition_is_not_repeated() {
+        let reject = "host shop vendor all reject\n";
+        let own = [LOCAL, OPEN].concat();
+        assert_eq!(
+            repeated(&own, &[LOCAL, OPEN], &[LOCAL, reject, OPEN]),
+            Some([LOCAL, reject, OPEN].concat())
+        );
+        assert_eq!(
+            repeated(&own, &[LOCAL, OPEN], &[LOCAL, VENDOR]),
+            Some([LOCAL, REMOVED, OPEN, VENDOR].concat())
+        );
+        assert_eq!(repeated(&own, &[LOCAL, OPEN], &[LOCAL, OPEN, VENDOR]), None);
+    }
+}

@@ -1,0 +1,25 @@
+//! An agent's request for the owner's rules in a peer's `pg_hba.conf`.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Client;
+use crate::model::Digest;
+
+/// The request is the digest of the rules that the caller knows.
+pub(crate) const KIND: &str = "access-rules";
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Reply {
+    pub(crate) is_primary: bool,
+    /// `None` if the caller knows them, or the server has not loaded them.
+    pub(crate) rules: Option<Vec<String>>,
+}
+
+impl Client {
+    pub(crate) async fn access_rules(&self, known: &Digest) -> Option<Reply> {
+        self.send(KIND, known, ANSWERED_WITHIN).await.ok()
+    }
+}

@@ -26,6 +26,10 @@ use crate::model::{Digest, Span, WallTime};
 /// it again after a checkpoint of up to ten minutes.
 const VALID_PAST_DEADLINE: Span = Span::secs(15 * 60);
 
+/// Begins the nonce of a signature that only agrees to someone else's action. The nonce is signed, and earlier
+/// releases accept any, so this needs no new protocol.
+const AGREES_ONLY: &str = "approval-";
+
 /// An approver's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -95,6 +99,22 @@ impl ApprovalKey {
         Ok(self.approve_with(plan, by, reason, expires, nonce))
     }
 
+    /// Like [`Self::approve`], but the signature cannot execute the plan, or be the author's of a change.
+    ///
+    /// # Errors
+    /// When the system has no randomness for the nonce.
+    pub(crate) fn agree(
+        &self,
+        plan: Digest,
+        by: &str,
+        reason: &str,
+        expires: WallTime,
+    ) -> Result<Approval, String> {
+        let mut approval = self.approve(plan, by, reason, expires)?;
+        approval.nonce.insert_str(0, AGREES_ONLY);
+        Ok(self.signed(approval))
+    }
+
     /// Signs an approver's decision on the request for `plan`, which expires at `deadline`.
     ///
     /// # Errors
@@ -107,7 +127,7 @@ impl ApprovalKey {
         reason: &str,
         deadline: WallTime,
     ) -> Result<ApprovalRequest, String> {
-        let sign = |digest| self.approve(digest, by, reason, deadline + VALID_PAST_DEADLINE);
+        let sign = |digest| self.agree(digest, by, reason, deadline + VALID_PAST_DEADLINE);
         Ok(match verdict {
             Verdict::Approve => ApprovalRequest::Approve(sign(plan)?),
             Verdict::Reject => {
@@ -125,14 +145,17 @@ impl ApprovalKey {
         expires: WallTime,
         nonce: [u8; 16],
     ) -> Approval {
-        let mut approval = Approval {
+        self.signed(Approval {
             plan,
             by: by.to_owned(),
             reason: reason.to_owned(),
             nonce: hex::encode(nonce),
             expires,
             signature: String::new(),
-        };
+        })
+    }
+
+    fn signed(&self, mut approval: Approval) -> Approval {
         approval.signature = hex::encode(self.0.sign(&signed_bytes(&approval)).to_bytes());
         approval
     }
@@ -144,6 +167,17 @@ fn signed_bytes(approval: &Approval) -> Vec<u8> {
         (&approval.plan, &approval.by, &approval.reason, &approval.nonce, approval.expires);
     // Strings and one number serialise without failing.
     serde_json::to_vec(&fields).unwrap_or_default()
+}
+
+/// Refuses an approver's signature in the place of an executor's or an author's.
+fn check_acts(signature: &Approval) -> Result<(), String> {
+    if signature.nonce.starts_with(AGREES_ONLY) {
+        return Err(format!(
+            "{} has only approved this, and has not asked to carry it out",
+            signature.by
+        ));
+    }
+    Ok(())
 }
 
 /// Whether this is a valid signature by a user who may execute a plan alone.
@@ -336,6 +370,7 @@ pub(crate) fn check_signers(
             ));
         }
         check_signature(approval, digest, allowlist, now)?;
+        check_acts(approval)?;
         by.insert(allowlist.approval_key(&approval.by));
     }
     if by.len() < operators {
@@ -432,6 +467,31 @@ mod tests {
         assert!(check(&forged, &plan, 999).unwrap_err().contains("does not match"));
         let nobody = key.approve(plan.clone(), "bob", "drill", WallTime(1_000)).unwrap();
         assert!(check(&nobody, &plan, 999).unwrap_err().contains("not an approver"));
+    }
+
+    #[test]
+    fn an_approvers_signature_cannot_execute() {
+        let keys = [(); 2].map(|()| ApprovalKey::generate().unwrap());
+        let [a, b] = [0, 1].map(|at| keys[at].public_hex());
+        let users = format!(
+            "identities: [{{name: a, roles: [admin], approval_key: '{a}'}}, {{name: b, roles: [admin], approval_key: '{b}'}}]"
+        );
+        let workflow = "rbac: {approval_workflows: {manual_failover: {required_approvers: 1, allowed_roles: [admin]}}}";
+        let plan = Digest::new("aa");
+        let executes = keys[0].approve(plan.clone(), "a", "", WallTime(9)).unwrap();
+        let agrees = |at: usize, by| keys[at].agree(plan.clone(), by, "", WallTime(9)).unwrap();
+        for rbac in
+            [Default::default(), crate::config::rbac::Rbac::parse("r".as_ref(), workflow).unwrap()]
+        {
+            let list = Allowlist::parse_with_rbac("a".as_ref(), &users, rbac).unwrap();
+            let check =
+                |first| workflow::check_digest(&plan, &[first, agrees(1, "b")], &list, WallTime(1));
+            assert_eq!(check(executes.clone()), Ok(()));
+            assert!(check(agrees(0, "a")).unwrap_err().contains("only approved"));
+            let mut stripped = agrees(0, "a");
+            stripped.nonce = stripped.nonce.replace(AGREES_ONLY, "");
+            assert!(check(stripped).unwrap_err().contains("does not match"));
+        }
     }
 
     #[test]

@@ -135,11 +135,11 @@ fn check(
         return check_signature(executor, &executor.plan, allowlist, now);
     }
     let Some(workflow) = workflow else {
-        return signatures
-            .iter()
-            .try_for_each(|s| super::check_approval(s, digest, allowlist, now));
+        super::check_approval(executor, digest, allowlist, now)?;
+        return approvals.iter().try_for_each(|s| check_signature(s, digest, allowlist, now));
     };
     check_signature(executor, digest, allowlist, now)?;
+    super::check_acts(executor)?;
     if !allowlist.may_execute_approved(who) {
         return Err(format!("{who} has no role with {}", Privilege::TriggerManualFailover.word()));
     }

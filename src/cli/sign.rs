@@ -25,12 +25,23 @@ pub(super) struct Arguments {
     /// Reason to record in the audit log.
     #[arg(long, default_value = "signed on the command line")]
     reason: String,
+    /// Only approve the plan: the signature cannot execute it. A sign-off is always of that kind.
+    #[arg(long)]
+    approval: bool,
+}
+
+/// What a digest stands for.
+#[derive(PartialEq)]
+enum Signed {
+    Plan,
+    Change,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let key = approval_key(&identity)?;
-    let Some((digest, expires)) = super::runtime()?.block_on(show(&identity, &arguments.digest))?
+    let Some((signed, (digest, expires))) =
+        super::runtime()?.block_on(show(&identity, &arguments.digest))?
     else {
         let why = format!(
             "{} is neither the pending plan nor a configuration change that needs a sign-off",
@@ -38,14 +49,18 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         );
         return Ok(refused(&NotDone::new("plan", why)));
     };
-    let signature = key.approve(digest, &identity.name, &arguments.reason, expires);
+    let signature = if signed == Signed::Plan && !arguments.approval {
+        key.approve(digest, &identity.name, &arguments.reason, expires)
+    } else {
+        key.agree(digest, &identity.name, &arguments.reason, expires)
+    };
     output::json(&signature.map_err(|why| eyre!(why))?);
     errln!("Signed by {}; valid until {}.", identity.name, expires.seconds());
     Ok(Outcome::Done)
 }
 
 /// Shows what the digest stands for, and returns it whole, with the time until which to sign it.
-async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Digest, WallTime)>> {
+async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Signed, (Digest, WallTime))>> {
     let listing = Listing::assessed(&IdentityArguments::client(identity)?).await;
     if let Ok(Listing { approvals, plan: Some(plan), warnings, .. }) = &listing
         && let Some(request) = &approvals.request
@@ -57,13 +72,13 @@ async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Digest, WallT
         for warning in warnings {
             errln!("{:<12}{}", "warning", output::text(&warning.text));
         }
-        return Ok(Some((plan.digest(), request.expires + PAST_DEADLINE)));
+        return Ok(Some((Signed::Plan, (plan.digest(), request.expires + PAST_DEADLINE))));
     }
     if let Some(found) = super::revisions::show_proposed(identity, prefix).await {
-        return Ok(Some(found));
+        return Ok(Some((Signed::Change, found)));
     }
     if let Some(found) = super::pki::show_proposed(identity, prefix).await {
-        return Ok(Some(found));
+        return Ok(Some((Signed::Change, found)));
     }
     for (_, change) in reload::report::Report::of(reload::processes(identity)?, &Default::default())
         .await
@@ -75,7 +90,7 @@ async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Digest, WallT
             for file in &change.files {
                 errln!("{}\n{}", file.file, output::lines(&file.diff));
             }
-            return Ok(Some((needed.digest, os::wall() + needed.timeout)));
+            return Ok(Some((Signed::Change, (needed.digest, os::wall() + needed.timeout))));
         }
     }
     listing.map(|_| None)

@@ -41,9 +41,11 @@ pub(super) fn new_authority(owner: &str) -> Result<Authority, SetupError> {
 /// The kind of an identity, which decides its files and its roles in the allowlist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// A user who operates the cluster and approves plans.
+    /// A user who sees the status.
+    Viewer,
+    /// A user who operates the cluster and approves plans, with every permission.
     Operator,
-    /// A user with read-only access.
+    /// A user who also reads the audit log.
     Auditor,
     /// An agent.
     Node,
@@ -98,6 +100,7 @@ impl Enrolment<'_> {
     ) -> Result<NewIdentity, SetupError> {
         kind.check_name(name)?;
         let (usage, roles) = match kind {
+            Kind::Viewer => (Usage::User, "viewer"),
             Kind::Operator => (Usage::User, "operator, approver"),
             Kind::Auditor => (Usage::User, "auditor"),
             Kind::Node => (Usage::Service, "node"),

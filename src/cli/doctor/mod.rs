@@ -126,7 +126,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
     findings.push(planes);
     let shortages = crate::access::operators::shortages(&config.allowlist);
     findings.extend(shortages.iter().map(|shortage| {
-        let why = format!("{shortage}; hint: add a user with `quorate pki issue`");
+        let why = format!("{shortage}; hint: add a user with `quorate pki issue --kind operator`");
         Finding::new("access", "operators", "too few").but(Verdict::Mind, why)
     }));
     let worst = findings.iter().map(|f| f.verdict).max().unwrap_or(Verdict::Right);

@@ -43,8 +43,8 @@ enum Command {
     Issue {
         /// The name of the user or node.
         name: String,
-        /// The kind of identity: operator, auditor, node or plane.
-        #[arg(long, value_enum, default_value = "operator")]
+        /// The kind of identity: viewer, auditor, operator, node or plane.
+        #[arg(long, value_enum, default_value = "viewer")]
         kind: Kind,
         /// Limit the certificate to this cluster. Nodes need it if two clusters use the same name.
         #[arg(long, value_name = "ID")]

@@ -13,7 +13,23 @@ $$;
 -- While the server applies earlier rules than the file has, the result is the reason.
 CREATE OR REPLACE FUNCTION pg_quorate.access_rules(text[]) RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    WITH rules AS MATERIALIZED (
+    WITH parsed AS MATERIALIZED (
+        SELECT r.*, coalesce(to_jsonb(r) ->> 'file_name', current_setting('hba_file')) AS file
+        FROM pg_hba_file_rules() WITH ORDINALITY r
+    ), files AS MATERIALIZED (
+        SELECT file, string_to_array(encode(pg_read_binary_file(file), 'escape'), E'\n') AS lines
+        FROM (SELECT DISTINCT file FROM parsed) named
+    ), unquoted AS (
+        -- In quotes, a keyword or a group is an ordinary name. The server's view does not show the quotes.
+        SELECT ordinality, line_number, type, address, netmask, auth_method, options, error,
+            ARRAY(SELECT token FROM unnest(database) token WHERE token !~ '^(all|sameuser|samerole|samegroup)$'
+                OR coalesce(strpos(fields[1], '"' || token || '"'), 0) = 0) AS database,
+            ARRAY(SELECT token FROM unnest(user_name) token WHERE token !~ '^(all$|[+])'
+                OR coalesce(strpos(fields[2], '"' || token || '"'), 0) = 0) AS user_name
+        FROM parsed JOIN files USING (file), regexp_match(
+            regexp_replace(array_to_string(lines[line_number:line_number + 9], E'\n'), E'\\\\\\\\\r?\n', '', 'g'),
+            '^[[:space:]]*[a-z]+[[:blank:]]+((?:"[^"]*"|,[[:blank:]]*|[^[:space:]",])+)[[:blank:]]+((?:"[^"]*"|,[[:blank:]]*|[^[:space:]",])+)') fields
+    ), rules AS MATERIALIZED (
         SELECT r.*, CASE WHEN 'all' <> ALL (r.user_name) THEN ARRAY(
             SELECT token FROM unnest(r.user_name) token WHERE token !~ '^[+/]'
             UNION
@@ -27,7 +43,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                 THEN rolname ~ substr(token, 2) END
             WHERE starts_with(token, '/')
             ORDER BY 1) END AS users
-        FROM pg_hba_file_rules() WITH ORDINALITY r
+        FROM unquoted r
     )
     SELECT CASE WHEN EXISTS (SELECT FROM rules WHERE type IS NULL)
         THEN jsonb_build_object('invalid_line', (SELECT min(line_number) FROM rules WHERE type IS NULL))

@@ -135,6 +135,14 @@ fn named_or_present(file: &Path, named: Option<&Path>, default: PathBuf) -> Opti
 
 /// Warns of a file that is not read because its name is almost that of `absent`.
 fn warn_of_misnamed(absent: &Path) {
+    misnamed(absent).into_iter().for_each(Problem::warn);
+}
+
+/// The first such file, unless `wanted` exists.
+pub(crate) fn misnamed(wanted: &Path) -> Option<Problem> {
+    if wanted.symlink_metadata().is_ok() {
+        return None;
+    }
     let essence = |path: &Path| {
         let name = path.file_name()?.to_str()?.to_lowercase().replace('_', "-");
         Some(
@@ -144,14 +152,40 @@ fn warn_of_misnamed(absent: &Path) {
                 .to_owned(),
         )
     };
-    let others = absent.parent().and_then(|directory| std::fs::read_dir(directory).ok());
-    let others = others.into_iter().flatten().flatten().map(|entry| entry.path());
-    for other in others.filter(|other| {
-        essence(other) == essence(absent) && other.is_dir() == absent.extension().is_none()
-    }) {
-        let name = absent.file_name().unwrap_or_default().display();
-        Problem::file(&other, format!("is not read; the name has to be {name}")).warn();
+    let others = std::fs::read_dir(wanted.parent()?).ok()?;
+    let other = others.flatten().map(|entry| entry.path()).find(|other| {
+        essence(other) == essence(wanted) && other.is_dir() == wanted.extension().is_none()
+    })?;
+    let name = wanted.file_name().unwrap_or_default().display();
+    Some(Problem::file(&other, format!("is not read; the name has to be {name}")))
+}
+
+/// Refuses new files that protect less than their author intends. A service still starts with them, so that an
+/// upgrade stops no cluster, and the status then has a finding.
+pub(crate) fn check_intent(
+    cluster: &crate::model::topology::Cluster,
+    policy: (&Path, &crate::model::topology::Policy),
+    rbac: &Path,
+) -> Result<(), Problem> {
+    if let Some(problem) = misnamed(rbac) {
+        return Err(problem);
     }
+    let (path, policy) = policy;
+    for node in cluster.data_nodes() {
+        let mut classes = cluster.data_classes.iter();
+        let rules = &policy.constraints.residency;
+        if let Some(country) =
+            classes.find_map(|class| rules.formerly_allowing(class, &node.region))
+        {
+            let (id, region) = (&node.node_id, &node.region);
+            let what = format!(
+                "{id} is in {region}, which does not lie in {country}. Hint: move that node, or add {region} to \
+                 the class's regions"
+            );
+            return Err(Problem::file(path, what));
+        }
+    }
+    Ok(())
 }
 
 /// The `rbac.yaml` of a process: the one that its config names, or the one beside its allowlist.

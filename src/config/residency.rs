@@ -87,8 +87,8 @@ struct RulesEntry {
 
 /// The built-in countries, with their regions and years of retention.
 const BUILT_IN: [(&str, &[&str], u64); 4] = [
-    ("germany", &["eu-west-1", "eu-central-1"], 10),
-    ("france", &["eu-west-1", "eu-south-1"], 10),
+    ("germany", &["eu-central-1"], 10),
+    ("france", &["eu-west-3"], 10),
     ("china", &["cn-north-1"], 7),
     ("russia", &["ru-msk"], 5),
 ];
@@ -250,12 +250,16 @@ pub(super) fn check(
             until: parse_time(path, &exception.until)?,
         });
     }
+    let enforced = entry.classes.iter().filter(|(_, class)| class.value.refuse_new_copies);
+    let enforced = enforced.map(|(name, _)| name.clone()).collect();
+    let rules = Residency { classes, exceptions, countries, enforced };
     for class in &cluster.data_classes {
         let here = |region: &String| cluster.regions.contains(region);
-        let excepted = exceptions.iter().any(|e| e.class == *class && here(&e.to));
-        if let Some((entry, regions)) = entry.classes.get(class).zip(classes.get(class))
+        let excepted = rules.exceptions.iter().any(|e| e.class == *class && here(&e.to));
+        if let Some((entry, regions)) = entry.classes.get(class).zip(rules.classes.get(class))
             && !regions.iter().any(here)
             && !excepted
+            && cluster.regions.iter().all(|own| rules.formerly_allowing(class, own).is_none())
         {
             let what = format!(
                 "residency class {class} allows {}, but none of them is a region of cluster {}: \
@@ -268,7 +272,5 @@ pub(super) fn check(
                 .nearest(first, cluster.regions.iter().map(String::as_str)));
         }
     }
-    let enforced = entry.classes.iter().filter(|(_, class)| class.value.refuse_new_copies);
-    let enforced = enforced.map(|(name, _)| name.clone()).collect();
-    Ok(Residency { classes, exceptions, countries, enforced })
+    Ok(rules)
 }

@@ -158,7 +158,9 @@ pub(super) fn parse(
 /// Reads and validates the shared files in an author's directory. The policy's layers are applied.
 pub(crate) fn read_directory(directory: &Path) -> Result<(Cluster, Texts), Problem> {
     let cluster = super::cluster::read(&directory.join("cluster.yaml"))?;
-    super::policy::read(&directory.join("policy.yaml"), &cluster)?;
+    let path = directory.join("policy.yaml");
+    let policy = super::policy::read(&path, &cluster)?;
+    super::check_intent(&cluster, (&path, &policy), &directory.join("rbac.yaml"))?;
     let allowlist = directory.join("allowlist.yaml");
     Allowlist::read_for(
         &allowlist,

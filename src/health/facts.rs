@@ -30,6 +30,8 @@ pub(crate) struct Facts {
     /// Why the last decision could not be stored.
     pub(crate) store_failure: Option<String>,
     pub(crate) etcd_unwritable: Option<String>,
+    /// A file that was meant as `rbac.yaml`.
+    pub(crate) ignored_rbac: Option<String>,
     pub(crate) secret_problem: Option<String>,
     pub(crate) etcd_space: Option<String>,
     pub(crate) etcd_uncompacted: Option<String>,

@@ -255,7 +255,7 @@ pub(crate) struct Country {
     pub(crate) keys_in_jurisdiction: bool,
     pub(crate) no_transfer: bool,
     pub(crate) localisation: bool,
-    /// Its regions are those that its data may use, and need not lie in it.
+    /// The policy does not define it.
     pub(crate) is_built_in: bool,
 }
 
@@ -321,6 +321,19 @@ impl Residency {
             Some(exception) => Resides::Under(exception.clone()),
             None => Resides::Refused(allowed),
         }
+    }
+
+    /// The built-in country that allowed `region` up to 0.18.0, unless the class allows it in another way. A node
+    /// there is a violation, but an upgrade must not take a cluster's failover away.
+    pub(crate) fn formerly_allowing(&self, class: &str, region: &str) -> Option<&str> {
+        const FORMER: [(&str, &str); 3] =
+            [("germany", "eu-west-1"), ("france", "eu-west-1"), ("france", "eu-south-1")];
+        let is_excepted = self.exceptions.iter().any(|e| e.class == class && e.to == region);
+        if is_excepted || self.classes.get(class)?.iter().any(|allowed| allowed == region) {
+            return None;
+        }
+        let mut countries = self.countries_of(class).filter(|(_, country)| country.is_built_in);
+        countries.find(|(name, _)| FORMER.contains(&(name, region))).map(|(name, _)| name.as_str())
     }
 
     /// Why no clone or backup of these classes may be made in `region`.

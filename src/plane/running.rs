@@ -39,6 +39,8 @@ pub(super) struct Running {
     pub(super) notifications: Notifications,
     pub(super) probes: Vec<Probe>,
     pub(super) sources: Sources,
+    /// A file that was meant as `rbac.yaml`, so that its approvals do not apply.
+    pub(super) ignored_rbac: Option<String>,
     in_directory: bool,
 }
 
@@ -94,10 +96,14 @@ impl Running {
             jobs: config.jobs(|id, params| library.check_start(id, params))?.into(),
             library: Arc::new(library),
         };
+        let has_rbac = sources.texts().contains_key("rbac.yaml");
+        let ignored_rbac =
+            if has_rbac { None } else { crate::config::misnamed(sources.path("rbac.yaml")) };
         Ok(Self {
             setup,
             notifications,
             probes: config.probes.clone(),
+            ignored_rbac: ignored_rbac.map(|problem| problem.to_string()),
             sources,
             in_directory: config.in_directory,
         })

@@ -89,6 +89,8 @@ pub(crate) fn check(path: &Path) -> Result<&'static str, Problem> {
         "agent" => {
             let agent = AgentConfig::read(path)?;
             check_members(path, &agent.cluster, &agent.allowlist)?;
+            let policy = (agent.sources.path("policy.yaml"), &agent.policy);
+            config::check_intent(&agent.cluster, policy, agent.sources.path("rbac.yaml"))?;
             check_logins(path, &agent)?;
             check_certificate(
                 &agent.tls.in_use(&agent.state_dir),
@@ -119,7 +121,8 @@ pub(crate) fn check(path: &Path) -> Result<&'static str, Problem> {
         "cluster" => drop(config::cluster::read(path)?),
         "policy" => {
             let cluster = config::cluster::read(&path.with_file_name("cluster.yaml"))?;
-            config::policy::read(path, &cluster)?;
+            let policy = config::policy::read(path, &cluster)?;
+            config::check_intent(&cluster, (path, &policy), &path.with_file_name("rbac.yaml"))?;
         }
         "allowlist" => {
             let rbac = Some(path.with_file_name("rbac.yaml")).filter(|rbac| rbac.exists());
@@ -145,6 +148,8 @@ fn check_plane(path: &Path, plane: &PlaneConfig) -> Result<(), Problem> {
         config::member::MemberFlags::read(file)?;
     }
     check_members(path, &plane.cluster, &plane.allowlist)?;
+    let policy = (plane.sources.path("policy.yaml"), &plane.policy);
+    config::check_intent(&plane.cluster, policy, plane.sources.path("rbac.yaml"))?;
     let library = Library::load(plane.runbooks.as_deref())?;
     for runbook in library.own() {
         for step in &runbook.steps {

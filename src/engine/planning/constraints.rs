@@ -185,8 +185,10 @@ impl Limits<'_> {
         let mut transfers = vec![];
         let mut refused: Option<Check> = None;
         for class in &self.cluster.data_classes {
-            match self.policy.constraints.residency.of_primary(class, &node.region, self.wall) {
+            let rules = &self.policy.constraints.residency;
+            match rules.of_primary(class, &node.region, self.wall) {
                 Resides::Allowed => {}
+                Resides::Refused(_) if rules.formerly_allowing(class, &node.region).is_some() => {}
                 Resides::Under(e) => {
                     let version = if e.version.is_empty() {
                         String::new()

@@ -94,6 +94,7 @@ pub(super) fn store(case: &Case<'_>, answers: &mut Answers) {
         [
             (Code::EtcdUnwritable, unwritable.as_ref()),
             (Code::StoreFailing, facts.store_failure.as_ref()),
+            (Code::ApprovalsIgnored, facts.ignored_rbac.as_ref()),
             (Code::SecretUnreadable, facts.secret_problem.as_ref()),
             (Code::EtcdSpace, facts.etcd_space.as_ref()),
             (Code::EtcdUncompacted, facts.etcd_uncompacted.as_ref()),

@@ -262,6 +262,8 @@ codes! {
         warning("clients of route {} inherit each other's sessions", "set reset_sessions in route {}").after(10),
     PasswordStale "password_stale" Configuration [Follow] =>
         warning("a password on {} may be out of date", "check its source; {} uses the last value meanwhile"),
+    ApprovalsIgnored "approvals_ignored" Store [] =>
+        warning("a misnamed file of roles and approvals is not read", "name it rbac.yaml, and run quorate config apply"),
     SecretUnreadable "secret_unreadable" Store [] =>
         warning("the plane cannot read a secret that it needs to start", "check its source before the plane restarts"),
     EstimateExceeded "estimate_exceeded" Successors [] =>

@@ -72,6 +72,7 @@ impl Plane {
             }),
             store_failure: Some(self.trouble.clone()).filter(|trouble| !trouble.is_empty()),
             etcd_unwritable: self.storage.unwritable(),
+            ignored_rbac: self.running.borrow().ignored_rbac.clone(),
             secret_problem: self.storage.secret_problems.borrow().first().cloned(),
             etcd_space: self.storage.space.borrow().clone(),
             etcd_uncompacted: self

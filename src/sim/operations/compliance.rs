@@ -29,10 +29,12 @@ fn configured(more: &str, residency: &str) -> Result<(Cluster, Policy), String> 
 #[test]
 fn each_kind_of_copy_can_break_a_country_rule() {
     let good = "backup: {stanza: s, repositories: {repo1: eu-central-1}}, receivers: {etl: eu-west-1}, encryption_key_region: eu-west-1";
+    let country = "countries: {eu: {regions: [eu-west-1, eu-central-1], encryption_required: true, keys_in_jurisdiction: true}}";
     let steady = Site::manual().view();
     let found = |declared: &str, cipher: &str, tls: bool, backup_age_ms: i64| {
         let (cluster, policy) =
-            configured(declared, "classes: {pii: {countries: [germany]}}").unwrap();
+            configured(declared, &format!("classes: {{pii: {{countries: [eu]}}}}, {country}"))
+                .unwrap();
         let (mut view, last) = (steady.clone(), steady.made.0 - backup_age_ms);
         let read = json!({"count": 1, "has_wal_time": true, "repos": [{"number": 1, "cipher": cipher, "last_backup": last}]});
         view.backup = from_value(json!({"node": "node-1", "repository": read})).unwrap();
@@ -133,4 +135,21 @@ fn a_key_is_due_after_the_period_and_keeps_its_age_when_it_comes_back() {
     assert_eq!([on(89, "a").1, on(90, "a").1], [false, true]);
     assert_eq!(on(91, "b"), ("due in 90 d".into(), false));
     assert!(on(92, "a").1);
+}
+
+#[test]
+fn ireland_is_no_part_of_germany_but_a_running_cluster_keeps_its_nodes() {
+    let (cluster, policy) = configured("", "classes: {pii: {countries: [germany]}}").unwrap();
+    assert_eq!(crate::model::residency::violations(&cluster, &policy, WallTime(0)).len(), 2);
+    let directory = tempfile::tempdir().unwrap();
+    let check = |policy| {
+        config::check_intent(&cluster, ("p".as_ref(), policy), &directory.path().join("rbac.yaml"))
+    };
+    assert!(check(&policy).unwrap_err().to_string().contains("does not lie in germany"));
+
+    let (_, meant) =
+        configured("", "classes: {pii: {countries: [germany], regions: [eu-west-1]}}").unwrap();
+    assert!(check(&meant).is_ok());
+    std::fs::write(directory.path().join("rbac.yml"), "").unwrap();
+    assert!(check(&meant).unwrap_err().to_string().contains("rbac.yml"));
 }

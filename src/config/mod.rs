@@ -97,15 +97,18 @@ pub(crate) fn read_state<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, 
 /// Reads a UTF-8 file of at most `limit` bytes, without a byte order mark.
 pub(crate) fn read_limited(path: &Path, limit: u64) -> Result<String, Problem> {
     use std::io::Read as _;
+    let too_large =
+        || Problem::file(path, format!("is larger than the limit of {} KiB", limit / 1024));
+    if path.metadata().is_ok_and(|found| found.len() > limit) {
+        return Err(too_large());
+    }
     let mut bytes = vec![];
     std::fs::File::open(path)
         .and_then(|file| file.take(limit + 1).read_to_end(&mut bytes))
         .map_err(|e| Problem::file(path, format!("cannot be read: {e}")))?;
+    // A pipe has no size.
     if bytes.len() as u64 > limit {
-        return Err(Problem::file(
-            path,
-            format!("is larger than the limit of {} KiB", limit / 1024),
-        ));
+        return Err(too_large());
     }
     match std::str::from_utf8(&bytes) {
         Ok(_) => Ok(crate::model::text::decoded(&bytes).into_owned()),

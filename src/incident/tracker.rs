@@ -600,7 +600,8 @@ impl Incident {
     fn follow_applications(&mut self, now: Observation<'_>) {
         let writes = now.view.writes();
         let all = &mut self.application_outages;
-        let counted = all.last().and_then(|last| last.until);
+        // An outage that has just begun does not undo the end of the one before it.
+        let counted = all.iter().filter_map(|outage| outage.until).max();
         let database =
             self.outages.last().filter(|last| last.until.is_none() || last.until > counted);
         // One route is enough. That of a lost host has no result for a while.
@@ -680,6 +681,25 @@ mod tests {
         incident.outages = vec![outage(10, 20)];
         incident.application_outages = vec![outage(10, 25), outage(40, 50)];
         assert_eq!(Vec::from_iter(incident.route_outages()), [&outage(40, 50)]);
+    }
+
+    #[test]
+    fn a_second_outage_of_the_applications_does_not_begin_with_the_first() {
+        let world =
+            crate::engine::tests::World::steady(crate::model::topology::Strategy::Automatic);
+        let mut view = world.engine.view().clone();
+        view.state = ClusterState::Unknown;
+        assert!(!view.writes().is_possible());
+        let now =
+            Observation { view: &view, wall: WallTime(50), stabilise: Span::ZERO, drill: None };
+        let mut incidents = Incidents::default();
+        let incident = incidents.begin(now, "n1 has failed".into());
+        let first = Outage { from: WallTime(10), until: Some(WallTime(20)) };
+        let both = vec![first, Outage { from: WallTime(40), until: None }];
+        incident.outages = vec![first];
+        incident.application_outages = both.clone();
+        incident.follow_applications(now);
+        assert_eq!(incident.application_outages, both);
     }
 
     #[test]

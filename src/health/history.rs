@@ -81,6 +81,7 @@ fn progress_mark(node: &NodeView) -> u64 {
     if let Some(server) = node.report.as_ref().map(|report| &report.resource) {
         let applied = if server.replayed > Lsn(0) { server.replayed } else { server.position.lsn };
         (applied.0, server.state.word(), &server.trouble).hash(&mut hasher);
+        server.redis().map(|redis| redis.loading).hash(&mut hasher);
     }
     hasher.finish()
 }

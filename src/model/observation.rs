@@ -381,6 +381,23 @@ impl ResourceFacts {
     }
 }
 
+/// The progress of a Redis that reads a snapshot or its append-only file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Loading {
+    pub(crate) bytes: u64,
+    /// 0 if it is unknown, as when the snapshot comes straight from the primary.
+    pub(crate) total_bytes: u64,
+}
+
+impl std::fmt::Display for Loading {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.bytes.saturating_mul(100).checked_div(self.total_bytes) {
+            Some(percent) => write!(f, "{percent}%"),
+            None => write!(f, "{} so far", super::size::Size(self.bytes)),
+        }
+    }
+}
+
 impl ResourceFacts {
     /// The node's Redis, whether it runs alone or beside PostgreSQL; `None` if it has none.
     pub fn redis(&self) -> Option<&ResourceFacts> {
@@ -552,7 +569,10 @@ pub struct ResourceFacts {
     /// What in the server's own configuration or state would make a role change fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfit: Vec<Message>,
-    /// Why Redis would not start with its files as they are now.
+    /// How far Redis has come with loading its data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loading: Option<Loading>,
+    /// Why the server would not start with its files as they are now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_problem: Option<Message>,
     /// A Redis replica's `maxmemory` in bytes, if it would evict keys that its primary keeps.

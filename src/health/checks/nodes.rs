@@ -392,6 +392,14 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
                 case.still_for(node)
             ))
         }
+        NodeReason::Comes { .. } if let Some(loaded) = server.loading => {
+            let summary = format!("{} is loading its data", titled(case, node));
+            Code::ServerRecovering
+                .about(id)
+                .saying(summary)
+                .ending(&format!(": {loaded}"))
+                .by(Action::Wait)
+        }
         NodeReason::Comes { .. } | NodeReason::Empty => {
             let state = if node.why.is_empty() || server.state.word() == "stopped" {
                 "waiting for its data"

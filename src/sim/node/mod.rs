@@ -707,6 +707,7 @@ impl World {
         });
         let witness = here.node.role == Role::Witness;
         let resource = ResourceFacts {
+            loading: None,
             start_problem: None,
             busy: false,
             strain: Default::default(),

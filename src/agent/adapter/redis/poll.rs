@@ -159,6 +159,11 @@ impl Driver {
         resource.history = resource.data.line.clone().filter(|_| is_promoted);
         facts.replication_id = self.lineage.find(info.replid()).filter(|_| is_promoted).cloned();
         info.version().clone_into(&mut facts.version);
+        facts.loading =
+            info.number("loading_loaded_bytes").map(|bytes| crate::model::observation::Loading {
+                bytes,
+                total_bytes: info.number("loading_total_bytes").unwrap_or(0),
+            });
         // The agent's own connections, and the one from the upstream, are no clients.
         let own = 1 + u64::from(self.connections.writer.is_some()) + u64::from(info.is_linked());
         let clients = info.number("connected_clients").unwrap_or(0).saturating_sub(own);

@@ -195,8 +195,10 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
                 Code::ConfigurationInvalid.about(id).detailed(why.message().about(id))
             });
             let of_redis = report.resource.redis().and_then(|redis| redis.start_problem.as_ref());
-            let invalid = invalid.or(of_redis
-                .map(|why| Code::ConfigurationInvalid.about(id).quoting(why.clone().about(id))));
+            let invalid =
+                invalid.or(report.resource.start_problem.as_ref().or(of_redis).map(|why| {
+                    Code::ConfigurationInvalid.about(id).quoting(why.clone().about(id))
+                }));
             // It has tried to catch up with the cluster's settings, and could not.
             let own = report
                 .maintenance

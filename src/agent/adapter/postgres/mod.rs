@@ -347,12 +347,13 @@ impl Driver {
                             // Meanwhile, test whether this node could follow the next primary.
                             let tries = self.upstream.probes.clone().try_now();
                             let surveyor = self.checks.unlogged.clone();
+                            let next_start = self.checks.next_start.clone();
                             let write = async move {
                                 let write = async {
                                     let session = Session::connect(&config).await?;
                                     session.execute_unbounded("CHECKPOINT").await
                                 };
-                                let written = tokio::join!(write, tries).0;
+                                let written = tokio::join!(write, tries, Box::pin(next_start.rehearse())).0;
                                 // The plane checks the plan once more, with these tables and the slots.
                                 surveyor.survey(config, true).await;
                                 written
@@ -497,6 +498,8 @@ impl Driver {
             Some(_) => self.rebuilds.error.clone(),
             None => stall.since.and_then(|_| stall.error.clone()),
         };
+        self.report.facts.start_problem =
+            if runs { self.checks.start_problem.borrow().clone() } else { None };
         self.report.facts.serving = Some(self.serving());
         let postmaster = self.server.pid();
         // Sending fails only if the runtime is gone, and then the process is exiting.

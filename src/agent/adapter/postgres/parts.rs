@@ -132,6 +132,9 @@ pub(crate) struct HealthChecks {
     pub(super) test_writer: monitor::test_write::TestWriter,
     /// The installed version, which the next start would run; empty if unknown.
     pub(super) installed: watch::Receiver<String>,
+    pub(super) next_start: super::settings::startup_check::NextStart,
+    /// The result of its last rehearsal.
+    pub(super) start_problem: watch::Receiver<Option<crate::model::message::Message>>,
     /// Libraries that functions need and this host lacks.
     pub(super) libraries: watch::Receiver<monitor::libraries::Libraries>,
     pub(super) unlogged: super::unlogged::Surveyor,
@@ -166,7 +169,10 @@ impl DataState {
 impl HealthChecks {
     /// Starts watching the installed programs and libraries.
     pub(super) fn start(setup: &super::Setup, rest: &crate::agent::adapter::Rest) -> Self {
+        let (next_start, start_problem) = super::settings::startup_check::NextStart::watch(setup);
         Self {
+            next_start,
+            start_problem,
             liveness: LivenessMonitor::default(),
             schedule: PollSchedule::default(),
             collations: (None, String::new()),

@@ -124,6 +124,10 @@ impl Driver {
             let found = Programs::of_version(&self.setup.config, major).map_err(Failed::new)?;
             self.setup.programs = found.of_agent(&self.setup.state_dir);
             self.upstream.probes = PeerProbes::start(&self.setup);
+            let (next_start, start_problem) =
+                settings::startup_check::NextStart::watch(&self.setup);
+            self.checks.next_start = next_start;
+            self.checks.start_problem = start_problem;
             self.checks.installed = readiness::watch_installed(&self.setup.programs);
         }
         Ok(())

@@ -23,7 +23,7 @@ pub(crate) mod overrides;
 pub(super) mod pending;
 pub(super) mod reconcile;
 pub(super) mod running;
-mod startup_check;
+pub(super) mod startup_check;
 pub(super) mod sync_active;
 mod unmonitored;
 pub(super) mod warnings;

@@ -161,8 +161,13 @@ impl Driver {
         let modified = file.metadata().and_then(|found| found.modified()).ok();
         let is_current = |(then, due): &(_, _)| *then == modified && os::now() < *due;
         if !self.fitness.files_checked.as_ref().is_some_and(is_current) {
-            let found = super::server::rejected_line(&self.setup, &file).await;
-            let pause = if found.is_ok() { FILES_INTERVAL } else { Span::secs(5) };
+            let mut found = super::server::rejected_line(&self.setup, &file).await;
+            if matches!(found, Ok(None)) && self.process.is_some() {
+                // A start that is merely slow has not failed.
+                found =
+                    Ok(super::server::refused_start(&self.setup, &file).await.unwrap_or_default());
+            }
+            let pause = if matches!(found, Ok(None)) { FILES_INTERVAL } else { Span::secs(5) };
             self.fitness.files_checked = Some((modified, os::now() + pause));
             if let Ok(problem) = found {
                 self.facts.start_problem = problem;

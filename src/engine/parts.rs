@@ -97,6 +97,9 @@ pub(super) struct Triggers {
     /// When a primary with a frozen volume was last told to end its lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ended_lease_at: Option<Timestamp>,
+    /// Since when no standby can reach the port of the running primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) blocked_since: Option<Timestamp>,
     /// Since when reachable agents have disagreed on the traffic shares.
     pub(super) apart_since: Option<Timestamp>,
     /// Why no plan could be made or started; empty if nothing was refused.

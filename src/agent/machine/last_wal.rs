@@ -13,6 +13,8 @@ use crate::model::{Digest, NodeId};
 pub(crate) struct LastWalSource {
     pub(crate) plan: Digest,
     pub(crate) from: NodeId,
+    /// Its grant then covers that WAL, so the claim needs it. That matters if its server cannot be reached.
+    pub(crate) has_stopped_cleanly: bool,
 }
 
 impl Machine {
@@ -36,6 +38,10 @@ impl Machine {
             (None, _) => true,
         };
         let is_due = self.setup.database.fetches && release.promoted && lacks_end;
-        is_due.then(|| LastWalSource { plan: digest.clone(), from: from.node.clone() })
+        is_due.then(|| LastWalSource {
+            plan: digest.clone(),
+            from: from.node.clone(),
+            has_stopped_cleanly: release.final_position.is_some(),
+        })
     }
 }

@@ -51,6 +51,7 @@ impl Agent {
             Client::bulk(&config.routes.get(&from)?.agent, from.as_str(), self.mover.credentials());
         let peer = peer.ok()?.about(Some(&config.cluster.cluster_id));
         let (own, result) = (self.facts.position, self.adapter.last_wal.clone());
+        let is_needed = source.has_stopped_cleanly;
         result.send_replace(LastWal::Fetching);
         Some(os::tasks::spawn(async move {
             let mut pages = vec![];
@@ -65,7 +66,7 @@ impl Agent {
                 Ok(read) => read.err().map(|status| status.message().to_owned()),
                 Err(_) => Some(format!("it took longer than {} s", FETCH_MAX.as_secs())),
             };
-            let fetched = Fetched { from, timeline: own.timeline, pages, failure };
+            let fetched = Fetched { from, timeline: own.timeline, pages, failure, is_needed };
             result.send_replace(LastWal::Fetched(Arc::new(fetched)));
         }))
     }

@@ -159,6 +159,10 @@ impl Planner<'_> {
 
     /// A candidate's lag is measured against the other standbys, which may all have lost the primary.
     fn cannot_catch_up(&self, node: &NodeId) -> Option<Message> {
+        // The primary's agent then sends the rest.
+        if self.evidence().is_port_blocked(&self.evidence().primary()?) {
+            return None;
+        }
         let server = &self.fresh_report(node)?.resource;
         let is_cut_off = server.state == ResourceState::Standby && server.receiving_from.is_none();
         let setback =

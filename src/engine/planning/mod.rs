@@ -10,6 +10,7 @@
 
 mod aftermath;
 mod avoidable_loss;
+mod blocked_port;
 pub(crate) mod candidates;
 mod companion;
 pub(super) mod constraints;

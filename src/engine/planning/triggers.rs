@@ -24,6 +24,9 @@ pub(crate) const OUTDATED_AFTER: Span = Span::secs(3);
 /// How long to wait for a starting server before asking an operator.
 pub(crate) const STARTUP_WAIT_MAX: Span = Span::secs(60);
 
+/// A firewall that is being reloaded blocks a port for less than this.
+const BLOCKED_MAX: Span = Span::secs(10);
+
 /// How many attempts the former primary's agent gets to resume before an operator is asked.
 const RECLAIMS: u64 = 3;
 
@@ -86,6 +89,9 @@ impl Automation<'_> {
                 return;
             }
         }
+        let is_blocked = self.evidence().is_port_blocked(&primary);
+        self.triggers.blocked_since =
+            is_blocked.then(|| self.triggers.blocked_since.unwrap_or(self.now));
         let verdict = self.nodes[&primary].verdict;
         if verdict != Verdict::Failed {
             self.leave_frozen_volume(decision, &primary);
@@ -299,6 +305,7 @@ impl Automation<'_> {
             && node.verdict == Verdict::Healthy
             && !node.was_busy()
             && !node.refuses_writes()
+            && self.triggers.blocked_since.is_none()
             && !self.redis().should_move_for_redis(primary)
             && self.urgency(primary) == DecisionClass::None
     }
@@ -321,6 +328,16 @@ impl Automation<'_> {
             .filter(|_| self.policy.constraints.failback.automatic && is_automatic);
         if self.redis().should_move_for_redis(primary) {
             self.move_for_redis(decision, primary);
+        } else if let Some(since) = self.triggers.blocked_since {
+            if self.now.since(since) >= BLOCKED_MAX && self.now >= self.triggers.planned_at {
+                let reason = format!("no standby can reach the port of {primary}");
+                self.start_automatic_change(
+                    decision,
+                    rules::PORT_BLOCKED,
+                    Trigger::Graceful,
+                    &reason,
+                );
+            }
         } else if class != DecisionClass::None {
             let since = *self.last_primary.low_since.get_or_insert(self.now);
             let patience = if class == DecisionClass::Immediate {

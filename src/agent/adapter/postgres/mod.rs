@@ -400,6 +400,9 @@ impl Driver {
                             if matches!(goal, Goal::Standby { .. }) { break; }
                         }
                         self.inspect().await;
+                        if matches!(goal, Goal::Standby { .. }) {
+                            self.append_needed_wal().await;
+                        }
                         let again = self.enforce_goal(goal).await
                             || self.restart_if_settings_too_low(goal).await
                             || self.restart_if_broken(goal).await;

@@ -37,6 +37,8 @@ pub(crate) struct Fetched {
     pub(crate) pages: Vec<u8>,
     /// Why there may be more.
     pub(crate) failure: Option<String>,
+    /// The claim waits until this node has it.
+    pub(crate) is_needed: bool,
 }
 
 fn address(page: &[u8]) -> Option<u64> {
@@ -91,7 +93,7 @@ fn append(data_dir: &Path, end: Position, fetched: &Fetched) -> io::Result<u64> 
         return Ok(0);
     }
     let (size, _) = segments(data_dir).ok_or(io::Error::other("this node has no WAL"))?;
-    let pages = fetched.pages.chunks_exact(PAGE as usize);
+    let pages = fetched.pages.as_chunks::<{ PAGE as usize }>().0.iter();
     let pages = pages.filter_map(|page| Some((address(page)?, page)));
     let pages = Vec::from_iter(pages.filter(|(at, _)| at + PAGE > end.lsn.0));
     let mut added = 0;
@@ -145,6 +147,22 @@ fn open_segment(data_dir: &Path, name: &str, size: u64) -> io::Result<File> {
 }
 
 impl Driver {
+    /// Lets a standby that does not stream replay what its claim waits for.
+    pub(crate) async fn append_needed_wal(&mut self) {
+        let LastWal::Fetched(fetched) = self.last_wal.borrow().clone() else { return };
+        if let Some(end) = self.report.resource.position
+            && fetched.is_needed
+            && self.report.facts.receiving_from.is_none()
+        {
+            let data_dir = self.setup.config.data_dir.clone();
+            // After a failure, the claim gives up, and the former primary resumes.
+            let added = tokio::task::spawn_blocking(move || append(&data_dir, end, &fetched)).await;
+            if let Ok(Err(why)) = added {
+                tracing::debug!("cannot append the former primary's last WAL: {why}");
+            }
+        }
+    }
+
     /// Runs just before the promotion. A failure leaves that WAL on the former primary, which saves it as diverged.
     pub(crate) async fn append_last_wal(&mut self) -> Result<(), Failed> {
         let arrived = self.last_wal.wait_for(|wal| !matches!(wal, LastWal::Fetching)).await;
@@ -187,8 +205,10 @@ mod tests {
         let (whole, ends) = log(&[100, 9_000, 300, 20_000]);
         let at = |index: usize| Position { timeline: 2, lsn: Lsn(ends[index]) };
         let mut pages = vec![];
-        read(data_dir(&whole).path(), at(0), |page| Ok(pages.extend(page))).unwrap();
-        let fetched = Fetched { from: "a".into(), timeline: 2, pages, failure: None };
+        read(data_dir(&whole).path(), at(0), |page| std::io::Write::write_all(&mut pages, page))
+            .unwrap();
+        let fetched =
+            Fetched { from: "a".into(), timeline: 2, pages, failure: None, is_needed: false };
         let mut part = whole.clone();
         let known = ends[1] as usize - 2 * SIZE;
         part[known..].fill(0);

@@ -21,7 +21,7 @@ use crate::os;
 use crate::os::mounts::is_left_alone;
 
 /// The other names that PostgreSQL, its programs and the agent use in the data directory.
-const NAMES: [&str; 24] = [
+const NAMES: [&str; 23] = [
     "PG_VERSION",
     "autoprewarm.blocks",
     "autoprewarm.blocks.tmp",
@@ -39,7 +39,6 @@ const NAMES: [&str; 24] = [
     "standby.signal",
     "tablespace_map",
     "tablespace_map.old",
-    "quorate.conf",
     "quorate.next",
     "quorate.stray",
     "quorate-recovery.conf",
@@ -337,6 +336,7 @@ mod tests {
             "pg_wal/PG_dump.sql",
             "postmaster.log",
             "quorate-before-upgrade.dump",
+            "quorate.conf",
         ];
         fs::create_dir_all(data_dir.join("pg_tblspc")).unwrap();
         fs::create_dir(data_dir.join("fast")).unwrap();
@@ -352,7 +352,6 @@ mod tests {
             "pg_wal/000000010000000000000002",
             "pg_xact/0000",
             "postmaster.opts",
-            "quorate.conf",
             ".pgpass",
         ];
         write(data_dir, &others, "");

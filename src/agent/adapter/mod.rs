@@ -108,6 +108,8 @@ pub struct Word {
     pub(crate) follows: bool,
     /// The database that its agent is configured for does not exist there.
     pub(crate) database_missing: bool,
+    /// Its server has found a damaged page.
+    pub(crate) is_damaged: bool,
     /// Its Redis.
     pub(crate) redis: RedisWord,
 }
@@ -152,6 +154,7 @@ impl Word {
             redis: RedisWord::of(&report.resource).unwrap_or_default(),
             receiver: Receiver::of(report, me),
             flushed: report.resource.flushed,
+            is_damaged: report.resource.corruption.is_some(),
             follows: report.resource.state == ResourceState::Standby
                 && report.data_fault.is_none()
                 && report.vote.holder.as_ref().is_some_and(|holder| holder.node == *me),

@@ -149,7 +149,15 @@ impl Driver {
         let local = Comparison { is_own_wal, ..self.data.compared_with(&self.report, history) };
         let has_own_files = destinations::would_lose_by_a_rewind(&self.setup.config.data_dir)
             || !owners_files::allow_a_rewind(&self.setup).await?;
-        if local.rejoin(control, has_own_files) == Rejoin::Replace {
+        // pg_rewind would copy a damaged page over what may be the last sound one. A restore does not read the
+        // upstream's pages, a clone verifies them, and both keep this data until they have succeeded.
+        let is_source_damaged = self
+            .downstream
+            .peer_receivers
+            .borrow()
+            .get(&upstream.node)
+            .is_some_and(|it| it.is_damaged);
+        if is_source_damaged || local.rejoin(control, has_own_files) == Rejoin::Replace {
             // Otherwise the cluster has that timeline up to the switch point, and the rest is saved.
             if !local.is_related() {
                 let is_in_history = local.is_on_known_timeline();

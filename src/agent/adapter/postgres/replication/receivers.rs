@@ -187,6 +187,7 @@ mod tests {
             physical: None,
             follows: false,
             database_missing: false,
+            is_damaged: false,
             redis: Default::default(),
         };
         [(NodeId::new("a"), word)].into_iter().collect()

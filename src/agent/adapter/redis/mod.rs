@@ -242,6 +242,8 @@ struct Driver {
     log_errors: log_errors::LogErrors,
     /// The `run_id` of the server that last answered.
     last_run: Option<String>,
+    /// See [`server::Spawned`].
+    owes_append_only: bool,
     /// `CLIENT PAUSE` may be in effect.
     paused: bool,
     /// Since when test writes have failed for a cause on this host.
@@ -273,6 +275,7 @@ pub(crate) async fn run(setup: Setup, mut port: Port) {
         following: None,
         full_syncs: Default::default(),
         starts: Default::default(),
+        owes_append_only: false,
         paused: false,
         fitness: fitness::Fitness::default(),
         busy: Default::default(),
@@ -414,7 +417,9 @@ impl Driver {
             let done = format!("moved it to {}; copy your changes from there", saved.display());
             self.found(what.into(), done);
         }
-        let pid = server::spawn(&self.setup).map_err(|e| format!("cannot start Redis: {e}"))?;
+        let server::Spawned { pid, owes_append_only } =
+            server::spawn(&self.setup).map_err(|e| format!("cannot start Redis: {e}"))?;
+        self.owes_append_only = owes_append_only;
         self.process = os::watch_exit(pid).map(|exited| (pid, exited));
         self.starts.note_start(os::now());
         // `serve` saves the record again, and fails if it cannot.

@@ -138,6 +138,15 @@ impl Driver {
         if info.is_loading() {
             return Ok(Progress::Waiting);
         }
+        if std::mem::take(&mut self.owes_append_only)
+            && let Err(why) = self.call::<()>(&["CONFIG", "SET", "appendonly", "yes"]).await
+        {
+            let what = format!("cannot turn appendonly on: {why}");
+            self.found(
+                what,
+                "Redis runs without it, because it would have ignored its snapshot".into(),
+            );
+        }
         if info.is_primary() {
             if !self.lineage.is_promoted(&info) {
                 let what = "the server accepted writes without a lease (REPLICAOF NO ONE)";

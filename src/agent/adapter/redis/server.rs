@@ -3,7 +3,7 @@
 //! The owner's file is the server's configuration file, so `CONFIG REWRITE` writes to it as it does
 //! without an agent. The agent's settings are in a second file, which is read afterwards.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
@@ -66,11 +66,11 @@ fn path(path: &Path) -> String {
     quoted(&path.to_string_lossy())
 }
 
-/// The names of the directives in a configuration file and in those that it includes.
-fn directives(file: &Path, data_dir: &Path, depth: usize) -> BTreeSet<String> {
+/// The directives in a configuration file and in those that it includes, each with its last value.
+fn directives(file: &Path, data_dir: &Path, depth: usize) -> BTreeMap<String, String> {
     /// Stops at a file that includes itself.
     const NESTING_MAX: usize = 10;
-    let mut names = BTreeSet::new();
+    let mut names = BTreeMap::new();
     for line in crate::os::read_text(file).unwrap_or_default().lines() {
         let Some((name, value)) = line.trim().split_once(char::is_whitespace) else { continue };
         if name.eq_ignore_ascii_case("include") && depth < NESTING_MAX {
@@ -78,7 +78,8 @@ fn directives(file: &Path, data_dir: &Path, depth: usize) -> BTreeSet<String> {
                 names.extend(directives(&file, data_dir, depth + 1));
             }
         }
-        names.insert(name.to_lowercase().replace("slave", "replica"));
+        let value = value.trim().trim_matches(['"', '\'']);
+        names.insert(name.to_lowercase().replace("slave", "replica"), value.to_owned());
     }
     names
 }
@@ -94,7 +95,7 @@ fn included(pattern: &Path) -> Vec<PathBuf> {
 }
 
 /// The defaults that the owner's file does not set, and the settings that the agent manages.
-fn overrides(setup: &Setup, owners: &BTreeSet<String>) -> Result<String, std::fmt::Error> {
+fn overrides(setup: &Setup, owners: &BTreeMap<String, String>) -> Result<String, std::fmt::Error> {
     let Setup { config, login, node, .. } = setup;
     let password = login.password.as_ref().map(|password| quoted(password.expose_secret()));
     let mut text = String::from(
@@ -102,7 +103,7 @@ fn overrides(setup: &Setup, owners: &BTreeSet<String>) -> Result<String, std::fm
     );
     let required = password.as_deref().filter(|_| login.user.is_none());
     for (name, value) in DEFAULTS.into_iter().chain(required.map(|value| ("requirepass", value))) {
-        if !owners.contains(name) {
+        if !owners.contains_key(name) {
             writeln!(text, "{name} {value}")?;
         }
     }
@@ -290,8 +291,27 @@ pub(super) fn create_data_dir(data_dir: &Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(data_dir)
 }
 
-/// Starts the server as a replica of nothing, and returns its PID.
-pub(super) fn spawn(setup: &Setup) -> std::io::Result<u32> {
+/// Whether `appendonly` was turned on since the last run. Redis would then ignore its snapshot, and start empty.
+fn lacks_append_only_file(named: &BTreeMap<String, String>, data_dir: &Path) -> bool {
+    let value = |name: &str, usual: &'static str| named.get(name).map_or(usual, String::as_str);
+    let file = value("appendfilename", "appendonly.aof");
+    let manifest =
+        data_dir.join(value("appenddirname", "appendonlydir")).join(format!("{file}.manifest"));
+    value("appendonly", "no").eq_ignore_ascii_case("yes")
+        && data_dir.join(value("dbfilename", "dump.rdb")).exists()
+        && !manifest.exists()
+        && !data_dir.join(file).exists()
+}
+
+/// A server that has just been started.
+pub(super) struct Spawned {
+    pub(super) pid: u32,
+    /// It runs without `appendonly`, which has to be turned on once it has loaded its snapshot.
+    pub(super) owes_append_only: bool,
+}
+
+/// Starts the server as a replica of nothing.
+pub(super) fn spawn(setup: &Setup) -> std::io::Result<Spawned> {
     let file = config_file(&setup.state_dir);
     let own = setup.config.config_file.clone();
     let owners = own.unwrap_or_else(|| setup.state_dir.join("redis.local.conf"));
@@ -319,12 +339,16 @@ pub(super) fn spawn(setup: &Setup) -> std::io::Result<u32> {
     let whom = if setup.config.config_file.as_ref().is_some_and(is_private) { "go" } else { "o" };
     command.args(["-c", &format!(r#"umask {whom}= && exec "$@""#), "sh"]).arg(&setup.program);
     command.arg(&owners).arg("--include").arg(&file).current_dir(&setup.config.data_dir);
+    let owes_append_only = lacks_append_only_file(&named, &setup.config.data_dir);
+    if owes_append_only {
+        command.args(["--appendonly", "no"]);
+    }
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     let mut child = command.spawn()?;
     let pid = child.id();
     std::thread::spawn(move || child.wait());
-    Ok(pid)
+    Ok(Spawned { pid, owes_append_only })
 }
 
 #[cfg(test)]
@@ -337,6 +361,20 @@ mod tests {
             >>> 'requirepas secret'\nBad directive or wrong number of arguments\n";
         let expected = "requirepas, line 3: Bad directive or wrong number of arguments";
         assert_eq!(config_error(output).as_deref(), Some(expected));
+    }
+
+    #[test]
+    fn a_snapshot_is_loaded_until_there_is_an_append_only_file() {
+        let top = tempfile::tempdir().unwrap();
+        let lacks = |value: &str| {
+            lacks_append_only_file(&[("appendonly".into(), value.into())].into(), top.path())
+        };
+        assert!(!lacks("yes"), "a new server");
+        std::fs::write(top.path().join("dump.rdb"), "").unwrap();
+        assert!(lacks("YES") && !lacks("no"));
+        std::fs::create_dir(top.path().join("appendonlydir")).unwrap();
+        std::fs::write(top.path().join("appendonlydir/appendonly.aof.manifest"), "").unwrap();
+        assert!(!lacks("yes"));
     }
 
     #[test]
@@ -364,7 +402,10 @@ mod tests {
             std::fs::write(top.path().join(name), text).unwrap();
         }
         let found = directives(&top.path().join("redis.conf"), top.path(), 0);
-        assert_eq!(Vec::from_iter(found), ["include", "port", "repl-ping-replica-period"]);
+        assert_eq!(
+            Vec::from_iter(found.into_keys()),
+            ["include", "port", "repl-ping-replica-period"]
+        );
     }
 
     #[test]

@@ -114,6 +114,7 @@ pub(crate) struct Archiving {
     /// When the server was last promoted. A standby normally archives nothing before that.
     pub(super) promoted: Timestamp,
     pub(super) timeline_gaps: archive::timeline_gaps::TimelineGaps,
+    pub(super) segment_gaps: archive::segment_gaps::SegmentGaps,
     pub(super) backlog: archive::backlog::Backlog,
 }
 

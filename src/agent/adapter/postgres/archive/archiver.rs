@@ -43,15 +43,15 @@ impl Archiver {
 
 impl Archiving {
     /// Updates the archiver status for the report, and records an event when a failure starts or
-    /// ends.
+    /// ends. Returns whether the server archives.
     pub(crate) async fn poll_archiver(
         &mut self,
         setup: &Setup,
         connection: &mut Connection,
         report: &mut Report,
-    ) {
-        let Ok(client) = connection.session().await else { return };
-        let Ok(archiver) = sql::archiver(client).await else { return };
+    ) -> bool {
+        let Ok(client) = connection.session().await else { return false };
+        let Ok(archiver) = sql::archiver(client).await else { return false };
         let now = os::now();
         let archives = archiver.is_some();
         if archives {
@@ -80,6 +80,7 @@ impl Archiving {
             _ => {}
         }
         self.failure = fails.map(|fails| (now, fails));
+        archives
     }
 }
 

@@ -24,8 +24,9 @@ use crate::agent::adapter::postgres::replication::slots::KEPT_ANYWAY;
 use crate::agent::adapter::postgres::report::Report;
 use crate::agent::adapter::postgres::secrets::without_secrets;
 use crate::agent::adapter::postgres::{
-    Done, Driver, Failed, ServerEnvironment, Setup, archive, failed, files,
+    Done, Driver, Failed, Programs, ServerEnvironment, Setup, archive, failed, files, users_value,
 };
+use crate::config::agent::PostgresConfig;
 use crate::model::readiness::Owed;
 use crate::model::{Span, TimelineHistory, Timestamp};
 use crate::os;
@@ -108,7 +109,12 @@ impl Backlog {
 /// Whether the WAL file `name` belongs to an ancestor timeline in `history`, no later than `own`.
 /// The segment with the switch point is excluded: the new primary archives it under the new
 /// timeline.
-fn is_part_of(history: &TimelineHistory, own: u32, name: &str, segment_bytes: u64) -> bool {
+pub(super) fn is_part_of(
+    history: &TimelineHistory,
+    own: u32,
+    name: &str,
+    segment_bytes: u64,
+) -> bool {
     let timeline = name.get(..8).and_then(|number| u32::from_str_radix(number, 16).ok());
     // A rewind copies the source's status files. Later timelines are archived by their own
     // primaries.
@@ -150,7 +156,50 @@ fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Res
         std::fs::File::open(directory)?.sync_all()?;
     }
     let ready = status(data_dir, name, "ready");
-    if needed { std::fs::rename(ready, status(data_dir, name, "done")) } else { remove(&ready) }
+    if needed && ready.exists() {
+        std::fs::rename(ready, status(data_dir, name, "done"))
+    } else {
+        remove(&ready)
+    }
+}
+
+/// Adds a copy of one of the server's segments, which has `size` bytes.
+pub(super) fn add(setup: &Setup, name: &str, size: u64) -> io::Result<()> {
+    let place = diverged_wal::directory_for(setup, size + DIVERGED_WAL_RESERVE);
+    let place = place.map_err(|why| io::Error::other(why.0.to_string()))?;
+    set_aside(&setup.config.data_dir, &place.join(DIRECTORY), name, true)
+}
+
+/// Archives what a server has left unarchived when it shut down.
+pub(in crate::agent::adapter::postgres) async fn archive_rest(
+    (config, programs): (&PostgresConfig, &Programs),
+    words: &Path,
+) -> Result<(), String> {
+    let data_dir = &config.data_dir;
+    let mut names = files::unarchived(data_dir);
+    names.retain(|name| log(data_dir, name).exists());
+    if names.is_empty() {
+        return Ok(());
+    }
+    let value =
+        async |name| users_value(programs, config, name).await.map_err(|why| why.to_string());
+    if value("archive_mode").await? == "off" {
+        return Ok(());
+    }
+    let command = value("archive_command").await?;
+    if !command.contains("%p") {
+        return Ok(());
+    }
+    for name in &names {
+        let line = archive::filled(&command, name, &format!("pg_wal/{name}"), "%r");
+        let archived = run((config, programs), &line, words).await;
+        archived.map_err(|why| {
+            format!("cannot archive {name}: {}", without_secrets(&why.to_string()))
+        })?;
+        // Some archivers remove the status file themselves.
+        let _ = std::fs::rename(status(data_dir, name, "ready"), status(data_dir, name, "done"));
+    }
+    Ok(())
 }
 
 /// The directory and name of each file that is set aside and not archived yet, oldest first.
@@ -269,29 +318,48 @@ async fn round(setup: Setup, command: String, owed: Vec<(PathBuf, String)>) -> O
     failures.first().map(|why| without_secrets(&why.to_string()))
 }
 
-async fn offer(setup: &Setup, command: &str, aside: &Path, name: &str) -> io::Result<()> {
-    let file = log(aside, name);
-    let directory = &setup.config.data_dir;
-    remove(&directory.join(LINK))?;
-    std::os::unix::fs::symlink(aside.canonicalize()?, directory.join(LINK))?;
-    let path = format!("{LINK}/pg_wal/{name}");
-    // Use a file, because background processes of the command would keep a pipe open.
-    let words = aside.join("said");
-    let message = std::fs::File::create(&words)?;
-    let line = archive::filled(command, name, &path, "%r");
-    let mut shell = Command::from(ServerEnvironment::of(&setup.config).shell(&line));
-    setup.programs.mark(&mut shell);
+/// Runs one archive command. Its errors go to the file `words`, because its background processes would keep a
+/// pipe open.
+async fn run(
+    (config, programs): (&PostgresConfig, &Programs),
+    line: &str,
+    words: &Path,
+) -> io::Result<()> {
+    let message = std::fs::File::create(words)?;
+    let mut shell = Command::from(ServerEnvironment::of(config).shell(line));
+    programs.mark(&mut shell);
     shell.process_group(0).stdout(Stdio::null()).stderr(message);
     let mut group = Group(shell.spawn()?);
     let Ok(ended) = tokio::time::timeout(COMMAND_MAX, group.0.wait()).await else {
         return Err(io::Error::other(format!("timed out after {} s", COMMAND_MAX.as_secs())));
     };
     let ended = ended?;
+    if ended.success() {
+        return Ok(());
+    }
+    let message = os::end_of(words, 0);
+    let message = message.lines().next().unwrap_or("archive_command printed no message");
+    Err(io::Error::other(format!("{message} ({ended})")))
+}
+
+async fn offer(setup: &Setup, command: &str, aside: &Path, name: &str) -> io::Result<()> {
+    let file = log(aside, name);
+    let directory = &setup.config.data_dir;
     remove(&directory.join(LINK))?;
-    if !ended.success() {
-        let message = os::end_of(&words, 0);
-        let message = message.lines().next().unwrap_or("archive_command printed no message");
-        return Err(io::Error::other(format!("{message} ({ended})")));
+    std::os::unix::fs::symlink(aside.canonicalize()?, directory.join(LINK))?;
+    let path = format!("{LINK}/pg_wal/{name}");
+    let line = archive::filled(command, name, &path, "%r");
+    let archived = run((&setup.config, &setup.programs), &line, &aside.join("said")).await;
+    remove(&directory.join(LINK))?;
+    if let Err(why) = archived {
+        // Another node may have archived it, and most commands refuse to overwrite.
+        let (state_dir, server, file) =
+            (setup.state_dir.clone(), ServerEnvironment::of(&setup.config), file.clone());
+        if !tokio::task::spawn_blocking(move || archive::has_same(&state_dir, &server, &file))
+            .await?
+        {
+            return Err(why);
+        }
     }
     std::fs::remove_file(file)?;
     // Some archivers remove the status file themselves.

@@ -15,6 +15,7 @@
 pub(super) mod archiver;
 pub(crate) mod backlog;
 mod recovery;
+pub(super) mod segment_gaps;
 pub(super) mod timeline_gaps;
 
 use std::path::{Path, PathBuf};
@@ -220,6 +221,20 @@ pub(crate) fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> 
 /// Whether the archive returns the file `name`, regardless of the accepted timelines. The fetched
 /// copy is discarded.
 pub(crate) fn has(state_dir: &Path, server: &ServerEnvironment, name: &str) -> bool {
+    fetched(state_dir, server, name).is_some()
+}
+
+/// Whether the archive returns exactly this WAL file.
+fn has_same(state_dir: &Path, server: &ServerEnvironment, file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    fetched(state_dir, server, &name)
+        .is_some_and(|theirs| std::fs::read(file).is_ok_and(|own| own == theirs))
+}
+
+fn fetched(state_dir: &Path, server: &ServerEnvironment, name: &str) -> Option<Vec<u8>> {
+    /// Several threads ask, and they share one file.
+    static ASKING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _turn = ASKING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     // With this as `%r`, a command that cleans up older WAL removes nothing.
     const OLDEST: &str = "000000000000000000000000";
     let archive = Archive::load(state_dir);
@@ -227,7 +242,9 @@ pub(crate) fn has(state_dir: &Path, server: &ServerEnvironment, name: &str) -> b
     let path = asked.display().to_string();
     let command = server.shell(&filled(archive.command(), name, &path, OLDEST));
     let given = archive.exists() && run(state_dir, &archive, command);
-    std::fs::remove_file(asked).is_ok() && given
+    let contents = std::fs::read(&asked).ok();
+    std::fs::remove_file(asked).ok()?;
+    if given { contents } else { None }
 }
 
 fn run(state_dir: &Path, archive: &Archive, mut child: Command) -> bool {

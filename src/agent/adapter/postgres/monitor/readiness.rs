@@ -376,7 +376,16 @@ impl Driver {
             self.checks.collations = (Some(now), differ);
         }
         self.settings.monitor.find_read_only(&mut self.connection).await;
-        self.archiving.poll_archiver(&self.setup, &mut self.connection, &mut self.report).await;
+        let archives =
+            self.archiving.poll_archiver(&self.setup, &mut self.connection, &mut self.report).await;
+        // With backups, the repository's own list shows the gaps.
+        if let Some(history) = &self.report.resource.history
+            && archives
+            && self.report.resource.writable
+            && self.backup.borrow().is_none()
+        {
+            self.archiving.segment_gaps.inspect(&self.setup, history);
+        }
     }
 
     /// Restarts a standby that paused replay because its settings are lower than the primary's, and

@@ -12,6 +12,7 @@ mod tools;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::archive::backlog;
 use super::backup::marker::aside;
 use super::backup::pgbackrest::PgBackRest;
 use super::{Programs, files, is_shut_down, system_identifier};
@@ -72,6 +73,10 @@ impl<'a> Site<'a> {
         if data_dir.join("pg_twophase").read_dir()?.next().is_some() {
             return Err("a prepared transaction is open (pg_prepared_xacts)".into());
         }
+        // The new version cannot archive the old one's WAL.
+        let programs = self.programs(upgrade.terms.from)?;
+        let words = self.config.state_dir.join("archive-command.log");
+        backlog::archive_rest((self.postgres, &programs), &words).await?;
         let command = self.pg_upgrade(upgrade.terms.from, &self.old())?;
         self.set_aside()?;
         self.isolate(&self.old(), upgrade.terms.from)?;

@@ -470,6 +470,24 @@ mod tests {
     }
 
     #[test]
+    fn only_a_switchover_with_an_unknown_loss_may_use_the_emergency_workflow() {
+        let rbac = "rbac: {approval_workflows: {emergency_override: {required_approvers: 1, allowed_roles: [admin]}}}";
+        let rbac = crate::config::rbac::Rbac::parse("r".as_ref(), rbac).unwrap();
+        let users = ["a", "b"].map(|name| {
+            let key = ApprovalKey::generate().unwrap().public_hex();
+            format!("{{name: {name}, roles: [admin], approval_key: '{key}'}}")
+        });
+        let users = format!("identities: [{}]", users.join(", "));
+        let list = Allowlist::parse_with_rbac("a".as_ref(), &users, rbac).unwrap();
+        let mut plan = Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"));
+        plan.kind = PlanKind::Switchover;
+        plan.accept_unknown_loss = true;
+        assert!(workflow::check_accepted_loss(&plan, &list).is_err());
+        plan.loss = crate::model::loss::LossAccount::unknown("Redis does not respond");
+        assert_eq!(workflow::check_accepted_loss(&plan, &list), Ok(()));
+    }
+
+    #[test]
     fn an_approvers_signature_cannot_execute() {
         let keys = [(); 2].map(|()| ApprovalKey::generate().unwrap());
         let [a, b] = [0, 1].map(|at| keys[at].public_hex());

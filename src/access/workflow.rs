@@ -10,6 +10,7 @@ use super::check_signature;
 use crate::config::Allowlist;
 use crate::config::rbac::{Privilege, Workflow};
 use crate::model::approval::break_glass_digest;
+use crate::model::loss::LossAccount;
 use crate::model::plan::{Approval, Plan, PlanKind};
 use crate::model::text::counted;
 use crate::model::{Digest, WallTime};
@@ -70,7 +71,7 @@ pub(crate) fn check_plan(
         let kind = plan.kind.word();
         return Err(format!("break-glass applies only to a failover or resume, not to a {kind}"));
     }
-    check_accepted_loss(plan.kind, plan.accept_unknown_loss, allowlist)?;
+    check_accepted_loss(plan, allowlist)?;
     let workflow = allowlist.rbac().workflow_for(plan.risks_unknown_loss());
     check(digest, signatures, workflow, &plan.requested_by, allowlist, now)
 }
@@ -78,13 +79,14 @@ pub(crate) fn check_plan(
 /// Keeps planned role changes out of the emergency workflow, whose approvers may be other users.
 ///
 /// # Errors
-/// If a switchover or failback accepts unknown data loss and that would select its workflow.
-pub(crate) fn check_accepted_loss(
-    kind: PlanKind,
-    accepts_unknown_loss: bool,
-    allowlist: &Allowlist,
-) -> Result<(), String> {
-    if kind.is_planned() && accepts_unknown_loss && allowlist.rbac().emergency_override.is_some() {
+/// If a switchover or failback accepts unknown data loss without need, and that would select its workflow. One from
+/// a hung Redis has that need.
+pub(crate) fn check_accepted_loss(plan: &Plan, allowlist: &Allowlist) -> Result<(), String> {
+    let kind = plan.kind;
+    let is_unknown = |loss: &LossAccount| matches!(loss, LossAccount::Unknown { .. });
+    let is_needless =
+        plan.accept_unknown_loss && !plan.redis_loss.iter().chain([&plan.loss]).any(is_unknown);
+    if kind.is_planned() && is_needless && allowlist.rbac().emergency_override.is_some() {
         return Err(format!(
             "accepting unknown data loss selects the emergency_override workflow, which applies \
              only to a failover or resume, not to a {}",

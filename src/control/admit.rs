@@ -124,10 +124,9 @@ impl Controller {
                 })?;
                 proposal.rollout.iter().try_for_each(|schedule| self.admit_schedule(schedule))?;
                 // Drafting the plan again is needed only for this rare flag.
-                let kind = proposal.accept_unknown_loss.then(|| engine.would_plan(who, proposal));
-                kind.flatten().map_or(Ok(()), |kind| {
-                    workflow::check_accepted_loss(kind, true, &self.allowlist)
-                        .map_err(approval_refused)
+                let plan = proposal.accept_unknown_loss.then(|| engine.would_draft(who, proposal));
+                plan.flatten().map_or(Ok(()), |plan| {
+                    workflow::check_accepted_loss(&plan, &self.allowlist).map_err(approval_refused)
                 })
             }
             PersonOrder::Execute { plan, demoted, approval } => {

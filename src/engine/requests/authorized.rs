@@ -21,7 +21,16 @@ impl Engine {
 
     /// The kind of plan that a proposal would yield now; `None` if it would be refused.
     pub(crate) fn would_plan(&self, who: &str, what: &Proposal) -> Option<PlanKind> {
-        self.planner().draft(&PlanRequest::of(who, what.clone())).ok().map(|plan| plan.kind)
+        self.would_draft(who, what).map(|plan| plan.kind)
+    }
+
+    /// The same with the whole plan.
+    pub(crate) fn would_draft(
+        &self,
+        who: &str,
+        what: &Proposal,
+    ) -> Option<crate::model::plan::Plan> {
+        self.planner().draft(&PlanRequest::of(who, what.clone())).ok()
     }
 
     /// Whether a planned role change is inside a maintenance window, if the policy has any.

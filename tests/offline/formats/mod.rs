@@ -63,7 +63,16 @@ fn assert_shows_its_records(directory: &Path, store: &str) {
         entries.iter().any(|entry| matches!(entry, Entry::Decided { at, .. } if *at == record.at))
     };
     let logged = store.records(1, 10_000).unwrap().into_iter().map(|chained| chained.record);
-    let logged = Vec::from_iter(logged.filter(is_decided).map(|record| (record, false)));
+    let mut logged = Vec::from_iter(logged.filter(is_decided).map(|record| (record, false)));
+    // The plane adds the origin when it logs a record.
+    for (record, _) in &mut logged {
+        if let Some(data) = record.data.as_object_mut()
+            && data.remove("actor_origin").is_some()
+            && data.is_empty()
+        {
+            record.data = Value::Null;
+        }
+    }
     assert!(logged.len() > 20 && shown == logged, "{} of {}", shown.len(), logged.len());
 }
 

@@ -1,5 +1,5 @@
-//! What 0.6.0, 0.12.0, 0.13.0 and 0.16.2 stored and printed, after a revision, a change of settings, a job and a switchover.
-//! Of 0.18.0, only the new formats have samples.
+//! What 0.6.0, 0.12.0, 0.13.0, 0.16.2 and 0.18.0 stored and printed, after a revision, a change of settings, a job and a
+//! switchover.
 
 use quorate::control::Saved;
 use quorate::model::revision::Revision;
@@ -8,8 +8,8 @@ use quorate::model::seal::Seal;
 
 use super::*;
 
-fn samples() -> [tempfile::TempDir; 4] {
-    ["e70c99ba", "ded384fd", "2f1a715b", "b702ae28"]
+fn samples() -> [tempfile::TempDir; 5] {
+    ["e70c99ba", "ded384fd", "2f1a715b", "b702ae28", "7dc00bf7"]
         .map(|commit| unpacked(&format!("tests/formats/{commit}")))
 }
 
@@ -102,7 +102,9 @@ fn an_export_is_verified_only_against_an_authority() {
 
 #[test]
 fn an_incidents_recording_replays() {
-    for files in ["tests/formats/2f1a715b", "tests/formats/b702ae28"].map(unpacked) {
+    for files in
+        ["tests/formats/2f1a715b", "tests/formats/b702ae28", "tests/formats/7dc00bf7"].map(unpacked)
+    {
         assert!(!replayed(files.path(), "plane/state/incidents/inc-1.journal").is_empty());
     }
 }
@@ -110,7 +112,7 @@ fn an_incidents_recording_replays() {
 /// A flag that has become a hidden alias is no longer in the help, so it is tried.
 #[test]
 fn every_command_and_flag_is_still_accepted() {
-    let files = unpacked("tests/formats/b702ae28");
+    let files = unpacked("tests/formats/7dc00bf7");
     let pages = read(&files, "help.txt");
     for page in pages.split("==> quorate").skip(1) {
         let (command, page) = page.split_once('\n').unwrap();

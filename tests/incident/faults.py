@@ -157,6 +157,32 @@ def typing_error(site, node):
     return lambda: (undo(), fails(lambda: site.sql("SELECT pg_reload_conf()", node)))
 
 
+@fault("invalid permissions", "correct|remove that cause", POSTGRES)
+def directory_mode(site, node):
+    """The server runs on, but could not start again."""
+    mode = site.data(node).stat().st_mode
+    site.data(node).chmod(0o770)
+    return lambda: site.data(node).chmod(mode)
+
+
+@fault("users.acl", "correct|remove that cause", REDIS)
+def missing_users(site, node):
+    """The same, with an error that Redis finds only after it has read its configuration."""
+    return append(configuration(site, node), "aclfile /nonexistent/users.acl\n")
+
+
+def blocked(port):
+    def stage(site, node):
+        nft = ["ip", "netns", "exec", node, "nft"]
+        chain = f"chain input {{ type filter hook input priority 0; tcp dport {port} reject with tcp reset; }}"
+        subprocess.run([*nft, f"table inet blocked {{ {chain}; }}"], check=True)
+        return lambda: subprocess.run([*nft, "delete table inet blocked"], check=True)
+    return stage
+
+
+fault("port|cannot reach", "network|firewall", POSTGRES, PRIMARY, name="blocked-port", is_brief=True)(blocked(5432))
+
+
 @fault("work_men|maxmemroy", "remove that cause|correct")
 def cannot_restart(site, node):
     undo = append(configuration(site, node), "maxmemroy 1gb\n" if site.engine == "redis" else "work_men = 8MB\n")

@@ -471,7 +471,7 @@ mod tests {
 
     #[test]
     fn only_a_switchover_with_an_unknown_loss_may_use_the_emergency_workflow() {
-        let rbac = "rbac: {approval_workflows: {emergency_override: {required_approvers: 1, allowed_roles: [admin]}}}";
+        let rbac = "rbac: {approval_workflows: {emergency_override: {required_approvers: 1, allowed_roles: [admin], timeout_sec: 60}}}";
         let rbac = crate::config::rbac::Rbac::parse("r".as_ref(), rbac).unwrap();
         let users = ["a", "b"].map(|name| {
             let key = ApprovalKey::generate().unwrap().public_hex();
@@ -494,7 +494,7 @@ mod tests {
         let users = format!(
             "identities: [{{name: a, roles: [admin], approval_key: '{a}'}}, {{name: b, roles: [admin], approval_key: '{b}'}}]"
         );
-        let workflow = "rbac: {approval_workflows: {manual_failover: {required_approvers: 1, allowed_roles: [admin]}}}";
+        let workflow = "rbac: {approval_workflows: {manual_failover: {required_approvers: 1, allowed_roles: [admin], timeout_sec: 60}}}";
         let plan = Digest::new("aa");
         let executes = keys[0].approve(plan.clone(), "a", "", WallTime(9)).unwrap();
         let agrees = |at: usize, by| keys[at].agree(plan.clone(), by, "", WallTime(9)).unwrap();

@@ -141,11 +141,10 @@ fn a_running_cluster_is_adopted_and_fails_over() {
     let report = load.end(&cluster);
     nothing_lost(&report);
     println!("longest time without a write: {} ms", report.longest_outage_ms);
-    let view = cluster.steady();
-    let named =
-        |text: &str| text.contains("replication slots missing on") && text.contains("owners");
-    assert!(view.records.iter().any(|r| named(&r.record.text)), "the lost slot is in no record");
-    assert_eq!(cluster.count(moved.primary.unwrap().as_str(), "mine"), 600);
+    cluster.steady();
+    let next = moved.primary.unwrap().to_string();
+    assert_eq!(cluster.count(&next, "pg_replication_slots WHERE slot_name = 'owners'"), 1);
+    assert_eq!(cluster.count(&next, "mine"), 600);
     // The former primary is back as a standby of the same history.
     comes_true("node-1 has all rows", 30, || cluster.count("node-1", "mine") == 600);
 }

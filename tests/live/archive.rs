@@ -351,7 +351,7 @@ fetch)
     ahead=$(dirname "$2")/.wal-g/prefetch/running
     case $3 in *.history) ;; *)
         mkdir -p "$ahead" && echo half >"$ahead/$3"
-        test -e "$store/reader" || { sleep 600 & echo $! >"$store/reader"; } ;;
+        test -e "$store/reader" || ! test -e standby.signal || { sleep 600 & echo $! >"$store/reader"; } ;;
     esac
     cp "$store/$3" "$2" || exit 74 ;;
 esac
@@ -396,7 +396,7 @@ fn an_archiver_like_wal_g_breaks_neither_clean_shutdown_nor_rewind() {
 
     cluster.steady_at(&standby);
     assert!(cluster.file(&standby, "data/pg_wal/.wal-g").exists());
-    nothing_lost(&cluster.once(Event::Kill));
+    cluster.crash_diverged(&standby);
     cluster.steady();
     let log = std::fs::read_to_string(cluster.dir(&standby).join("agent.log")).unwrap();
     assert!(!log.contains("cloning instead"), "{log}");
@@ -568,9 +568,10 @@ fn a_diverged_former_primary_comes_back_where_passwords_are_asked_for() {
     let diverge =
         ["SET synchronous_commit = local", "CREATE TABLE h AS SELECT generate_series(1, 50000)"];
     cluster.sql_as(&primary, "app", &diverge).unwrap();
-    cluster.lab().kill(&primary, What::Postgres).unwrap();
-    let mut kill = std::process::Command::new("kill");
-    let _ = kill.arg("-KILL").args(senders.split(' ')).status();
+    cluster.lab().kill(&primary, What::Host).unwrap();
+    cluster
+        .until("a new primary", 60, |v| v.primary.as_ref().is_some_and(|p| p.as_str() != primary));
+    cluster.lab().heal(&primary).unwrap();
     cluster.until("a new primary and a healthy cluster", 90, |v| {
         is_calm(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
     });
@@ -603,4 +604,30 @@ fn what_a_former_primary_had_not_archived_is_archived_after_a_switchover_and_a_r
     for (name, bytes) in owed {
         assert!(std::fs::read(archive.join(&name)).unwrap() == bytes, "{name}");
     }
+}
+
+#[test]
+fn the_successor_archives_what_a_lost_primary_had_not() {
+    let mut cluster = Cluster::start(quick());
+    let put = |node: &str| {
+        format!("test ! -f ARCHIVE/{node}-fails && test ! -f ARCHIVE/%f && cp %p ARCHIVE/%f")
+    };
+    let archive = cluster.archived_by(put, |_| "cp ARCHIVE/%f %p".into());
+    let (former, standbys) = cluster.others();
+    let failing = archive.join(format!("{former}-fails"));
+    std::fs::write(&failing, "").unwrap();
+    let names = [(); 2].map(|()| cluster.ok(&former, SWITCH).remove(0));
+    cluster.ok(&former, "CREATE TABLE later ()");
+    standbys.iter().for_each(|node| cluster.until_sql(node, "SELECT count(*) FROM later", "0"));
+    let read =
+        |directory: &PathBuf| names.clone().map(|name| std::fs::read(directory.join(name)).ok());
+    let segments = read(&cluster.file(&former, "data/pg_wal"));
+    cluster.lab().kill(&former, What::Host).unwrap();
+    comes_true("the archive has no gap", 90, || read(&archive) == segments);
+
+    // The command refuses to overwrite them for the former primary.
+    std::fs::remove_file(failing).unwrap();
+    cluster.lab().heal(&former).unwrap();
+    cluster.steady();
+    cluster.until_nothing_is_owed();
 }

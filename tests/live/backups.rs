@@ -347,7 +347,7 @@ impl Cluster {
 #[test]
 fn both_ends_of_the_shown_range_restore_after_each_kind_of_change() {
     // Several nodes on one host would share the tablespace's directory.
-    let options = Options { nodes: 1, sync: false, backups: true, ..quick() };
+    let options = Options { nodes: 1, synchronous_standbys: 0, backups: true, ..quick() };
     let mut cluster = Cluster::start_in(crate::harness::on_disk, options);
     cluster.ok("node-1", "CREATE TABLE orders (id int)");
     cluster.back_up_fully();

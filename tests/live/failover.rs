@@ -151,3 +151,24 @@ fn a_hold_blocks_automatic_failover() {
     cluster.lab().heal("node-1").unwrap();
     cluster.steady();
 }
+
+#[test]
+fn nodes_that_have_all_lost_their_disks_create_no_database() {
+    let mut cluster = Cluster::start(quick());
+    cluster.steady();
+    for node in crate::harness::NODES {
+        cluster.lab().kill(node, What::Host).unwrap();
+        for directory in ["data", "state"] {
+            std::fs::remove_dir_all(cluster.file(node, directory)).unwrap();
+        }
+    }
+    crate::harness::NODES.iter().for_each(|node| cluster.lab().heal(node).unwrap());
+    crate::harness::comes_true("the finding", 60, || {
+        let (_, status) = cluster.json("status");
+        let findings = status["findings"].as_array().unwrap();
+        let has_refused =
+            status["nodes"][0]["report"]["complaint"].to_string().contains("has had a primary");
+        has_refused && findings.iter().any(|finding| finding["code"] == "cluster_emptied")
+    });
+    assert!(!cluster.file("node-1", "data/PG_VERSION").exists());
+}

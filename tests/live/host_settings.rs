@@ -96,7 +96,7 @@ fn read_only_files_do_not_break_a_rewind() {
         }
     }
     cluster.ok(&primary, "CHECKPOINT");
-    nothing_lost(&cluster.once(Event::Kill));
+    cluster.crash_diverged(&primary);
     cluster.steady();
     assert_eq!(std::fs::metadata(&control).unwrap().ino(), before.ino(), "the node was cloned");
     let key = cluster.file(&primary, "data/server.key");
@@ -201,4 +201,69 @@ fn an_agent_may_be_started_in_the_data_directory() {
     assert_eq!(cluster.ok(&standby, "SHOW data_directory"), [data.display().to_string()]);
     let command = std::fs::read(format!("/proc/{}/cmdline", cluster.server(&standby).pid)).unwrap();
     assert!(!String::from_utf8_lossy(&command).contains("/../"), "a rebuild invalidates that path");
+}
+
+#[test]
+fn a_client_that_is_shut_out_of_the_primary_stays_out_after_a_failover() {
+    const VENDOR: &str = "host all vendor 127.0.0.1/32 trust\n";
+    let mut cluster = Cluster::start(quick());
+    let roles =
+        "CREATE ROLE vendor LOGIN; CREATE ROLE peer LOGIN SUPERUSER REPLICATION PASSWORD 'secret'";
+    cluster.ok(&cluster.primary(), roles);
+    for node in NODES {
+        let write =
+            format!("umask 077; echo '*:*:*:*:secret' > {:?}", cluster.file(node, "pgpass"));
+        cluster.postgres("/bin/sh", &["-c", &write]);
+        let managed = "postgres:\n  manage_pg_hba: true\n  replication_user: peer\n  replication_passfile: pgpass\n";
+        crate::harness::edit(&cluster.file(node, "agent.yaml"), "postgres:\n", managed);
+    }
+    cluster.restart_hosts();
+    let (primary, standbys) = cluster.others();
+    let set_rules = |cluster: &Cluster, node: &str, vendor: &str| {
+        let file = cluster.file(node, "data/pg_hba.conf");
+        let text = std::fs::read_to_string(&file).unwrap();
+        let block = text.split_inclusive("# END quorate\n").next().unwrap();
+        let others = "local all all trust\nhost all,replication postgres 127.0.0.1/32 trust\n";
+        std::fs::write(file, format!("{block}{vendor}{others}")).unwrap();
+        cluster.ok(node, "SELECT pg_reload_conf()");
+    };
+    NODES.iter().for_each(|node| set_rules(&cluster, node, VENDOR));
+    for node in &standbys {
+        let known = cluster.file(node, "state/peer-access-rules.json");
+        cluster.client_sees("the standby knows the rule", 30, || {
+            std::fs::read_to_string(&known).is_ok_and(|text| text.matches("vendor").count() == 2)
+        });
+        assert!(cluster.sql_as(node, "vendor", &["SELECT 1"]).is_ok());
+    }
+    set_rules(&cluster, &primary, "");
+    for node in &standbys {
+        crate::harness::comes_true("the standby refuses the client", 30, || {
+            cluster.sql_as(node, "vendor", &["SELECT 1"]).is_err()
+        });
+    }
+    cluster.once(Event::Kill);
+    let next = cluster.primary();
+    assert!(next != primary && cluster.sql_as(&next, "vendor", &["SELECT 1"]).is_err());
+}
+
+#[test]
+fn what_would_keep_the_server_from_starting_is_found_while_it_runs() {
+    let cluster = Cluster::start(quick());
+    let primary = cluster.primary();
+    let problem = |view: &quorate::model::view::ClusterView| {
+        let mut reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
+        reports.find_map(|report| Some(report.resource.start_problem.as_ref()?.to_string()))
+    };
+    let data = cluster.file(&primary, "data");
+    std::fs::set_permissions(&data, Permissions::from_mode(0o770)).unwrap();
+    let view = cluster.until("the mode is found", 30, |view| problem(view).is_some());
+    assert!(problem(&view).unwrap().contains(&*data.to_string_lossy()), "{:?}", problem(&view));
+    assert_eq!(cluster.quorate(&["node", "restart", "--all", "--confirm", &primary]).0, 3);
+    std::fs::set_permissions(&data, Permissions::from_mode(0o700)).unwrap();
+    cluster.until("no problem", 30, |view| problem(view).is_none());
+
+    cluster.append(&primary, "data/postgresql.conf", "shared_preload_libraries = uninstalled");
+    cluster.until("the library is found", 30, |view| {
+        problem(view).is_some_and(|why| why.contains("uninstalled"))
+    });
 }

@@ -245,3 +245,40 @@ fn a_primary_that_crashed_before_its_first_checkpoint_misses_only_what_diverged(
     let missing: u64 = found.filter_map(|found| Some(found.diverged.as_ref()?.commits)).sum();
     assert!(missing < 20, "{missing} commits are called missing");
 }
+
+#[test]
+fn a_standby_that_was_replaced_by_hand_has_no_diverged_wal() {
+    let mut cluster = Cluster::start(quick());
+    let (primary, [standby, _]) = cluster.others();
+    cluster.ends(&standby);
+    cluster.ok(&primary, "CREATE TABLE later AS SELECT 1");
+    let data = cluster.file(&standby, "data");
+    std::fs::remove_dir_all(&data).unwrap();
+    let (port, data) = (cluster.port(&primary).to_string(), data.display().to_string());
+    cluster.postgres(
+        "pg_basebackup",
+        &["-h", "127.0.0.1", "-p", &port, "-U", "postgres", "-c", "fast", "-R", "-D", &data],
+    );
+    cluster.lab().heal(&standby).unwrap();
+    cluster.steady();
+    cluster.until_sql(&standby, "SELECT count(*) FROM later", "1");
+    assert!(!cluster.file(&standby, "state/forks").exists());
+}
+
+/// In a new container, the postmaster's former PID may be any process of the same user.
+#[test]
+fn the_server_starts_although_its_old_pid_is_in_use() {
+    let mut cluster = Cluster::start(quick());
+    let (_, [standby, _]) = cluster.others();
+    cluster.ends(&standby);
+    let mut other = std::process::Command::new("sleep");
+    crate::harness::as_user(other.arg("600"));
+    let other = crate::harness::Killed(other.spawn().unwrap());
+    let lock = cluster.file(&standby, "data/postmaster.pid");
+    let text = std::fs::read_to_string(&lock).unwrap();
+    std::fs::write(lock, format!("{}\n{}", other.0.id(), text.split_once('\n').unwrap().1))
+        .unwrap();
+    cluster.lab().heal(&standby).unwrap();
+    cluster.steady();
+    assert!(quorate::os::Process::of(other.0.id()).is_some_and(|process| process.still_runs()));
+}

@@ -468,3 +468,35 @@ fn config_rewrite_outlasts_a_restart_and_the_agents_settings_still_come_last() {
     }
     cluster.steady();
 }
+
+#[test]
+fn a_change_of_the_files_neither_empties_redis_nor_surprises_at_its_next_start() {
+    let mut cluster = Cluster::prepared(redis_lab(), |lab| {
+        for node in NODES {
+            std::fs::write(lab.join(node).join("redis.conf"), "bind 127.0.0.1\n").unwrap();
+        }
+    });
+    let (primary, [replica, _]) = cluster.others();
+    cluster.redis::<()>(&primary, &["SET", "order", "1"]).unwrap();
+    let has_key =
+        |cluster: &Cluster| cluster.redis(&replica, &["EXISTS", "order"]).is_ok_and(|n: u8| n == 1);
+    cluster.client_sees("the key on the replica", 10, || has_key(&cluster));
+    cluster.redis::<()>(&replica, &["SAVE"]).unwrap();
+    // Only its own snapshot can have the key then.
+    cluster.lab().stall_replication(&replica).unwrap();
+    cluster.append(&replica, "redis.conf", "appendonly yes");
+    cluster.lab().kill(&replica, What::Redis).unwrap();
+    cluster.client_sees("appendonly with the key", 30, || {
+        let setting = cluster.redis::<(String, String)>(&replica, &["CONFIG", "GET", "appendonly"]);
+        setting.is_ok_and(|(_, value)| value == "yes") && has_key(&cluster)
+    });
+    cluster.lab().heal(&replica).unwrap();
+    cluster.steady();
+
+    cluster.append(&replica, "redis.conf", "aclfile /nonexistent/users.acl");
+    cluster.until("the missing file is found", 30, |view| {
+        let reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
+        let mut problems = reports.filter_map(|report| report.resource.start_problem.as_ref());
+        problems.any(|why| why.to_string().contains("users.acl"))
+    });
+}

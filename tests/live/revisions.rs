@@ -96,3 +96,27 @@ fn an_older_directory_cannot_bring_a_removed_user_back() {
     cluster.edit_file("newer/allowlist.yaml", "name: successor", "name: auditor");
     assert_eq!(apply(&newer).0, 0, "a directory may take back its own change");
 }
+
+#[test]
+fn a_plane_that_has_lost_its_state_does_not_admit_a_removed_user() {
+    let mut cluster = Cluster::start(Options { simulated: true, ..quick() });
+    cluster.steady();
+    let lab = cluster.lab().dir().to_owned();
+    let shared = lab.join("shared").display().to_string();
+    let holds = |cluster: &Cluster, user| {
+        cluster.quorate_as(user, &["hold", "--for", "1h", "--reason", "test"]).0 == 0
+    };
+    assert!(holds(&cluster, "second"));
+    cluster.runs(&["config", "export", &shared]);
+    cluster.edit_file("shared/allowlist.yaml", "name: second", "name: successor");
+    cluster.runs(&["config", "apply", &shared, "--reason", "has left"]);
+
+    cluster.lab().kill_plane().unwrap();
+    std::fs::remove_dir_all(lab.join("plane/state")).unwrap();
+    cluster.lab().start_plane().unwrap();
+    comes_true("an operator's change is accepted", 30, || {
+        assert!(!holds(&cluster, "second"));
+        holds(&cluster, "operator")
+    });
+    assert!(!holds(&cluster, "second") && lab.join("plane/state/revisions/1.json").exists());
+}

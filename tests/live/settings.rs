@@ -461,11 +461,7 @@ fn a_rewind_keeps_files_that_the_configuration_refers_to() {
     cluster.append("node-1", "data/conf.d/own.conf", "work_mem = '7MB'");
     cluster.append("node-1", "data/postgresql.conf", "include_dir 'conf.d'");
     std::os::unix::fs::symlink("/etc/passwd", cluster.file("node-1", "data/server.crt")).unwrap();
-    cluster.lab().kill("node-1", What::Host).unwrap();
-    cluster.until("another primary", 60, |v| {
-        v.primary.as_ref().is_some_and(|p| p.as_str() != "node-1")
-    });
-    cluster.lab().heal("node-1").unwrap();
+    cluster.crash_diverged("node-1");
     cluster.steady();
     cluster.until_sql("node-1", "SELECT current_setting('work_mem')", "7MB");
     assert!(cluster.file("node-1", "data/server.crt").is_symlink());

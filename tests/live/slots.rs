@@ -56,6 +56,53 @@ fn log_is_kept_for_a_standby_that_is_away_and_let_go_when_it_is_back() {
     }
 }
 
+#[test]
+fn the_owners_physical_slot_is_on_every_new_primary_until_it_is_dropped() {
+    let mut cluster = Cluster::start(quick());
+    let (primary, [rebuilt, _]) = cluster.others();
+    let count = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'barman' AND restart_lsn IS NOT NULL";
+    cluster.ok(&primary, "SELECT pg_create_physical_replication_slot('barman', true)");
+    NODES.iter().for_each(|node| cluster.until_sql(node, count, "1"));
+    cluster.ends(&rebuilt);
+    std::fs::remove_dir_all(cluster.file(&rebuilt, "data")).unwrap();
+    cluster.lab().heal(&rebuilt).unwrap();
+    cluster.steady();
+    cluster.until_sql(&rebuilt, count, "1");
+
+    cluster.switch_over(&["--to", &rebuilt]);
+    let wal = tempfile::tempdir().unwrap();
+    let end = cluster.ok(&rebuilt, "SELECT pg_switch_wal()").remove(0);
+    cluster.ok(&rebuilt, "CREATE TABLE later ()");
+    let mut consumer = std::process::Command::new(cluster.program("pg_receivewal"));
+    consumer.args([
+        "-h",
+        "127.0.0.1",
+        "-U",
+        "postgres",
+        "--no-loop",
+        "--slot",
+        "barman",
+        "--endpos",
+        &end,
+    ]);
+    consumer.args(["-p", &cluster.port(&rebuilt).to_string(), "-D"]).arg(wal.path());
+    assert!(consumer.status().unwrap().success());
+
+    cluster.steady();
+    cluster.until_sql(
+        &rebuilt,
+        "SELECT active::text FROM pg_replication_slots WHERE slot_name = 'barman'",
+        "false",
+    );
+    cluster.until("the former primary's slot is a copy", 30, |view| {
+        let servers =
+            view.nodes.iter().filter_map(|node| node.report.as_ref()?.resource.serving.as_ref());
+        servers.flat_map(|server| &server.slots).filter(|slot| slot.carried).count() == 2
+    });
+    cluster.ok(&rebuilt, "SELECT pg_drop_replication_slot('barman')");
+    NODES.iter().for_each(|node| cluster.until_sql(node, count, "0"));
+}
+
 /// If `pg_wal` has its own disk, retention must be limited by that disk's free space. Otherwise an
 /// offline standby fills it and the primary crashes.
 #[test]

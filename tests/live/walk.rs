@@ -244,6 +244,8 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     it.write(&second);
     let slot = "SELECT plugin FROM pg_replication_slots WHERE slot_name = 'feed'";
     assert_eq!(it.run_sql(&second, &[slot]), "pgoutput", "the new primary has the logical slot");
+    let copy = it.cluster.file("node-1", "data/pg_replslot/feed/quorate_copy");
+    comes_true("the former primary's slot to become a copy", 40, || copy.exists());
     it.run_sql(&second, &["SELECT pg_drop_replication_slot('feed')"]);
     it.cluster.steady();
     it.all_there();
@@ -271,8 +273,10 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
     };
     assert!(signal("-STOP"));
     it.run_sql(&second, &diverge);
-    it.cluster.lab().kill(&second, What::Postgres).unwrap();
-    signal("-KILL");
+    it.cluster.lab().kill(&second, What::Host).unwrap();
+    it.cluster
+        .until("a new primary", 60, |v| v.primary.as_ref().is_some_and(|p| p.as_str() != second));
+    it.cluster.lab().heal(&second).unwrap();
     let third = it.cluster.until("a new primary, all healthy", 90, |v| {
         is_calm(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != second)
     });

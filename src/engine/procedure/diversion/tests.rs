@@ -117,3 +117,24 @@ fn a_diversion_does_not_claim_a_lost_primarys_quorum() {
     world.begin(Proposal { divert, ..Proposal::default() });
     assert!(routed(&mut world).verification.iter().all(|part| part.0 != PartName::Quorum));
 }
+
+#[test]
+fn a_table_that_is_not_linked_refuses_a_diversion_until_its_loss_is_accepted() {
+    use crate::engine::planning::plans::PlanRequest;
+    use crate::model::avoidable_loss::LossKind;
+
+    let mut world = world();
+    let mut primary = report("n1");
+    let links = &mut primary.logical.get_or_insert_default().links;
+    links.entry("a".into()).or_default().unlinked = vec!["public.invoices in d".into()];
+    world.receive(primary);
+    let draft = |skips_drain, accept_loss| {
+        let divert = Some(Divert { back: false, skips_drain });
+        let what = Proposal { divert, accept_loss, ..Proposal::default() };
+        world.engine.planner().draft(&PlanRequest::of("ann", what))
+    };
+    assert!(draft(false, vec![]).unwrap_err().why.to_string().contains("public.invoices"));
+    let accepted = draft(false, vec![LossKind::UnlinkedTables]).unwrap();
+    assert!(matches!(accepted.loss, LossAccount::Unknown { .. }));
+    assert!(draft(true, vec![]).is_ok(), "nothing holds up the clients of a lost cluster");
+}

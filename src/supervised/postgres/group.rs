@@ -9,11 +9,12 @@ use crate::model::queried::{Gap, QueriedServers};
 use crate::model::supervised::{Observation, Server};
 use crate::model::view::Verdict;
 use crate::model::vitals::Vital;
-use crate::model::{Lsn, NodeId, Position, Span, Timestamp, freshness};
+use crate::model::{Lsn, NodeId, Position, Span, Timestamp};
 
 /// An older answer does not describe the present. A distant server gets the time of some round trips more.
 const ANSWER_AGE_MAX: Span = Span::secs(3);
-const ROUND_TRIPS: u64 = 8;
+const ROUND_TRIPS: u64 = 12;
+const DISTANT_AGE_MAX: Span = Span::secs(10);
 /// A server is degraded for this long after it has recovered from a crash.
 const CRASH_SHOWN_FOR: Span = Span::secs(10);
 /// The two ends of one replication connection differ in age by less than this.
@@ -46,7 +47,7 @@ impl Sighting {
     pub(super) fn at(self, now: Timestamp) -> Self {
         let Ok(polled) = &self.result else { return self };
         let limit = ANSWER_AGE_MAX + Span(polled.round_trip.0 * ROUND_TRIPS);
-        if now.since(self.answered) <= limit.min(freshness::SUPERVISOR) {
+        if now.since(self.answered) <= limit.min(DISTANT_AGE_MAX) {
             return self;
         }
         let result = Err(format!("no response for {ANSWER_AGE_MAX}").into());

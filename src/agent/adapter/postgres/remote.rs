@@ -102,11 +102,25 @@ struct Survey {
     gap: Option<Gap>,
 }
 
+/// From this round trip on, a poll reads only one part of the survey.
+const DISTANT: Span = Span::millis(100);
+
+/// The last one completes the survey.
+#[derive(Clone, Copy)]
+enum SurveyPart {
+    Server,
+    Statements,
+    Catalog,
+}
+
 pub(crate) struct Remote {
     server: Transactions,
     major: u32,
     vitals: vitals::Reader,
     survey: Survey,
+    /// The survey in progress, and its remaining parts, the next one last.
+    next_survey: Option<Survey>,
+    parts_due: Vec<SurveyPart>,
     /// When the survey was made, and whether of a standby.
     surveyed: Option<(Timestamp, bool)>,
     waits: CommitWaits,
@@ -128,6 +142,8 @@ impl Remote {
             major,
             vitals: vitals::Reader::default(),
             survey: Survey::default(),
+            next_survey: None,
+            parts_due: vec![],
             surveyed: None,
             waits: CommitWaits::default(),
             locks: LockQueue::default(),
@@ -182,15 +198,47 @@ impl Remote {
             self.surveyed = None;
             polled.queried.gap = Some(Gap::Privilege(role.get("role")));
         } else {
-            if !self.surveyed.is_some_and(is_current) {
+            // The whole survey of a distant server would take longer than its last answer counts.
+            let is_spread = polled.round_trip >= DISTANT && self.surveyed.is_some();
+            if self.parts_due.is_empty() && !self.surveyed.is_some_and(is_current) {
                 self.surveyed = Some((os::now(), is_standby));
-                self.survey = Box::pin(self.survey(role.get("archives"), is_standby)).await?;
+                self.parts_due =
+                    vec![SurveyPart::Catalog, SurveyPart::Statements, SurveyPart::Server];
+            }
+            while let Some(part) = self.parts_due.pop() {
+                Box::pin(self.read_part(part, role.get("archives"), is_standby)).await?;
+                if is_spread {
+                    break;
+                }
             }
             self.add_survey(primary.as_ref(), &mut polled);
         }
         polled.queried.unread = self.server.unread();
         polled.queried.at = os::wall();
         Ok(polled)
+    }
+
+    async fn read_part(
+        &mut self,
+        part: SurveyPart,
+        archives: bool,
+        is_standby: bool,
+    ) -> Result<(), LookError> {
+        match part {
+            SurveyPart::Server => self.next_survey = Some(self.survey(archives).await?),
+            SurveyPart::Statements => {
+                self.vitals.read_statements_of(&self.server, !is_standby).await?
+            }
+            SurveyPart::Catalog => {
+                self.vitals.read_catalog_of(&self.server, !is_standby).await?;
+                let Some(mut survey) = self.next_survey.take() else { return Ok(()) };
+                if let Some((_, vitals)) = &mut survey.vitals {
+                    self.vitals.add_application(!is_standby, vitals);
+                }
+                self.survey = survey;
+            }
+        }
+        Ok(())
     }
 
     async fn identify(&self) -> Result<(Row, Polled), LookError> {
@@ -309,7 +357,7 @@ impl Remote {
         Ok(())
     }
 
-    async fn survey(&mut self, archives: bool, is_standby: bool) -> Result<Survey, LookError> {
+    async fn survey(&mut self, archives: bool) -> Result<Survey, LookError> {
         const VITALS: Need = Need::Part(Part::Vitals);
         const ARCHIVE: Need = Need::Part(Part::Archive);
         let server = &self.server;
@@ -339,7 +387,6 @@ impl Remote {
         });
         let mut vitals = Vitals::default();
         let damage = self.vitals.add(rows.into_iter().flatten().collect(), committed, &mut vitals);
-        self.vitals.read_application_of(server, !is_standby, &mut vitals).await?;
         Ok(Survey {
             serving: Serving {
                 slots: slots.unwrap_or_default(),

@@ -203,11 +203,10 @@ impl Reader {
     }
 
     /// The same over the session of a server that has no agent.
-    pub(super) async fn read_application_of(
+    pub(super) async fn read_statements_of(
         &mut self,
         server: &Transactions,
         is_primary: bool,
-        vitals: &mut Vitals,
     ) -> Result<(), LookError> {
         let now = Circumstances {
             config: None,
@@ -218,15 +217,22 @@ impl Reader {
         self.sampler.shared.lock().ledger.follow_role(is_primary);
         let read = server.several(self.sampler.read(&server.session, now));
         server.optional(("the statements", Need::Detail), read).await?;
+        Ok(())
+    }
+
+    pub(super) async fn read_catalog_of(
+        &mut self,
+        server: &Transactions,
+        is_primary: bool,
+    ) -> Result<(), LookError> {
         if is_primary {
             let run = server.several(self.catalog.run(&server.session, None));
             server.optional(("the tables and sequences", Need::Detail), run).await?;
         }
-        self.add_application(is_primary, vitals);
         Ok(())
     }
 
-    fn add_application(&mut self, is_primary: bool, vitals: &mut Vitals) {
+    pub(super) fn add_application(&mut self, is_primary: bool, vitals: &mut Vitals) {
         if !is_primary {
             self.catalog.forget();
         }

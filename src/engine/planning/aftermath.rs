@@ -279,6 +279,15 @@ impl Planner<'_> {
         if let Some(why) = primary.filter(is_stopped).and_then(cannot_stop_cleanly) {
             return Some(why);
         }
+        // Only its own saved vote can show that a Redis is read-only, because no write waits for a replica.
+        if let Some(own) = primary.filter(is_stopped)
+            && own.cannot_save()
+            && !self.evidence().database().durable_writes
+        {
+            let node = &own.member.node;
+            let why = message!("{node} cannot save its vote, so no node could take over from it");
+            return Some(why.hint(format!("make the state directory of {node} writable")));
+        }
         let successor = footprint.new_primary().filter(|_| is_chosen && works);
         if let Some(why) = successor.and_then(|node| self.cannot_catch_up(node)) {
             return Some(why);

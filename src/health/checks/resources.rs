@@ -119,7 +119,9 @@ fn sequence(node: &NodeId, server: &ResourceFacts, trend: &Trend) -> Option<Find
     let (share, name, left) = filling.max()?;
     let found = Code::SequenceFilling.about(node);
     Some(match left {
-        0 => found.saying(format!("sequence {name} has run out")),
+        0 => found
+            .saying(format!("sequence {name} has run out"))
+            .writes(crate::model::writes::Writes::Partly),
         _ => found
             .saying(format!(
                 "sequence {name} is {share}% used{}",

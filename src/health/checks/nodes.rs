@@ -69,6 +69,8 @@ pub(super) fn streams_without_agent(case: &Case<'_>, node: &NodeView) -> bool {
         .nodes
         .iter()
         .filter_map(|other| Some((case.fresh(other)?.get(), other.heartbeat_age?)))
+        // An agent that waits for a frozen volume repeats what it last saw.
+        .filter(|(report, _)| report.resource.strain.stuck_volume().is_none())
         .any(|(report, age)| {
             let server = &report.resource;
             let is_newer =

@@ -78,10 +78,14 @@ impl Needs {
             let role = format!("to_regrole({})::oid", literal(&identifier(role)));
             format!(
                 " AND has_schema_privilege({role}, to_regnamespace('pg_quorate')::oid, 'USAGE') \
-                 AND has_function_privilege({role}, to_regproc('{function}')::oid, 'EXECUTE')"
+                 AND has_function_privilege({role}, to_regproc('{function}')::oid, 'EXECUTE') \
+                 AND (SELECT strpos(current, prosrc) > 0 FROM pg_proc WHERE oid = to_regproc('{function}'))"
             )
         });
-        let sql = format!("SELECT {}{}", self.may_connect(database), String::from_iter(calls));
+        // A function that an earlier release created is replaced.
+        let current = literal(if self.has_lookup() { FUNCTIONS } else { "" });
+        let conditions = self.may_connect(database) + &String::from_iter(calls);
+        let sql = format!("SELECT {conditions} FROM (VALUES ({current})) functions (current)");
         Ok(Session::connect_to(postgres, database).await?.values(&sql).await? == ["t"])
     }
 

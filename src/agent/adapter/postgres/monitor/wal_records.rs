@@ -162,9 +162,9 @@ pub(crate) fn last_end(data_dir: &Path, from: Position, flushed: Lsn) -> Positio
     at
 }
 
-/// The end of all WAL after a checkpoint; `None` if that record is missing. It may read gigabytes.
-pub(crate) fn end_of_wal(data_dir: &Path, checkpoint: Position) -> Option<Position> {
-    let mut at = record_end(data_dir, checkpoint)?;
+/// The end of all WAL after the record at `start`; `None` if that is missing. It may read gigabytes.
+pub(crate) fn end_of_wal(data_dir: &Path, start: Position) -> Option<Position> {
+    let mut at = record_end(data_dir, start)?;
     loop {
         let next = last_end(data_dir, at, Lsn(u64::MAX));
         if std::mem::replace(&mut at, next) == next {

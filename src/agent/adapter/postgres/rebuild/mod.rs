@@ -70,7 +70,12 @@ impl Driver {
         match self.data.compared_with(&self.report, history).stopped(&control, newest.as_ref()) {
             Stopped::Start => Ok(()),
             Stopped::Rejoin => {
-                let end = self.end_of_wal(&control).await?;
+                // Until its first checkpoint, a promoted server's last one is on an earlier timeline.
+                let promoted =
+                    newest.filter(|own| own.timeline > control.checkpoint.timeline).and_then(
+                        |own| Some(Position { timeline: own.timeline, lsn: own.left.last()?.1 }),
+                    );
+                let end = self.end_of_wal(promoted.unwrap_or(control.checkpoint)).await?;
                 let local = self.data.compared_with(&self.report, history);
                 if !control.is_clean() && end.is_some_and(|end| local.continues_crash(end)) {
                     tracing::info!(
@@ -91,10 +96,9 @@ impl Driver {
         }
     }
 
-    async fn end_of_wal(&self, control: &Control) -> Result<Option<Position>, Failed> {
-        let (data_dir, checkpoint) = (self.setup.config.data_dir.clone(), control.checkpoint);
-        Ok(tokio::task::spawn_blocking(move || wal_records::end_of_wal(&data_dir, checkpoint))
-            .await?)
+    async fn end_of_wal(&self, record: Position) -> Result<Option<Position>, Failed> {
+        let data_dir = self.setup.config.data_dir.clone();
+        Ok(tokio::task::spawn_blocking(move || wal_records::end_of_wal(&data_dir, record)).await?)
     }
 
     /// Stops and rewinds a running standby that is past the switch point.
@@ -162,7 +166,7 @@ impl Driver {
             if !local.is_related() {
                 let is_in_history = local.is_on_known_timeline();
                 // A fresh copy of the upstream has no WAL of its own.
-                let is_copy = match self.end_of_wal(control).await? {
+                let is_copy = match self.end_of_wal(control.checkpoint).await? {
                     Some(end)
                         if is_in_history
                             && files::newest_timeline(&self.setup.config.data_dir)

@@ -82,6 +82,9 @@ struct PoolerEntry {
     /// Whether PgBouncer [resets a server connection](../start/applications.md#session-state) after each transaction.
     /// `false` lets a client inherit another's session. Default: neither, and a finding asks you to choose.
     reset_sessions: Option<bool>,
+    /// Whether PgBouncer [verifies the server's certificate](../start/applications.md#verifying-the-server). Default:
+    /// it does not, and with `replication_tls` a finding asks you to choose.
+    verify_server: Option<bool>,
     /// An [address](../start/applications.md#the-poolers-address) that stays on one of the route's hosts, whichever
     /// node is the primary. Default: none.
     ip: Option<VirtualIpEntry>,
@@ -331,6 +334,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
         read_only: entry.read_only.clone(),
         access_rules: entry.access_rules,
         resets_sessions: entry.reset_sessions,
+        verifies_server: entry.verify_server,
         ip: entry.ip.as_ref().map(|ip| ip.check(path)).transpose()?,
         pause_budget: Span::millis(within(
             path,

@@ -79,6 +79,9 @@ pub struct Pooler {
     /// Whether a server connection is reset after each transaction; `None` in a route that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) resets_sessions: Option<bool>,
+    /// Whether it verifies the server's certificate; `None` in a route that does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) verifies_server: Option<bool>,
     /// An address that stays on one of the route's hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ip: Option<VirtualIp>,
@@ -86,6 +89,16 @@ pub struct Pooler {
     pub(crate) pause_budget: Span,
     /// How long it may stay paused after that.
     pub(crate) pause_limit: Span,
+}
+
+/// Why a pooler does not verify the server's certificate.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Unverified {
+    /// The route has no `verify_server`.
+    Undecided,
+    /// It would stop logins, for this reason.
+    Blocked(String),
 }
 
 /// Whose rules admit a pooler's clients.
@@ -114,6 +127,11 @@ impl Pooler {
     /// The settings that the agent writes for it.
     pub(crate) fn settings_file(&self) -> PathBuf {
         self.file.with_extension("settings")
+    }
+
+    /// The certificates with which it verifies the server.
+    pub(crate) fn authorities_file(&self) -> PathBuf {
+        self.file.with_extension("ca")
     }
 
     /// The certificate and key with which it offers TLS.
@@ -225,6 +243,9 @@ pub struct RouteReport {
     /// A client of its pooler can inherit another's session, and the route does not accept that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) leaks_sessions: bool,
+    /// Why its pooler does not verify the server, unless the route accepts that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unverified: Option<Unverified>,
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unfit: Option<Message>,

@@ -139,7 +139,8 @@ impl Production {
             };
             text += &format!(
                 "  - name: pooler\n    nodes: [{}]\n    {}\n    pgbouncer:\n      \
-                 file: /etc/pgbouncer/quorate/databases.ini\n      access_rules: pg_hba\n      reset_sessions: true\n      databases:{}\n",
+                 file: /etc/pgbouncer/quorate/databases.ini\n      access_rules: pg_hba\n      reset_sessions: true\n      \
+                 verify_server: true\n      databases:{}\n",
                 joined(servers.iter().map(|node| quoted(&node.name)), ", "),
                 client("127.0.0.1:6432"),
                 String::from_iter(self.pooled.iter().map(entry)),

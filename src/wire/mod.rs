@@ -32,6 +32,7 @@ pub(crate) mod refusals;
 mod renewed;
 pub(crate) mod resolver;
 mod revocable;
+pub(crate) mod server_authorities;
 pub(crate) mod signing;
 pub mod tls;
 mod trusted_file;

@@ -4,8 +4,10 @@
 //! file records. A new node requires it from the start, if nothing of the owner's can prevent that. A failed
 //! connection never removes a marker, so an attacker cannot bring a plain stream back.
 
+pub(super) mod authorities;
 pub(crate) mod postgres;
 pub(crate) mod redis;
+mod trust;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use crate::model::encryption::Encryption;
 use crate::model::message::Message;
 use crate::os;
 use crate::setup::files;
+use crate::wire::tls::Credentials;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The interval of the first tests, which usually wait only for the peers' agents.
@@ -94,6 +97,13 @@ pub(super) fn prepare(config: &AgentConfig) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether the nodes' connections leave this machine.
+pub(super) fn is_remote(config: &AgentConfig) -> bool {
+    config.cluster.nodes.iter().any(|node| {
+        !node.hostname.parse::<crate::setup::deployment::Address>().is_ok_and(|it| it.is_loopback())
+    })
+}
+
 /// Which servers have yet to load the certificate.
 struct Reloads {
     postgres: bool,
@@ -124,24 +134,25 @@ async fn step(config: &AgentConfig, reloads: &mut Reloads) -> Result<Option<Encr
         Some(own) => redis::advance(config, own, &mut reloads.redis).await.map_err(Message::from),
         None => Ok(()),
     };
-    let is_remote = config.cluster.nodes.iter().any(|node| {
-        !node.hostname.parse::<crate::setup::deployment::Address>().is_ok_and(|it| it.is_loopback())
-    });
     Ok(match config.cluster.replication_tls {
         Some(true) => of_postgres.and(of_redis).map(|()| Some(Encryption::Required))?,
-        None if is_remote => Some(Encryption::Undecided { has_plain_redis: plain_redis.is_some() }),
+        None if is_remote(config) => {
+            Some(Encryption::Undecided { has_plain_redis: plain_redis.is_some() })
+        }
         _ => None,
     })
 }
 
 pub(super) fn start(
     mut running: watch::Receiver<Arc<AgentConfig>>,
+    credentials: Credentials,
 ) -> std::io::Result<watch::Receiver<Option<Encryption>>> {
     let (state, reported) = watch::channel(None);
     os::on_own_thread("encryption", async move || {
         // An earlier agent may have ended between a renewal and the reload.
         let mut reloads = Reloads { postgres: true, redis: true };
         let mut failures = 0;
+        let mut collector = authorities::Collector::default();
         loop {
             let config = Arc::clone(&running.borrow_and_update());
             let found = step(&config, &mut reloads).await;
@@ -152,6 +163,7 @@ pub(super) fn start(
             {
                 tracing::warn!("TLS between the servers is not ready: {why}");
             }
+            collector.collect(&config, &credentials).await;
             let pause = if (1..SOON_MAX).contains(&failures) { SOON } else { INTERVAL };
             tokio::select! {
                 changed = running.changed() => if changed.is_err() { return },

@@ -21,7 +21,8 @@ use crate::config::hba::{POOLER_USER, ROUTE_USER, looked_up_databases, on_server
 use crate::model::link::sql::literal;
 use crate::model::message::{Message, message};
 use crate::model::pooler_access::{Client, Gap, Rules, ServerRule, Surroundings};
-use crate::model::route::{AccessRules, Pooler, Route};
+use crate::model::route::{AccessRules, Pooler, Route, Unverified};
+use crate::model::topology::Node;
 use crate::model::words::joined;
 use crate::os;
 use crate::setup::files;
@@ -35,6 +36,9 @@ const RELOAD_DELAY_MAX: Duration = Duration::from_secs(30);
 /// PgBouncer needs a file descriptor for each, besides those for its servers.
 pub(crate) const CLIENTS_MAX: u64 = 10_000;
 
+/// It overrides the mode that stands before it. The servers' certificates need not have their nodes' names.
+const VERIFIES: &str = "server_tls_sslmode = verify-ca\n";
+
 /// What the settings of a pooler depend on.
 #[derive(Default)]
 pub(crate) struct Features {
@@ -44,6 +48,8 @@ pub(crate) struct Features {
     /// The digest of its certificate.
     pub(crate) certificate: Option<String>,
     pub(crate) requires_tls: bool,
+    /// The digest of the certificates with which it verifies the server.
+    pub(crate) authorities: Option<String>,
 }
 
 pub(crate) fn settings(pooler: &Pooler, features: &Features) -> String {
@@ -54,6 +60,14 @@ pub(crate) fn settings(pooler: &Pooler, features: &Features) -> String {
         pooler.hba_file().display(),
         if features.requires_tls { "require" } else { "prefer" }
     );
+    if let Some(digest) = &features.authorities {
+        let file = pooler.authorities_file();
+        let _ = writeln!(
+            text,
+            "; Authorities {digest}\n{VERIFIES}server_tls_ca_file = {}",
+            file.display()
+        );
+    }
     text.extend(features.has_lookup.then(|| format!("auth_query = {LOOKUP}\n")));
     text.extend(features.has_prepared_statements.then_some("max_prepared_statements = 200\n"));
     if pooler.resets_sessions == Some(true) {
@@ -69,6 +83,54 @@ pub(crate) fn settings(pooler: &Pooler, features: &Features) -> String {
         );
     }
     text
+}
+
+/// After a release, no agent follows the servers' certificates.
+pub(crate) async fn stop_verifying(pooler: &Pooler) -> Result<(), String> {
+    let file = pooler.settings_file();
+    let text = os::read_text(&file).unwrap_or_default();
+    if text.contains(VERIFIES) {
+        files::replace(&file, text.replace(VERIFIES, "").as_bytes())
+            .map_err(|why| why.to_string())?;
+        // A PgBouncer that is stopped reads the file when it starts.
+        if let Ok(admin) = Postgres::connect(&pooler.admin).await {
+            admin.rows("RELOAD").await?;
+        }
+    }
+    Ok(())
+}
+
+/// An entry of the owner's that leads to another cluster. PgBouncer has one mode for all of its servers.
+async fn foreign_entry(
+    config: &AgentConfig,
+    pooler: &Pooler,
+    admin: &Postgres,
+) -> Result<Option<String>, String> {
+    let is_foreign = |row: &&tokio_postgres::SimpleQueryRow| {
+        let (host, port) = (text(row, "host"), text(row, "port"));
+        let is_node = |node: &Node| node.hostname == host && node.postgres_port.to_string() == port;
+        let is_socket = host.is_empty() || host.starts_with(['/', '@']);
+        !is_socket
+            && !pooler.databases.contains_key(&text(row, "name"))
+            && !config.cluster.data_nodes().any(is_node)
+    };
+    Ok(admin.rows("SHOW DATABASES").await?.iter().find(is_foreign).map(|row| text(row, "name")))
+}
+
+/// The certificates with which the pooler is to verify the server.
+async fn authorities(
+    config: &AgentConfig,
+    pooler: &Pooler,
+    admin: &Postgres,
+) -> Result<Result<String, Unverified>, String> {
+    if pooler.verifies_server != Some(true) {
+        return Ok(Err(Unverified::Undecided));
+    }
+    let bundle = match foreign_entry(config, pooler, admin).await? {
+        Some(name) => Err(format!("its database {name} does not name a node of this cluster")),
+        None => encryption::authorities::bundle(config),
+    };
+    Ok(bundle.map_err(Unverified::Blocked))
 }
 
 fn named(pooler: &Pooler) -> Vec<(&str, &str)> {
@@ -217,6 +279,8 @@ pub(super) struct PoolerFiles {
     refused: BTreeSet<Client>,
     /// A client can inherit another's session, as of the last [`Self::follow`].
     pub(super) leaks_sessions: bool,
+    /// As of the last [`Self::follow`].
+    pub(super) unverified: Option<Unverified>,
 }
 
 impl PoolerFiles {
@@ -254,14 +318,20 @@ impl PoolerFiles {
         config: &AgentConfig,
         pooler: &Pooler,
         has_prepared_statements: bool,
+        authorities: Option<&str>,
     ) -> Result<(), String> {
+        let digest = |bytes: &[u8]| hex::encode(&Sha256::digest(bytes)[..8]);
+        if let Some(authorities) = authorities {
+            self.write(&pooler.authorities_file(), authorities.as_bytes())?;
+        }
         let pair = certificate(config, pooler);
         pair.iter().try_for_each(|pair| self.write(&pooler.pair_file(), pair))?;
         let old = os::read_text(pooler.settings_file()).unwrap_or_default();
         let features = Features {
             has_lookup: self.rules.is_some() || old.contains(LOOKUP),
             has_prepared_statements,
-            certificate: pair.map(|pair| hex::encode(&Sha256::digest(pair)[..8])),
+            certificate: pair.as_deref().map(digest),
+            authorities: authorities.map(|pem| digest(pem.as_bytes())),
             requires_tls: config.postgres.as_ref().is_some_and(encryption::postgres::is_required),
         };
         self.write(&pooler.settings_file(), settings(pooler, &features).as_bytes())
@@ -281,10 +351,16 @@ impl PoolerFiles {
             let text = self.rules.as_ref().unwrap_or(&only_agent).text();
             self.write(&pooler.hba_file(), text.as_bytes())?;
         }
-        let pair = pooler.pair_file();
         let old = os::read_text(pooler.settings_file());
-        if old.is_err() || !pair.exists() && old.is_ok_and(|it| it.contains("tls_cert_file")) {
-            self.write_settings(config, pooler, false)?;
+        let lacks_file = |old: &str| {
+            let files = [
+                ("tls_cert_file", pooler.pair_file()),
+                ("server_tls_ca_file", pooler.authorities_file()),
+            ];
+            files.iter().any(|(key, file)| old.contains(key) && !file.exists())
+        };
+        if old.is_err() || old.is_ok_and(|old| lacks_file(&old)) {
+            self.write_settings(config, pooler, false, None)?;
         }
         Ok(())
     }
@@ -320,8 +396,28 @@ impl PoolerFiles {
             let has_prepared_statements = version
                 .iter()
                 .any(|row| session_reset::keeps_prepared_statements(pooler, &text(row, "version")));
+            let authorities = authorities(config, pooler, admin).await?;
+            let is_open = is_included && !value("server_tls_sslmode").starts_with("verify");
+            self.unverified = match &authorities {
+                _ if !is_open || pooler.verifies_server == Some(false) => None,
+                Err(Unverified::Undecided)
+                    if config.cluster.replication_tls != Some(true)
+                        || !encryption::is_remote(config) =>
+                {
+                    None
+                }
+                Err(why) => Some(why.clone()),
+                Ok(_) => {
+                    Some(Unverified::Blocked("PgBouncer has another server_tls_sslmode".into()))
+                }
+            };
             written = self
-                .write_settings(config, pooler, has_prepared_statements)
+                .write_settings(
+                    config,
+                    pooler,
+                    has_prepared_statements,
+                    authorities.as_deref().ok(),
+                )
                 .map_err(Message::from)
                 .and(written);
         }

@@ -359,6 +359,7 @@ impl Worker {
             self.report.gap = gap.unwrap_or_else(|why| Some(Gap::Stale(why.into())));
             self.report.leaks_sessions =
                 self.files.leaks_sessions && pooler.resets_sessions != Some(false);
+            self.report.unverified = self.files.unverified.clone();
             if let Some((_, open)) = &mut self.holdable {
                 *open = Some(admin);
             }

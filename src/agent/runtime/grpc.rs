@@ -280,6 +280,14 @@ impl Console for Service {
                 super::warming::listing::answer(self.reloader.config()).await,
             ));
         }
+        if request.get_ref().kind == wire::server_authorities::KIND {
+            self.allow(&request, is_node)?;
+            let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
+            let read =
+                move || runtime.block_on(crate::agent::encryption::authorities::own(&config));
+            let reply = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            return Ok(Response::new(wire::seal(wire::server_authorities::KIND, &reply)));
+        }
         if request.get_ref().kind == access_rules::KIND {
             self.allow(&request, is_node)?;
             let known = wire::open(access_rules::KIND, request.get_ref())?;

@@ -28,7 +28,7 @@ pub(crate) mod peers;
 pub(super) mod reads;
 mod reload;
 mod restore;
-mod revisions;
+pub(super) mod revisions;
 mod settings;
 mod shutdown;
 mod start;
@@ -328,7 +328,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
         reloaded: reloader.running(),
         has_new_nodes: node_list::watch(reloader.running()),
         secret_problems: passwords::watch(&reloader.config()),
-        encryption: encryption::start(reloader.running())
+        encryption: encryption::start(reloader.running(), credentials.clone())
             .map_err(|e| other("cannot start the agent's threads", e))?,
         broken_lookups: lookups::start(reloader.running())
             .map_err(|e| other("cannot start the agent's threads", e))?,

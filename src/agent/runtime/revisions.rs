@@ -26,7 +26,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const SIGN_OFF_REQUIRED: &str = "sign-off-required";
 
 /// A client for calls to another of the cluster's processes.
-pub(super) fn client(
+pub(in crate::agent) fn client(
     config: &AgentConfig,
     credentials: &Credentials,
     name: &str,

@@ -14,7 +14,7 @@ use crate::model::notification::Severity;
 use crate::model::pooler_access::Gap;
 use crate::model::probe::ProbeState;
 use crate::model::resilience::first_unsurvived;
-use crate::model::route::{Route, RouteState, RouteStatus};
+use crate::model::route::{Route, RouteState, RouteStatus, Unverified};
 use crate::model::view::{ClusterState, NodeView};
 use crate::model::words::joined;
 use crate::model::writes::Writes;
@@ -84,6 +84,7 @@ pub(super) fn routes(case: &Case<'_>, answers: &mut Answers) {
     }
     poolers(case, answers);
     pooled_sessions(case, answers);
+    unverified_servers(case, answers);
     if let Some(peer) = &view.diverted_to {
         answers.add(Part::Routes, Code::ClientsDiverted.about(peer));
     } else if let Some(why) = case.engine.and_then(|engine| engine.diversion_refusal()) {
@@ -168,6 +169,29 @@ fn pooled_sessions(case: &Case<'_>, answers: &mut Answers) {
         );
         let found = Code::PoolerLeaksSessions.about(name).self_explained(true);
         answers.add(Part::Routes, found.remedied(remedy).detailed(detail));
+    }
+}
+
+/// Whether a pooler would send its clients' data to any server that answers at the primary's address.
+fn unverified_servers(case: &Case<'_>, answers: &mut Answers) {
+    let reports = case.view.nodes.iter().filter_map(|node| case.fresh(node)).map(Fresh::get);
+    let routes = reports.flat_map(|report| &report.routes);
+    let routes = routes.filter_map(|(name, route)| Some((name, route.unverified.as_ref()?)));
+    for (name, why) in BTreeMap::from_iter(routes) {
+        let found = Code::PoolerUnverified.about(name).self_explained(true);
+        answers.add(
+            Part::Routes,
+            match why {
+                Unverified::Undecided => found.remedied(format!(
+                    "add verify_server: true to route {name}, and run quorate config apply"
+                )),
+                Unverified::Blocked(why) => found
+                    .remedied(format!(
+                        "remove the cause, or set verify_server: false in route {name}"
+                    ))
+                    .detailed(format!("PgBouncer cannot verify every server: {why}")),
+            },
+        );
     }
 }
 

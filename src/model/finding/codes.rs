@@ -260,6 +260,8 @@ codes! {
         warning("route {} does not follow pg_hba.conf", "run quorate install /etc/quorate on each host of route {}").after(10),
     PoolerLeaksSessions "pooler_leaks_sessions" Routes [] =>
         warning("clients of route {} inherit each other's sessions", "set reset_sessions in route {}").after(10),
+    PoolerUnverified "pooler_unverified" Routes [] =>
+        warning("route {} does not verify the server", "set verify_server in route {}").after(30),
     PasswordStale "password_stale" Configuration [Follow] =>
         warning("a password on {} may be out of date", "check its source; {} uses the last value meanwhile"),
     ApprovalsIgnored "approvals_ignored" Store [] =>

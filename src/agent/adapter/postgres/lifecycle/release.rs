@@ -43,6 +43,9 @@ pub(crate) async fn give_back(
     let mut done = vec![];
     let files_say = |e: std::io::Error| format!("{}: {e}", postgres.data_dir.display());
     crate::agent::encryption::postgres::stop_requiring(postgres)?;
+    for pooler in config.cluster.routes.iter().filter_map(|route| route.pooler()) {
+        crate::agent::routing::pooler_files::stop_verifying(pooler).await?;
+    }
     files::uncover_user_values(&postgres.data_dir).map_err(files_say)?;
     done.push("restore_command is taken from your configuration files again".to_owned());
     // An empty `primary_slot_name` was masking the user's value.

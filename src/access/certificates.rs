@@ -10,7 +10,6 @@ use crate::config::Allowlist;
 use crate::config::rbac::Privilege;
 use crate::model::plan::{Approval, digest_of};
 use crate::model::text::TEXT_MAX;
-use crate::model::words::joined;
 use crate::model::{ClusterId, Digest, NotDone, WallTime};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -82,13 +81,22 @@ impl CertificateChange {
     }
 }
 
+/// Only a revision can remove an approval key, because stored revisions are verified with the keys of their time.
+pub(crate) fn key_stays_valid(user: &str) -> NotDone {
+    NotDone::new(
+        "approval",
+        format!(
+            "the approval key of {user} would stay valid. Hint: first remove {user} from allowlist.yaml, and run \
+             `quorate config apply`, which also ends their access"
+        ),
+    )
+}
+
 /// Whom a revocation shuts out, and who remains.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exclusion<'a> {
     /// The nodes and users that can no longer connect, and `plane` if any plane may not.
     pub(crate) names: Vec<&'a str>,
-    /// The users whom earlier revocations have shut out.
-    pub(crate) earlier: Vec<&'a str>,
     pub(crate) author: &'a str,
     pub(crate) primary: Option<&'a str>,
     /// Each voter, and whether it is running.
@@ -96,11 +104,10 @@ pub(crate) struct Exclusion<'a> {
 }
 
 impl Exclusion<'_> {
-    /// Refuses one that would stop writes, or leave no way to make the next change.
+    /// Refuses one that would stop writes, or leave a user able to approve.
     pub(crate) fn check(&self, users: &Allowlist) -> Result<(), NotDone> {
         let is_out = |name: &str| self.names.contains(&name);
         let remaining = self.voters.iter().filter(|(name, runs)| *runs && !is_out(name)).count();
-        let absent = [&self.names[..], &self.earlier].concat();
         let (check, why) = if is_out("plane") {
             ("quorum", "a plane uses this certificate, or cannot be asked. Hint: first run `quorate pki renew \
               --all`, or for a lost plane `quorate store forget`; then revoke by serial number".into())
@@ -127,15 +134,9 @@ impl Exclusion<'_> {
                 "approval",
                 "this is your own certificate. Hint: let another operator revoke it".into(),
             )
-        } else if users.users().any(is_out) && !revision::is_possible_without(users, &absent) {
-            (
-                "approval",
-                format!(
-                    "without {}, too few users would be left to sign off a revision. Hint: first add a \
-                 successor; see \"An approver has left\" in docs/respond/recovery.md",
-                    joined(&absent, " and ")
-                ),
-            )
+        } else if let Some(user) = self.names.iter().find(|name| users.approval_key(name).is_some())
+        {
+            return Err(key_stays_valid(user));
         } else {
             return Ok(());
         };

@@ -199,21 +199,20 @@ fn a_revocation_is_never_taken_back() {
 }
 
 #[test]
-fn a_revocation_leaves_a_quorum_and_a_sign_off() {
+fn a_revocation_leaves_a_quorum_and_no_approval_key() {
     let users = Site::new().config.allowlist;
-    for (name, earlier, down, refusal) in [
-        ("db2", "", "", None),
-        ("db2", "", "db2", None),
-        ("db2", "", "db3", Some("no quorum")),
-        ("db1", "", "", Some("is the primary")),
-        ("plane", "", "", Some("a plane uses")),
-        ("ben", "", "db3", None),
-        ("ben", "cy", "", Some("too few users")),
-        ("ann", "", "", Some("your own")),
+    for (name, down, refusal) in [
+        ("db2", "", None),
+        ("db2", "db2", None),
+        ("db2", "db3", Some("no quorum")),
+        ("db1", "", Some("is the primary")),
+        ("plane", "", Some("a plane uses")),
+        ("removed", "db3", None),
+        ("ben", "", Some("approval key of ben would stay valid")),
+        ("ann", "", Some("your own")),
     ] {
         let exclusion = Exclusion {
             names: vec![name],
-            earlier: vec![earlier],
             author: "ann",
             primary: Some("db1"),
             voters: ["db1", "db2", "db3"].map(|voter| (voter, voter != down)).into(),

@@ -114,7 +114,7 @@ def _revoke(site):
     # It would fall back to any plane or agent that admits bob.
     db1.run("quorate status --identity orders/users/bob", expected=1)
     assert "newer revocation list" in db1.run("quorate pki renew --all --dir earlier --dry-run", expected=3)
-    assert "too few users" in db1.run("quorate pki revoke dba --dir orders --dry-run", expected=3)
+    assert "would stay valid" in db1.run("quorate pki revoke dba --dir orders --dry-run", expected=3)
     _old_habits(site, db3)
 
 

@@ -116,6 +116,12 @@ impl Survey {
             .into_iter()
             .filter(|name| self.is_shut_out(name, after))
             .partition(|name| self.is_shut_out(name, before));
+        for user in earlier.iter().filter(|name| self.users.approval_key(name).is_some()) {
+            let user = output::text(user);
+            errln!(
+                "quorate: warning: {user} is revoked, but can still approve. Hint: remove {user} from allowlist.yaml"
+            );
+        }
         // An agent that cannot be asked may use any of its certificates.
         let unasked = self.services.iter().filter(|one| one.found.is_err() && one.name != "plane");
         names.extend(unasked.map(|one| one.name.as_str()).filter(|name| {
@@ -147,7 +153,7 @@ impl Survey {
             (voter.node.as_str(), runs && !earlier.contains(&voter.node.as_str()))
         });
         let primary = self.view.primary.as_ref().map(|node| node.as_str());
-        Exclusion { voters: voters.collect(), names, earlier, author: &author.name, primary }
+        Exclusion { voters: voters.collect(), names, author: &author.name, primary }
             .check(&self.users)
     }
 

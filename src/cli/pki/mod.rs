@@ -11,9 +11,11 @@ use color_eyre::Result;
 
 pub(super) use self::delivery::{Task, run as deliver, show_proposed};
 use super::Outcome;
+use super::identity::refused;
 use super::output::{self, Format, say};
 use super::revisions::Delivery;
-use crate::config::member;
+use crate::access::certificates::key_stays_valid;
+use crate::config::{Allowlist, member};
 use crate::setup::SetupError;
 use crate::setup::pki::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Entry, Kind, Pki};
 
@@ -81,7 +83,7 @@ enum Command {
     },
     /// Revoke certificates, and deliver the revocation list to the agents and the planes.
     ///
-    /// Without --reason or --dry-run, only the authority's ca.pem changes, and nothing is checked.
+    /// Without --reason or --dry-run, only the authority's ca.pem changes, and the cluster is not asked.
     #[command(mut_arg("reason", |reason| reason.required_unless_present("name_or_serial")))]
     #[command(mut_arg("signatures", |files| files.requires("reason")))]
     #[command(mut_arg("dry_run", |flag| flag.help(DRY_RUN)))]
@@ -164,6 +166,10 @@ fn execute(command: &Command, dir: &Path) -> Result<Outcome> {
             let pki = Pki::open(dir)?;
             let ca_file = pki.ca_file();
             pki.matching(name_or_serial)?;
+            let users = Allowlist::read(&dir.join("shared/allowlist.yaml"));
+            if users.is_ok_and(|users| users.approval_key(name_or_serial).is_some()) {
+                return Ok(refused(&key_stays_valid(name_or_serial)));
+            }
             let before = crate::setup::files::aside(&ca_file);
             std::fs::copy(&ca_file, &before)?;
             table(pki.revoke(name_or_serial)?);

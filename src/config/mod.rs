@@ -39,6 +39,7 @@ pub(crate) mod probes;
 pub(crate) mod problem;
 pub(crate) mod rbac;
 pub mod redis;
+pub(crate) mod redis_user_edits;
 mod residency;
 pub(crate) mod revisions;
 mod routes;

@@ -1,4 +1,4 @@
-//! An agent's request for the owner's rules in a peer's `pg_hba.conf`.
+//! An agent's request for the owner's rules in a peer's `pg_hba.conf`, or for its Redis users.
 
 use std::time::Duration;
 
@@ -9,6 +9,8 @@ use crate::model::Digest;
 
 /// The request is the digest of the rules that the caller knows.
 pub(crate) const KIND: &str = "access-rules";
+/// The same for Redis, whose rules are the server's run ID and the lines of `ACL LIST`.
+pub(crate) const REDIS_KIND: &str = "redis-users";
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -19,7 +21,7 @@ pub(crate) struct Reply {
 }
 
 impl Client {
-    pub(crate) async fn access_rules(&self, known: &Digest) -> Option<Reply> {
-        self.send(KIND, known, ANSWERED_WITHIN).await.ok()
+    pub(crate) async fn access_rules(&self, kind: &str, known: &Digest) -> Option<Reply> {
+        self.send(kind, known, ANSWERED_WITHIN).await.ok()
     }
 }

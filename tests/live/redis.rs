@@ -500,3 +500,43 @@ fn a_change_of_the_files_neither_empties_redis_nor_surprises_at_its_next_start()
         problems.any(|why| why.to_string().contains("users.acl"))
     });
 }
+
+#[test]
+fn a_user_that_is_removed_on_the_primary_stays_out_after_a_restart_and_a_switchover() {
+    let mut cluster = Cluster::prepared(redis_lab(), |lab| {
+        let users = "bind 127.0.0.1\nuser vendor on >old ~* +@all\nuser web on >old ~* +@all\n";
+        for node in NODES {
+            std::fs::write(lab.join(node).join("redis.conf"), users).unwrap();
+        }
+    });
+    let (primary, replicas) = cluster.others();
+    let admitted = |cluster: &Cluster, node: &str| {
+        let logins = [("vendor", "old"), ("web", "old"), ("web", "new")];
+        logins.map(|(user, password)| cluster.redis::<()>(node, &["AUTH", user, password]).is_ok())
+    };
+    for node in &replicas {
+        let known = cluster.file(node, "state/peer-redis-users.json");
+        cluster.client_sees("the replica knows the users", 30, || {
+            std::fs::read_to_string(&known).is_ok_and(|text| text.matches("vendor").count() == 2)
+        });
+        assert_eq!(admitted(&cluster, node), [true, true, false]);
+    }
+    cluster.redis::<()>(&primary, &["ACL", "DELUSER", "vendor"]).unwrap();
+    cluster.redis::<()>(&primary, &["ACL", "SETUSER", "web", "resetpass", ">new"]).unwrap();
+    let follows = |cluster: &Cluster, node: &str| {
+        cluster.client_sees("the edits", 30, || admitted(cluster, node) == [false, false, true]);
+    };
+    replicas.iter().for_each(|node| follows(&cluster, node));
+    let run = |cluster: &Cluster| cluster.redis::<String>(&replicas[0], &["INFO", "server"]).ok();
+    let run_id = |info: String| quorate::wire::redis::Info::parse(&info).run_id().to_owned();
+    let before = run(&cluster).map(run_id);
+    cluster.lab().kill(&replicas[0], What::Redis).unwrap();
+    cluster.client_sees("the restart", 30, || {
+        run(&cluster).map(run_id).is_some_and(|id| Some(id) != before)
+    });
+    follows(&cluster, &replicas[0]);
+    cluster.steady();
+    cluster.once(Event::Switchover);
+    let next = cluster.primary();
+    assert!(next != primary && admitted(&cluster, &next) == [false, false, true]);
+}

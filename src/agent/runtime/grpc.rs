@@ -288,16 +288,22 @@ impl Console for Service {
             let reply = tokio::task::spawn_blocking(read).await.unwrap_or_default();
             return Ok(Response::new(wire::seal(wire::server_authorities::KIND, &reply)));
         }
-        if request.get_ref().kind == access_rules::KIND {
+        let kinds = [access_rules::KIND, access_rules::REDIS_KIND];
+        if let Some(kind) = kinds.into_iter().find(|kind| request.get_ref().kind == *kind) {
             self.allow(&request, is_node)?;
-            let known = wire::open(access_rules::KIND, request.get_ref())?;
+            let known = wire::open(kind, request.get_ref())?;
             let is_primary =
                 self.shown.borrow().report.as_ref().is_some_and(|own| own.holding.is_some());
             let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
-            let read = move || runtime.block_on(loaded_rules(config.postgres.as_ref()?, &known));
+            let read = move || match kind {
+                access_rules::KIND => {
+                    runtime.block_on(loaded_rules(config.postgres.as_ref()?, &known))
+                }
+                _ => runtime.block_on(super::redis_users::listed(config.redis.as_ref()?, &known)),
+            };
             let rules = tokio::task::spawn_blocking(read).await.unwrap_or_default();
             let reply = access_rules::Reply { is_primary, rules };
-            return Ok(Response::new(wire::seal(access_rules::KIND, &reply)));
+            return Ok(Response::new(wire::seal(kind, &reply)));
         }
         let call = wire::open("call", request.get_ref());
         let is_for_peers =

@@ -59,7 +59,8 @@ pub(super) fn start(
     os::on_own_thread("pg_hba", async move || {
         // An earlier agent may have written a block that the server could not load.
         let mut needs_load = postgres.manage_pg_hba;
-        let mut peers = Watcher::new(&running.borrow(), &credentials);
+        let mut peers =
+            Watcher::new(&running.borrow(), &credentials, crate::wire::access_rules::KIND);
         loop {
             let config = Arc::clone(&running.borrow_and_update());
             let written = update(&config, &postgres, &mut needs_load).await;

@@ -26,6 +26,8 @@ const PRIMARY_FOR: Span = Span::secs(30);
 pub(super) type PeerRules = BTreeMap<NodeId, Vec<String>>;
 
 pub(super) struct Watcher {
+    /// The kind of its requests.
+    kind: &'static str,
     peers: Vec<(NodeId, Client)>,
     /// When each peer was last seen as the primary.
     primaries: BTreeMap<NodeId, Timestamp>,
@@ -35,15 +37,16 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn new(config: &AgentConfig, credentials: &Credentials) -> Self {
+    pub(super) fn new(config: &AgentConfig, credentials: &Credentials, kind: &'static str) -> Self {
         let others = config.cluster.data_nodes().map(|node| &node.node_id);
         let peers = others.filter(|node| **node != config.node.node_id).filter_map(|node| {
             Some((node.clone(), super::revisions::client(config, credentials, node.as_str())?))
         });
-        let file = config.state_dir.join("peer-access-rules.json");
+        let file = config.state_dir.join(format!("peer-{kind}.json"));
         // Without the file, the rules that the peers have now are the starting point.
         let saved = serde_json::from_slice(&std::fs::read(&file).unwrap_or_default());
         Self {
+            kind,
             peers: peers.collect(),
             primaries: BTreeMap::new(),
             file,
@@ -55,7 +58,10 @@ impl Watcher {
     pub(super) async fn ask(&mut self) -> PeerRules {
         let mut now = self.saved.clone();
         let replies = self.peers.iter().map(async |(node, client)| {
-            Some((node.clone(), client.access_rules(&digest_of(&self.saved.get(node))).await?))
+            Some((
+                node.clone(),
+                client.access_rules(self.kind, &digest_of(&self.saved.get(node))).await?,
+            ))
         });
         for (node, reply) in join_all(replies).await.into_iter().flatten() {
             if reply.is_primary {
@@ -66,13 +72,20 @@ impl Watcher {
         now
     }
 
-    /// The owner's part of this node's file, with the edits that a primary has had since [`Self::save`].
+    /// The rules of each recent primary as of [`Self::save`], and now.
+    pub(super) fn edits<'a>(
+        &'a self,
+        now: &'a PeerRules,
+    ) -> impl Iterator<Item = (&'a NodeId, &'a [String], &'a [String])> {
+        let recent =
+            self.primaries.iter().filter(|(_, seen)| os::now().since(**seen) < PRIMARY_FOR);
+        recent.filter_map(|(node, _)| Some((node, &self.saved.get(node)?[..], &now.get(node)?[..])))
+    }
+
+    /// The owner's part of this node's file, with those edits.
     pub(super) fn repeat(&self, mut own: BString, now: &PeerRules) -> BString {
-        for (node, seen) in &self.primaries {
-            if os::now().since(*seen) < PRIMARY_FOR
-                && let Some((before, after)) = self.saved.get(node).zip(now.get(node))
-                && let Some(edited) = hba_edits::repeat(&own, before, after)
-            {
+        for (node, before, after) in self.edits(now) {
+            if let Some(edited) = hba_edits::repeat(&own, before, after) {
                 tracing::info!("repeating an edit of pg_hba.conf on {node}");
                 own = edited;
             }
@@ -83,7 +96,8 @@ impl Watcher {
     pub(super) fn save(&mut self, now: PeerRules) {
         if now != self.saved {
             let text = serde_json::to_vec(&now).unwrap_or_default();
-            if let Err(error) = os::write_durably(&self.file, text) {
+            // A rule may have a password, or its hash.
+            if let Err(error) = os::write_prepared(&self.file, &text, 0o600, |_| Ok(())) {
                 tracing::warn!("cannot write {}: {error}", self.file.display());
             }
             self.saved = now;

@@ -26,6 +26,7 @@ mod node_list;
 mod passwords;
 pub(crate) mod peers;
 pub(super) mod reads;
+mod redis_users;
 mod reload;
 mod restore;
 pub(super) mod revisions;
@@ -319,6 +320,8 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
     let routing = Routing::start(&config, &routers)
         .map_err(|e| other("cannot start the agent's threads", e))?;
     let backups = Backups::start(&config, restored)
+        .map_err(|e| other("cannot start the agent's threads", e))?;
+    redis_users::start(reloader.running(), credentials.clone())
         .map_err(|e| other("cannot start the agent's threads", e))?;
     let beats = HeartbeatSchedule::of(&config);
     let frozen_after = config.frozen_volume().map_err(|e| StartError::Other(e.to_string()))?;

@@ -6,12 +6,11 @@ use std::time::Duration;
 use crate::config::access_rules::{REDIS_RIGHTS, REDIS_USERS};
 use crate::config::drift::setting;
 use crate::config::redis::RedisConfig;
+use crate::config::redis_user_edits::DEFAULTS;
 use crate::model::drift::{Setting, Settings};
 use crate::wire::redis::Connection;
 
 const READ_MAX: Duration = Duration::from_secs(3);
-/// Redis's versions differ in whether they print these defaults.
-const DEFAULTS: [&str; 2] = ["sanitize-payload", "resetchannels"];
 
 /// The commands by which users are compared. Every supported version has them, in the same categories.
 const COMMANDS: &str = "append bitcount blpop brpop config|get config|set copy dbsize decr del discard dump eval \

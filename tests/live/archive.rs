@@ -55,7 +55,7 @@ impl Cluster {
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::write(path, format!("{text}\n{lines}\n")).unwrap();
     }
-    fn restart_hosts(&mut self) {
+    pub(crate) fn restart_hosts(&mut self) {
         let before = self.steady();
         for node in NODES {
             self.lab().kill(node, What::Host).unwrap();

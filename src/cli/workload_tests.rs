@@ -154,6 +154,18 @@ fn a_filling_disk_names_its_figure_and_the_slot_that_fills_it() {
 }
 
 #[test]
+fn no_slot_is_offered_for_dropping_while_that_would_be_refused() {
+    let view = after(10, |e| {
+        e.node(1).holding = None;
+        e.node(1).resource.state = crate::model::observation::ResourceState::Unknown;
+        let slot = serde_json::json!({"name": "feed", "logical": true, "active": false, "holds": 1_u64 << 40, "carried": false});
+        e.serving(2).slots = vec![serde_json::from_value(slot).unwrap()];
+    });
+    let found = view.finding(Code::SlotAbandoned).unwrap();
+    assert_eq!((&*found.remedy, &found.action), ("add disk space on n2", &Action::Manual));
+}
+
+#[test]
 fn a_full_redis_warns_unless_it_evicts() {
     let full = |policy: &str| {
         let view = after(2, |e| {

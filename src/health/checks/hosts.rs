@@ -69,7 +69,7 @@ fn by_chores(case: &Case<'_>, answers: &mut Answers, part: Part) {
                     } else {
                         None
                     };
-                    Some(Finding { since, ..of_chore(&node.node, &chore)? })
+                    Some(Finding { since, ..of_chore(case, &node.node, &chore)? })
                 });
             found.filter(move |finding| finding.part == part.word())
         });
@@ -94,7 +94,7 @@ fn archive_failing(node: &NodeId, said: &str) -> Finding {
 }
 
 /// `None` for what the check of the successors reports.
-fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
+fn of_chore(case: &Case<'_>, node: &NodeId, chore: &Chore) -> Option<Finding> {
     let finding = match chore {
         Chore::Archive(fails) if fails.hangs() => Code::ArchiveFailing
             .about(node)
@@ -140,7 +140,7 @@ fn of_chore(node: &NodeId, chore: &Chore) -> Option<Finding> {
     let finding = finding.detailed(chore.message().about(node));
     Some(match chore {
         Chore::Slot(slot) if slot.may_be_dropped() => {
-            super::resources::dropping(finding, node, slot)
+            super::resources::dropping(case, finding, node, slot)
         }
         Chore::Unread { .. } => finding.remedied(format!("reload the server of {node}")),
         _ => finding,
@@ -217,9 +217,16 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             });
             let password = password.or_else(|| refused_login(report));
             let tls = encryption(case, report);
-            [files.and_then(|files| of_chore(id, &files)), invalid, lacking, rules, password, tls]
-                .into_iter()
-                .flatten()
+            [
+                files.and_then(|files| of_chore(case, id, &files)),
+                invalid,
+                lacking,
+                rules,
+                password,
+                tls,
+            ]
+            .into_iter()
+            .flatten()
         });
     }
     let Some(facts) = case.facts() else { return };

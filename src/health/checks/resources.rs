@@ -174,7 +174,7 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
         (Some((name, bytes)), _) if Some(bytes) >= archive => {
             let found = found.saying(format!("{summary}: slot {name} retains {}", Size(bytes)));
             match droppable(name) {
-                Some(slot) => dropping(found, node, slot),
+                Some(slot) => dropping(case, found, node, slot),
                 None if is_of_standby(name) => found,
                 None => found.remedied(format!(
                     "let the consumer of {name} catch up, or add disk space on {node}"
@@ -189,7 +189,11 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
     })
 }
 
-pub(super) fn dropping(found: Finding, node: &NodeId, slot: &Slot) -> Finding {
+pub(super) fn dropping(case: &Case<'_>, found: Finding, node: &NodeId, slot: &Slot) -> Finding {
+    // Without a primary, the command is refused, and the slot may be the last copy.
+    if case.primary().is_none() {
+        return found.remedied(format!("add disk space on {node}"));
+    }
     found
         .remedied(format!("drop slot {}, unless its consumer will return", slot.name))
         .by(Action::DropSlot { node: node.clone(), slot: slot.name.clone() })

@@ -43,6 +43,29 @@ fn fail_archive(evidence: &mut Evidence, number: usize) {
 const NO_PASSWORD: &str = "connection to server failed: fe_sendauth: no password supplied";
 
 #[test]
+fn commits_that_wait_for_a_standby_on_an_earlier_timeline_name_its_lag() {
+    let behind = |bytes: u64| {
+        after(10, |e| {
+            for sender in &mut e.node(1).resource.standbys {
+                sender.state = "catchup".into();
+                sender.flushed = crate::model::Lsn(1);
+                sender.lag_bytes = bytes;
+            }
+            [2, 3].into_iter().for_each(|number| e.node(number).resource.position.timeline -= 1);
+            e.node(1).resource.writes.as_mut().unwrap().waiting = Some(Span::secs(9));
+        })
+    };
+    let view = behind(1 << 30);
+    assert_eq!(view.nodes[1].lag_bytes, Some(1 << 30));
+    let found = view.finding(Code::CommitsBlocked).unwrap();
+    assert_eq!(found.remedy, "check the network, the disk and the load of n2");
+    assert_eq!(
+        behind(1).finding(Code::CommitsBlocked).unwrap().remedy,
+        "wait until n2 has caught up"
+    );
+}
+
+#[test]
 fn standbys_that_cannot_log_in_are_one_cause_with_its_own_remedy() {
     let view = after(10, |e| {
         [2, 3].into_iter().for_each(|number| disconnect(e, number, Some(NO_PASSWORD)));

@@ -812,6 +812,14 @@ pub struct StandbyFacts {
     pub replay_lag: Option<Span>,
 }
 
+impl StandbyFacts {
+    /// Whether it receives older WAL, and so acknowledges no commit yet. A Redis replica that waits for its
+    /// snapshot has no position.
+    pub(crate) fn catches_up(&self) -> bool {
+        self.state == "catchup" && self.flushed > Lsn(0)
+    }
+}
+
 /// One agent's probe of another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PeerProbe {

@@ -86,13 +86,14 @@ impl Engine {
 impl Assessor<'_> {
     pub(crate) fn receive(&mut self, report: NodeReport) -> bool {
         let node = report.member.node.clone();
-        let primary_end = self
-            .evidence()
-            .primary()
-            .and_then(|p| self.nodes.get(&p))
-            .and_then(|m| m.report.as_ref())
-            .filter(|r| !r.resource.no_offset)
-            .map(|r| r.resource.position);
+        let primary = self.evidence().primary().and_then(|p| self.nodes.get(&p));
+        let primary = primary.and_then(|m| m.report.as_ref()).map(|r| &r.resource);
+        let primary = primary.filter(|server| !server.no_offset);
+        let primary_end = primary.map(|server| server.position);
+        // A standby that is still on an earlier timeline is measured by its WAL sender.
+        let senders = primary.into_iter().flat_map(|server| &server.standbys);
+        let mut senders = senders.filter(|own| own.node == node && own.catches_up());
+        let by_sender = senders.next().map(|own| own.lag_bytes);
         let is_data = self.evidence().is_data(&node);
         let now = self.now;
         let Some(evidence) = self.nodes.get_mut(&node) else { return false };
@@ -102,7 +103,8 @@ impl Assessor<'_> {
         let news = evidence.receive((!waited).then_some(now), report);
         let lag = primary_end
             .filter(|_| is_data)
-            .and_then(|end| evidence.report.as_ref()?.resource.lag_behind(end));
+            .and_then(|end| evidence.report.as_ref()?.resource.lag_behind(end))
+            .or(by_sender);
         evidence.remember_lag(now, lag);
         news
     }

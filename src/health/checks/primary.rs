@@ -6,9 +6,10 @@ use super::{Case, named_are, own_reason};
 use crate::health::answers::{Answers, Missing};
 use crate::model::finding::{Action, Answer, Code, Finding, Part};
 use crate::model::notification::Severity;
-use crate::model::observation::ResourceState;
+use crate::model::observation::{ResourceState, StandbyFacts};
 use crate::model::reason::{LastLease, LastWrites, NodeReason, StateReason};
 use crate::model::rollout::RolloutState;
+use crate::model::size::Size;
 use crate::model::topology::Role;
 use crate::model::view::{ClusterState, Maker, NodeView, Verdict};
 use crate::model::vitals::Vital;
@@ -171,6 +172,11 @@ fn symptom(case: &Case<'_>) -> Option<Finding> {
                 Code::WritesRefused.about(node).saying(summary).because(said).detailed(&view.why),
             );
         }
+        (StateReason::CommitsWait { unaccounted: None, .. }, _)
+            if let Some(found) = catching_up(case) =>
+        {
+            return Some(found.detailed(&view.why));
+        }
         (StateReason::CommitsWait { unaccounted, .. }, _) => {
             let is_unhealthy = |node: &&NodeView| node.verdict != Verdict::Healthy;
             let unhealthy = Vec::from_iter(view.nodes.iter().filter(is_unhealthy));
@@ -192,6 +198,26 @@ fn symptom(case: &Case<'_>) -> Option<Finding> {
         _ => Code::NoPrimary.about("cluster").quoting(&view.why),
     };
     Some(finding.detailed(&view.why).by(Action::Recover))
+}
+
+/// Commits wait for a standby that is already back.
+fn catching_up(case: &Case<'_>) -> Option<Finding> {
+    let primary = case.view.last_primary.as_ref()?;
+    let senders = case.fresh(case.node(primary)?)?.get().resource.standbys.iter();
+    let may_acknowledge = |own: &&StandbyFacts| own.catches_up() && own.sync_state != "async";
+    let nearest = senders.filter(may_acknowledge).min_by_key(|own| own.lag_bytes)?;
+    let (node, lag) = (&nearest.node, nearest.lag_bytes);
+    let found = Code::CommitsBlocked
+        .about(primary)
+        .saying(format!("commits wait for {node}, which is {} behind", Size(lag)))
+        .writes(Writes::No);
+    Some(if lag > case.view.rpo_bytes {
+        found
+            .remedied(format!("check the network, the disk and the load of {node}"))
+            .by(Action::Manual)
+    } else {
+        found.remedied(format!("wait until {node} has caught up")).by(Action::Wait)
+    })
 }
 
 fn suspect(case: &Case<'_>, primary: &NodeView, because: Option<&NodeReason>) -> Finding {

@@ -51,6 +51,9 @@ pub(crate) struct NodeEvidence {
     pub(crate) server_since: Option<Timestamp>,
     /// Since when the node has had a traffic share but reported that it does not accept writes.
     pub(crate) stuck_since: Option<Timestamp>,
+    /// When it reported that a synchronous standby had left, which its commits need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lacks_standby_since: Option<Timestamp>,
     /// Since when a command to apply new traffic shares has had no effect.
     pub(crate) ordered_since: Option<Timestamp>,
     /// Whether the node is healthy enough to be a target, with hysteresis.
@@ -60,6 +63,15 @@ pub(crate) struct NodeEvidence {
     /// The agent processes that reported as this node.
     #[serde(default)]
     pub(crate) voices: AgentProcesses,
+}
+
+/// Whether enough of a primary's synchronous standbys stream. `None` for any other node.
+fn has_standbys(report: &NodeReport) -> Option<bool> {
+    let sync = &report.holding.as_ref()?.sync;
+    let streaming = report.resource.standbys.iter().filter(|standby| standby.streams());
+    let members =
+        streaming.filter(|standby| sync.members.iter().any(|one| one.node == standby.node));
+    Some(members.count() >= sync.k)
 }
 
 impl NodeEvidence {
@@ -78,6 +90,7 @@ impl NodeEvidence {
             back_since: None,
             server_since: None,
             stuck_since: None,
+            lacks_standby_since: None,
             ordered_since: None,
             well_since: None,
             fit: false,
@@ -132,6 +145,12 @@ impl NodeEvidence {
         let writes =
             report.resource.state == ResourceState::Primary && report.resource.check.deep.is_some();
         self.stuck_since = if serves && !writes { self.stuck_since.or(now) } else { None };
+        self.lacks_standby_since =
+            match (self.report.as_ref().and_then(has_standbys), has_standbys(&report)) {
+                (Some(true), Some(false)) => now,
+                (_, Some(false)) => self.lacks_standby_since,
+                _ => None,
+            };
         self.report = Some(report);
         news
     }

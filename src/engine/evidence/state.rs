@@ -17,7 +17,10 @@ use crate::model::reason::{
 };
 use crate::model::topology::Strategy;
 use crate::model::view::{ClusterState, Verdict};
-use crate::model::{DataFault, Epoch, Member, NodeId, Span};
+use crate::model::{DataFault, Epoch, Member, NodeId, Span, Timestamp};
+
+/// How long a running standby may take to stream again before its commits count as blocked.
+const RECONNECTS_WITHIN: Span = Span::secs(1);
 
 /// After a start, the plane waits this long for first reports before it states the cluster's state.
 const FIRST_REPORT_WAIT: Span = Span::secs(2);
@@ -479,7 +482,17 @@ impl Assessor<'_> {
         let doubts = report.holding.as_ref().map(|h| &h.doubt);
         let warning = doubts.and_then(|d| d.why.as_ref());
         let unaccounted = |why: &Message| Unaccounted { node: primary.clone(), why: why.clone() };
-        if confirming < in_force {
+        // A change of its settings makes a standby reconnect, which no client notices.
+        let is_recent = |since: Timestamp| self.now.since(since) < RECONNECTS_WITHIN;
+        let runs = |r: &&NodeReport| {
+            confirms(&r.member.node)
+                && r.resource.state == ResourceState::Standby
+                && r.resource.last_error().is_none()
+        };
+        let reconnects = self.nodes[&primary].lacks_standby_since.is_some_and(is_recent)
+            && stalled.is_empty()
+            && self.evidence().fresh_reports().filter(runs).count() >= in_force;
+        if confirming < in_force && !reconnects {
             let comes = |r: &&NodeReport| {
                 let state = &r.resource.state;
                 matches!(state, ResourceState::Starting | ResourceState::Rebuilding)

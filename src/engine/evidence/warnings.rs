@@ -241,6 +241,23 @@ mod tests {
     }
 
     #[test]
+    fn a_standby_that_reconnects_at_once_blocks_no_commits() {
+        let mut world = World::steady(Strategy::Automatic);
+        let mut is_critical_after = |ms: u64| {
+            for _ in 0..ms / 100 {
+                let mut primary = report("n1");
+                primary.resource.standbys.clear();
+                [primary, report("n2"), report("n3")]
+                    .into_iter()
+                    .for_each(|one| world.receive(one));
+                world.pass(100);
+            }
+            world.engine.view().state == ClusterState::Critical
+        };
+        assert_eq!([is_critical_after(500), is_critical_after(1_000)], [false, true]);
+    }
+
+    #[test]
     fn data_without_an_offset_has_an_unknown_lag() {
         let lag = |no_offset| {
             let mut world = World::steady(Strategy::Automatic);

@@ -160,7 +160,8 @@ fn success(end: &PlanEnd) -> String {
     let Some(outage) = end.outage_ms.filter(|outage| *outage > 0) else {
         return format!("The {kind} succeeded");
     };
-    let outage = number::span(Span::millis(outage));
+    let at_least = if end.outage_is_lower_bound { "at least " } else { "" };
+    let outage = format!("{at_least}{}", number::span(Span::millis(outage)));
     let loss = match end.loss {
         Loss::None => "no data lost".into(),
         Loss::AtMostBytes(bytes) => format!("at most {} lost", number::bytes(bytes)),

@@ -439,9 +439,13 @@ impl Runner<'_> {
         let times = rto.map(|_| self.planner().times(&run));
         let unmeasured =
             rpo.as_ref().map_or(String::new(), |loss| format!("; RPO {}", loss.short()));
+        // A plane that has never seen the former primary counts from its own start.
+        let outage_is_lower_bound =
+            run.plan.kind.follows_failure() && run.outage_from == self.plane.started;
+        let at_least = if outage_is_lower_bound { "at least " } else { "" };
         let measured = rto.zip(times).map_or(unmeasured, |(t, times)| {
             format!(
-                "; RTO {t} ({times}), RPO {}",
+                "; RTO {at_least}{t} ({times}), RPO {}",
                 rpo.as_ref().map_or("unknown".into(), |r| r.short())
             )
         });
@@ -459,6 +463,7 @@ impl Runner<'_> {
         let facts = EventFacts::PlanEnded(PlanEnd {
             kind: run.plan.kind,
             outage_ms: rto.map(Span::as_millis),
+            outage_is_lower_bound,
             loss: Loss::of(rpo.as_ref()),
             slots: parts.and_then(troubled_slots).map(|part| part.2.clone()),
             confidence: parts.map(confidence),

@@ -96,6 +96,9 @@ pub(crate) enum EventFacts {
 pub(crate) struct PlanEnd {
     pub(crate) kind: PlanKind,
     pub(crate) outage_ms: Option<u64>,
+    /// The outage began before this plane led.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) outage_is_lower_bound: bool,
     pub(crate) loss: Loss,
     /// What became of the logical slots, unless all were kept.
     pub(crate) slots: Option<String>,

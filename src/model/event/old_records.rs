@@ -107,6 +107,7 @@ fn plan_end(text: &str, data: &Value) -> Option<PlanEnd> {
     Some(PlanEnd {
         kind,
         outage_ms: data["rto_ms"].as_u64(),
+        outage_is_lower_bound: false,
         loss,
         slots: after("; slots ✗: ").or(after("; slots ?: ")).map(str::to_owned),
         confidence: number("; confidence "),

@@ -310,6 +310,11 @@ fn an_outage_that_began_while_the_plane_was_down_is_a_lower_bound() {
             (&view.incidents.recent[0], view.incidents.last_failover.as_ref().unwrap());
         assert_eq!([incident.outage_is_lower_bound, last.outage_is_lower_bound], [!is_watched; 2]);
         assert_eq!(view.incidents.at_least(&view.run.unwrap().plan).is_empty(), is_watched);
+        let recorded = site.log().into_iter().find_map(|one| match one.record.facts()? {
+            crate::model::event::EventFacts::PlanEnded(end) => Some(end.outage_is_lower_bound),
+            _ => None,
+        });
+        assert_eq!(recorded, Some(!is_watched));
     }
 }
 

@@ -165,7 +165,11 @@ pub(super) struct Plane {
 
 impl Plane {
     fn new(is_supervised: bool, policy: &str) -> Self {
-        let cluster = format!("{CLUSTER}{}", if is_supervised { SUPERVISED } else { MANAGED });
+        Self::with_keys(if is_supervised { SUPERVISED } else { MANAGED }, policy)
+    }
+
+    fn with_keys(keys: &str, policy: &str) -> Self {
+        let cluster = format!("{CLUSTER}{keys}");
         let cluster = config::cluster::parse("cluster".as_ref(), &cluster).unwrap();
         let policy =
             config::policy::parse("policy".as_ref(), &format!("{POLICY}{policy}"), &cluster)
@@ -733,4 +737,14 @@ fn a_new_plane_that_cannot_reach_the_primary_claims_an_outage_only_once_its_leas
     evidence.reports.iter_mut().for_each(|report| report.vote.lease_left = Span::ZERO);
     let view = plane.pass(&evidence, Span::secs(2));
     assert_eq!((view.state, view.writes()), (ClusterState::Critical, Writes::No));
+}
+
+#[test]
+fn the_rule_that_admitted_passwords_without_tls_is_a_finding() {
+    let is_found = |kind: &str| {
+        let keys = format!("{MANAGED}\npg_hba: [{kind} all all all scram-sha-256]\n");
+        let view = Plane::with_keys(&keys, "").pass(&Evidence::good(false), Span::secs(10));
+        view.finding(Code::PasswordsWithoutTls).is_some()
+    };
+    assert_eq!(["host", "hostssl"].map(is_found), [true, false]);
 }

@@ -229,6 +229,11 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             .flatten()
         });
     }
+    // The chart wrote this rule until 0.18.0.
+    let mut rules = case.engine.into_iter().flat_map(|engine| &engine.cluster().pg_hba);
+    if rules.any(|rule| rule == "host all all all scram-sha-256") {
+        answers.add(Part::Configuration, Code::PasswordsWithoutTls.about("cluster"));
+    }
     let Some(facts) = case.facts() else { return };
     let is_compared =
         case.plane.is_some_and(|facts| facts.drift.is_some() || facts.uncompared.is_empty());

@@ -256,6 +256,8 @@ codes! {
         warning("TLS between {} and the other servers is not ready", "remove the cause on {}; its agent tries again").after(10),
     ReplicationPlain "replication_plain" Configuration [] =>
         warning("replication from {} is not encrypted", "set replication_tls: true in cluster.yaml, and run quorate config apply"),
+    PasswordsWithoutTls "passwords_without_tls" Configuration [] =>
+        warning("cluster.yaml admits every role from everywhere without TLS", "change that pg_hba rule to hostssl, or name a network, and run quorate config apply"),
     PoolerAccessGap "pooler_access_gap" Routes [] =>
         warning("route {} does not follow pg_hba.conf", "run quorate install /etc/quorate on each host of route {}").after(10),
     PoolerLeaksSessions "pooler_leaks_sessions" Routes [] =>

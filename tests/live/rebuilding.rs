@@ -282,3 +282,41 @@ fn the_server_starts_although_its_old_pid_is_in_use() {
     cluster.steady();
     assert!(quorate::os::Process::of(other.0.id()).is_some_and(|process| process.still_runs()));
 }
+
+#[test]
+fn a_former_primary_is_not_rewound_from_a_damaged_successor() {
+    use std::os::unix::fs::FileExt as _;
+    let mut cluster = Cluster::start(quick());
+    let (primary, standbys) = cluster.others();
+    cluster.ok(&primary, "CREATE TABLE orders AS SELECT 1 AS n");
+    cluster.ok(&primary, "CHECKPOINT");
+    let path = format!("data/{}", cluster.ok(&primary, "SELECT pg_relation_filepath('orders')")[0]);
+    standbys.iter().for_each(|node| cluster.until_sql(node, "SELECT count(*) FROM orders", "1"));
+    // A rewind would fetch this page from the successor.
+    cluster.commit_unreplicated(&primary, "INSERT INTO orders VALUES (2)");
+    cluster.lab().kill(&primary, What::Host).unwrap();
+    let view = cluster.until("a new primary", 60, |view| {
+        view.primary.as_ref().is_some_and(|node| node.as_str() != primary)
+    });
+    let next = view.primary.unwrap().to_string();
+    cluster.until_sql(&next, "SELECT pg_is_in_recovery()", "f");
+    // After a rewrite, the server has to read the file again.
+    cluster.ok(&next, "CREATE TABLE damaged AS SELECT 1 AS n");
+    cluster.ok(&next, "VACUUM FULL damaged");
+    let damaged = cluster.ok(&next, "SELECT pg_relation_filepath('damaged')").remove(0);
+    let file =
+        std::fs::File::options().write(true).open(cluster.file(&next, &format!("data/{damaged}")));
+    file.unwrap().write_all_at(b"damaged", 4_000).unwrap();
+    cluster.client_sees("the damage", 10, || cluster.ask(&next, "TABLE damaged").is_err());
+    cluster.until("the finding", 90, |view| {
+        view.findings.iter().any(|one| one.code == "data_corrupt")
+    });
+    let before = std::fs::read(cluster.file(&primary, &path)).unwrap();
+    cluster.lab().heal(&primary).unwrap();
+    let log = cluster.dir(&primary).join("agent.log");
+    cluster.until("the clone meets the damage", 90, |view| {
+        cluster.why_of(view, &primary).contains("checksum")
+    });
+    assert!(!std::fs::read_to_string(log).unwrap().contains("rewind completed"));
+    assert_eq!(std::fs::read(cluster.file(&primary, &path)).unwrap(), before);
+}

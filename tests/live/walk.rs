@@ -314,3 +314,26 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
         format!("cp {}/archive/%f %p", it.lab().display())
     );
 }
+
+#[test]
+fn an_adoption_that_would_weaken_a_standbys_tls_is_refused_on_every_host() {
+    let mut it = Theirs::make();
+    it.all_there();
+    for node in NODES {
+        let lines = format!(
+            "  data_dir: data\n  config_file: etc/postgresql.conf\n  replication_passfile: {}\n  \
+             replication_options: {}\n",
+            it.passfile.display(),
+            it.options().replace("verify-ca", "require")
+        );
+        crate::harness::edit(&it.cluster.file(node, "agent.yaml"), "  data_dir: data\n", &lines);
+        it.cluster.lab().start_agent(node).unwrap();
+    }
+    for (host, standby) in [("node-1", "node-2"), ("node-2", "this standby")] {
+        comes_true("the refusal", 40, || {
+            let (output, code) = it.cluster.on_host(host, "adopt", &["--output", "json"]);
+            code == Some(3)
+                && output.contains(&format!("{standby} replicates with sslmode=verify-ca"))
+        });
+    }
+}

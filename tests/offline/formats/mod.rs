@@ -55,7 +55,7 @@ fn unpack(directory: &Path, copy: &Path) {
 
 /// Every record of the journal's decisions is shown as the audit log has it, whatever this build decides.
 fn assert_shows_its_records(directory: &Path, store: &str) {
-    let shown = replayed(directory, store);
+    let mut shown = replayed(directory, store);
     let store = Sqlite::open(&directory.join(store)).unwrap();
     let entries =
         journal::parse(Path::new("journal"), &store.journal().unwrap().join("\n")).unwrap();
@@ -64,8 +64,8 @@ fn assert_shows_its_records(directory: &Path, store: &str) {
     };
     let logged = store.records(1, 10_000).unwrap().into_iter().map(|chained| chained.record);
     let mut logged = Vec::from_iter(logged.filter(is_decided).map(|record| (record, false)));
-    // The plane adds the origin when it logs a record.
-    for (record, _) in &mut logged {
+    // The plane may add the origin only when it logs a record.
+    for (record, _) in logged.iter_mut().chain(&mut shown) {
         if let Some(data) = record.data.as_object_mut()
             && data.remove("actor_origin").is_some()
             && data.is_empty()

@@ -2,13 +2,14 @@
 //! carry that file, so a role change would admit the client again.
 //!
 //! The whole edit is repeated, because a narrowed rule is a removal and an addition. An edit that only admits more
-//! is left to the owner, and the status names the difference.
+//! is left to the owner, and the status names the difference, unless it undoes one that was repeated here.
 
 use bstr::{BString, ByteSlice as _, ByteVec as _};
 
 use super::hba::{fields, split};
 
 const REMOVED: &str = "# removed on the primary: ";
+const ADDED: &str = " # added on the primary\n";
 
 /// A line with its continuations, and its rule with single spaces. That is empty for a comment.
 struct Line {
@@ -51,16 +52,26 @@ pub(crate) fn repeat(own: &[u8], before: &[String], after: &[String]) -> Option<
     let last_old = after.iter().rposition(|rule| !is_added(rule) && !rejects(rule)).unwrap_or(0);
     let tightens =
         |(at, rule): (usize, &String)| is_added(rule) && (rejects(rule) || at < last_old);
-    if removed.iter().all(|rule| rejects(rule)) && !after.iter().enumerate().any(tightens) {
+    let mut lines = lines(own);
+    let is_restored = |line: &Line| {
+        after.iter().any(|rule| is_added(rule) && line.text == format!("{REMOVED}{rule}\n"))
+    };
+    let is_withdrawn =
+        |line: &Line| removed.contains(&&line.rule) && line.text.ends_with_str(ADDED);
+    let undoes = lines.iter().any(|line| is_restored(line) || is_withdrawn(line));
+    if !undoes
+        && removed.iter().all(|rule| rejects(rule))
+        && !after.iter().enumerate().any(tightens)
+    {
         return None;
     }
-    let mut lines = lines(own);
+    lines.retain(|line| !is_restored(line) && !is_withdrawn(line));
     let position = |lines: &[Line], rule: &String| lines.iter().position(|line| line.rule == *rule);
     for (at, rule) in after.iter().enumerate().rev() {
         if is_added(rule) && position(&lines, rule).is_none() {
             // The first rule that matches decides, so it has to precede the rules that follow it on the primary.
             let next = after[at + 1..].iter().filter_map(|later| position(&lines, later)).min();
-            let line = Line { text: format!("{rule}\n").into(), rule: rule.clone() };
+            let line = Line { text: format!("{rule}{ADDED}").into(), rule: rule.clone() };
             lines.insert(next.unwrap_or(lines.len()), line);
         }
     }
@@ -104,16 +115,26 @@ mod tests {
     }
 
     #[test]
+    fn an_edit_that_was_repeated_is_also_undone() {
+        let before = [LOCAL, VENDOR];
+        for after in [&[LOCAL][..], &[LOCAL, "host shop vendor all reject\n", VENDOR]] {
+            let edited = repeated(&before.concat(), &before, after).unwrap();
+            let undone = repeated(&edited, after, &before).unwrap();
+            assert_eq!(undone.replace(ADDED, "\n"), before.concat());
+        }
+    }
+
+    #[test]
     fn a_stricter_rule_keeps_its_place_and_a_mere_addition_is_not_repeated() {
         let reject = "host shop vendor all reject\n";
         let own = [LOCAL, OPEN].concat();
         assert_eq!(
             repeated(&own, &[LOCAL, OPEN], &[LOCAL, reject, OPEN]),
-            Some([LOCAL, reject, OPEN].concat())
+            Some([LOCAL, reject.trim_end(), ADDED, OPEN].concat())
         );
         assert_eq!(
             repeated(&own, &[LOCAL, OPEN], &[LOCAL, VENDOR]),
-            Some([LOCAL, REMOVED, OPEN, VENDOR].concat())
+            Some([LOCAL, REMOVED, OPEN, VENDOR.trim_end(), ADDED].concat())
         );
         assert_eq!(repeated(&own, &[LOCAL, OPEN], &[LOCAL, OPEN, VENDOR]), None);
     }

@@ -482,6 +482,11 @@ mod tests {
         let mut plan = Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"));
         plan.kind = PlanKind::Switchover;
         plan.accept_unknown_loss = true;
+        plan.loss = crate::model::loss::LossAccount::None {
+            proof: String::new(),
+            by: vec![],
+            excluded: vec![],
+        };
         assert!(workflow::check_accepted_loss(&plan, &list).is_err());
         plan.loss = crate::model::loss::LossAccount::unknown("Redis does not respond");
         assert_eq!(workflow::check_accepted_loss(&plan, &list), Ok(()));

@@ -48,7 +48,7 @@ pub(crate) fn authorities(server: &Der, known: &[Der], now_s: i64) -> Result<Vec
         let Some((der, issuer)) = found.filter(|_| chain.len() < DEPTH_MAX) else {
             let issuer = current.issuer();
             return Err(format!(
-                "its ssl_cert_file and ssl_ca_file have no valid certificate of {issuer}"
+                "its ssl_cert_file lacks a valid certificate of its authority, {issuer}; append that to the file"
             ));
         };
         chain.push(der.clone());

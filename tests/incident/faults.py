@@ -165,7 +165,7 @@ def directory_mode(site, node):
     return lambda: site.data(node).chmod(mode)
 
 
-@fault("users.acl", "correct|remove that cause", REDIS)
+@fault("ACL errors", "correct|remove that cause", REDIS)
 def missing_users(site, node):
     """The same, with an error that Redis finds only after it has read its configuration."""
     return append(configuration(site, node), "aclfile /nonexistent/users.acl\n")

@@ -4,6 +4,8 @@
 //! The whole edit is repeated, because a narrowed rule is a removal and an addition. An edit that only admits more
 //! is left to the owner, and the status names the difference, unless it undoes one that was repeated here.
 
+use std::collections::BTreeSet;
+
 use bstr::{BString, ByteSlice as _, ByteVec as _};
 
 use super::hba::{fields, split};
@@ -12,6 +14,7 @@ const REMOVED: &str = "# removed on the primary: ";
 const ADDED: &str = " # added on the primary\n";
 
 /// A line with its continuations, and its rule with single spaces. That is empty for a comment.
+#[derive(Default)]
 struct Line {
     text: BString,
     rule: String,
@@ -44,14 +47,22 @@ fn rejects(rule: &str) -> bool {
     rule.ends_with(" reject")
 }
 
+/// The rules that `other` has too, each where it first stands.
+fn order<'a>(rules: &'a [String], other: &[String]) -> Vec<&'a String> {
+    let mut seen = BTreeSet::new();
+    rules.iter().filter(|rule| other.contains(rule) && seen.insert(*rule)).collect()
+}
+
 /// The file `own` after the edit from `before` to `after`; `None` if that shuts no one out, or changes nothing.
 pub(crate) fn repeat(own: &[u8], before: &[String], after: &[String]) -> Option<BString> {
     let removed = Vec::from_iter(before.iter().filter(|rule| !after.contains(rule)));
     let is_added = |rule: &String| !before.contains(rule);
     // A rule that comes before another one that admits may also be stricter than that.
     let last_old = after.iter().rposition(|rule| !is_added(rule) && !rejects(rule)).unwrap_or(0);
-    let tightens =
-        |(at, rule): (usize, &String)| is_added(rule) && (rejects(rule) || at < last_old);
+    let tightens = |(at, rule): (usize, &String)| {
+        is_added(rule) && (rejects(rule) || at < last_old && !rule.ends_with(" trust"))
+    };
+    let is_reordered = order(before, after) != order(after, before);
     let mut lines = lines(own);
     let is_restored = |line: &Line| {
         after.iter().any(|rule| is_added(rule) && line.text == format!("{REMOVED}{rule}\n"))
@@ -60,12 +71,21 @@ pub(crate) fn repeat(own: &[u8], before: &[String], after: &[String]) -> Option<
         |line: &Line| removed.contains(&&line.rule) && line.text.ends_with_str(ADDED);
     let undoes = lines.iter().any(|line| is_restored(line) || is_withdrawn(line));
     if !undoes
+        && !is_reordered
         && removed.iter().all(|rule| rejects(rule))
         && !after.iter().enumerate().any(tightens)
     {
         return None;
     }
     lines.retain(|line| !is_restored(line) && !is_withdrawn(line));
+    if is_reordered {
+        // The primary's rules trade places, and this node's own lines keep theirs.
+        let rank = |line: &Line| after.iter().position(|rule| *rule == line.rule);
+        let places = Vec::from_iter((0..lines.len()).filter(|at| rank(&lines[*at]).is_some()));
+        let mut moved = Vec::from_iter(places.iter().map(|at| std::mem::take(&mut lines[*at])));
+        moved.sort_by_key(rank);
+        places.into_iter().zip(moved).for_each(|(at, line)| lines[at] = line);
+    }
     let position = |lines: &[Line], rule: &String| lines.iter().position(|line| line.rule == *rule);
     for (at, rule) in after.iter().enumerate().rev() {
         if is_added(rule) && position(&lines, rule).is_none() {
@@ -122,6 +142,17 @@ mod tests {
             let undone = repeated(&edited, after, &before).unwrap();
             assert_eq!(undone.replace(ADDED, "\n"), before.concat());
         }
+    }
+
+    #[test]
+    fn a_rule_that_is_moved_or_copied_up_takes_effect_but_a_new_trust_does_not() {
+        let reject = "host all vendor all reject\n";
+        let before = [OPEN, reject];
+        for after in [&[reject, OPEN][..], &[reject, OPEN, reject]] {
+            let found = repeated(&[OPEN, LOCAL, reject].concat(), &before, after);
+            assert_eq!(found, Some([reject, LOCAL, OPEN].concat()));
+        }
+        assert_eq!(repeated(OPEN, &[OPEN], &["host all admin all trust\n", OPEN]), None);
     }
 
     #[test]

@@ -47,6 +47,17 @@ fn rejects(rule: &str) -> bool {
     rule.ends_with(" reject")
 }
 
+/// A map of `pg_ident.conf` that only the `edited` file uses. That file is not repeated, so the rule may admit no one.
+pub(crate) fn new_map(own: &[u8], edited: &[u8]) -> Option<String> {
+    let maps = |file| {
+        let rules = rules(file).join(" ");
+        BTreeSet::from_iter(
+            rules.split(' ').filter(|word| word.starts_with("map=")).map(String::from),
+        )
+    };
+    maps(edited).difference(&maps(own)).next().cloned()
+}
+
 /// The rules that `other` has too, each where it first stands.
 fn order<'a>(rules: &'a [String], other: &[String]) -> Vec<&'a String> {
     let mut seen = BTreeSet::new();
@@ -153,6 +164,13 @@ mod tests {
             assert_eq!(found, Some([reject, LOCAL, OPEN].concat()));
         }
         assert_eq!(repeated(OPEN, &[OPEN], &["host all admin all trust\n", OPEN]), None);
+    }
+
+    #[test]
+    fn a_map_is_new_unless_another_rule_uses_it() {
+        let mapped = b"local all all peer map=m\n";
+        assert_eq!(new_map(LOCAL.as_bytes(), mapped).as_deref(), Some("map=m"));
+        assert_eq!(new_map(b"host all all all ident map=m", mapped), None);
     }
 
     #[test]

@@ -235,6 +235,17 @@ fn a_client_that_is_shut_out_of_the_primary_stays_out_after_a_failover() {
         });
         assert!(cluster.sql_as(node, "vendor", &["SELECT 1"]).is_ok());
     }
+    // The agents use the socket, so on a standby this edit would shut them out.
+    for node in NODES {
+        let barred = if node == primary { "vendor" } else { "postgres" };
+        std::fs::write(cluster.file(node, "data/barred"), barred).unwrap();
+    }
+    set_rules(&cluster, &primary, &format!("local all @barred reject\n{VENDOR}"));
+    let read = |name: &str| std::fs::read_to_string(cluster.file(&standbys[0], name)).unwrap();
+    cluster.client_sees("the refusal", 30, || {
+        read("agent.log").contains("the agent could not log in")
+    });
+    assert!(!read("data/pg_hba.conf").contains("@barred"));
     set_rules(&cluster, &primary, "");
     for node in &standbys {
         crate::harness::comes_true("the standby refuses the client", 30, || {

@@ -5,15 +5,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bstr::BString;
 use tokio::sync::watch;
 
 use super::hba_edits::Watcher;
 use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
+use crate::agent::adapter::postgres::remedies;
 use crate::agent::adapter::postgres::session::Session;
 use crate::agent::encryption;
 use crate::agent::fencing::managed_server::has_ever_run;
 use crate::config::agent::PostgresConfig;
-use crate::config::{AgentConfig, hba};
+use crate::config::{AgentConfig, hba, hba_edits};
+use crate::model::inspection::Intervened;
 use crate::model::topology::Node;
 use crate::os;
 use crate::setup::files;
@@ -61,12 +64,15 @@ pub(super) fn start(
         let mut needs_load = postgres.manage_pg_hba;
         let mut peers =
             Watcher::new(&running.borrow(), &credentials, crate::wire::access_rules::KIND);
+        let mut refused = None;
         loop {
             let config = Arc::clone(&running.borrow_and_update());
             let written = update(&config, &postgres, &mut needs_load).await;
             let loaded = load(&postgres, &mut needs_load).await;
             let found = match written.and(loaded) {
-                Ok(()) if postgres.manage_pg_hba => repeat_edits(&mut peers, &postgres).await.err(),
+                Ok(()) if postgres.manage_pg_hba => {
+                    repeat_edits(&mut peers, &postgres, &mut refused).await.err()
+                }
                 result => result.err(),
             };
             if problem.send_replace(found.clone()) != found {
@@ -102,8 +108,25 @@ async fn load(postgres: &PostgresConfig, needs_load: &mut bool) -> Result<(), St
     Ok(())
 }
 
+/// Loads a changed file, and checks that the agent is still admitted.
+async fn load_and_log_in(postgres: &PostgresConfig, session: &Session) -> Result<(), String> {
+    let loaded = remedies::reload(session).await.map_err(|why| why.to_string())?;
+    if let Intervened::Refused(why) | Intervened::Unknown(why) = loaded {
+        return Err(why);
+    }
+    Session::connect(postgres)
+        .await
+        .map(drop)
+        .map_err(|why| format!("the agent could not log in: {why}"))
+}
+
 /// Shuts out the clients that the owner has shut out of the primary.
-async fn repeat_edits(peers: &mut Watcher, postgres: &PostgresConfig) -> Result<(), String> {
+/// `refused` is a file that did not work here, with the reason.
+async fn repeat_edits(
+    peers: &mut Watcher,
+    postgres: &PostgresConfig,
+    refused: &mut Option<(BString, String)>,
+) -> Result<(), String> {
     // A rewind or a clone may be replacing the file, and only a running server can check it.
     if os::postmaster(&postgres.data_dir).is_none() {
         return Ok(());
@@ -118,17 +141,26 @@ async fn repeat_edits(peers: &mut Watcher, postgres: &PostgresConfig) -> Result<
         // The edit may change how the agent itself logs in.
         let Ok(session) = Session::connect(postgres).await else { return Ok(()) };
         let new = hba::with_owners_part(&old, &edited);
-        files::replace(&path, &new).map_err(|error| error.to_string())?;
-        let errors = session.values("SELECT coalesce(error, 'a line is invalid') FROM pg_hba_file_rules WHERE type IS NULL").await;
-        let errors = errors.unwrap_or_else(|why| vec![why.to_string()]);
-        if let Some(error) = errors.first() {
-            // The server would not start with this file.
-            files::replace(&path, &old).map_err(|error| error.to_string())?;
+        let known = refused.take().filter(|(file, _)| *file == new).map(|(_, why)| why);
+        let why = match (known, hba_edits::new_map(&own, &edited)) {
+            (Some(why), _) => Some(why),
+            (None, Some(map)) => Some(format!("pg_ident.conf may lack its {map}")),
+            (None, None) => {
+                files::replace(&path, &new).map_err(|error| error.to_string())?;
+                let why = load_and_log_in(postgres, &session).await.err();
+                if why.is_some() {
+                    files::replace(&path, &old).map_err(|error| error.to_string())?;
+                    session.execute("SELECT pg_reload_conf()").await.map_err(|why| about(&why))?;
+                }
+                why
+            }
+        };
+        if let Some(why) = why {
+            *refused = Some((new, why.clone()));
             return Err(about(&format!(
-                "the primary's last edit cannot be repeated here: {error}"
+                "the primary's last edit has to be made here by hand: {why}"
             )));
         }
-        session.execute("SELECT pg_reload_conf()").await.map_err(|why| about(&why))?;
     }
     peers.save(now);
     Ok(())

@@ -30,7 +30,7 @@ pub(super) async fn resume_replay(session: &Session) -> Result<Intervened, LookE
     Ok(Intervened::Done("resumed replay".into()))
 }
 
-pub(super) async fn reload(session: &Session) -> Result<Intervened, LookError> {
+pub(in crate::agent) async fn reload(session: &Session) -> Result<Intervened, LookError> {
     if let Some(error) = sql::unreadable(session).await?.or(sql::unreadable_rule(session).await?) {
         return Ok(Intervened::Refused(format!("a configuration file has an error: {error}")));
     }

@@ -44,6 +44,7 @@ impl Edits {
             self.replaced.retain(|old, _| !own.contains(old));
         }
         self.server = server;
+        let mut restored = vec![];
         // A restart loses the users that were in no file, which is no edit.
         for (before, after) in
             edits.into_iter().filter(|(before, after)| before.first() == after.first())
@@ -55,27 +56,30 @@ impl Edits {
                     continue;
                 }
                 let earlier = self.replaced.iter_mut().filter(|(old, _)| name(old) == Some(user));
-                earlier.for_each(|(_, replacement)| *replacement = new.cloned());
+                let was_edited =
+                    earlier.map(|(_, replacement)| *replacement = new.cloned()).count() > 0;
                 // A new user is left to the owner, and the status names the difference.
                 let local = own.iter().find(|line| name(line) == Some(user));
-                if let Some(local) = local.filter(|_| find(before, user).is_some()) {
+                if was_edited && local.is_none() && !restored.contains(&new) {
+                    restored.push(new);
+                } else if let Some(local) = local.filter(|_| find(before, user).is_some()) {
                     self.replaced.insert(local.clone(), new.cloned());
                 }
             }
         }
         self.replaced.retain(|old, new| new.as_ref().is_none_or(|new| !is_same(old, new)));
-        let command = |line: &String| {
-            let user = name(line)?;
-            let words = match self.replaced.get(line)? {
-                None => vec!["ACL", "DELUSER", user],
-                Some(new) => ["ACL", "SETUSER", user, "reset"]
-                    .into_iter()
-                    .chain(new.split(' ').skip(2))
-                    .collect(),
-            };
-            Some(words.into_iter().map(String::from).collect())
+        let set = |line: &String| {
+            let head = ["ACL", "SETUSER", name(line)?, "reset"].into_iter();
+            Some(head.chain(line.split(' ').skip(2)).map(String::from).collect())
         };
-        own.iter().filter_map(command).collect()
+        let command = |line: &String| match self.replaced.get(line)? {
+            None => Some(["ACL", "DELUSER", name(line)?].map(String::from).into()),
+            Some(new) => set(new),
+        };
+        own.iter()
+            .filter_map(command)
+            .chain(restored.into_iter().flatten().filter_map(set))
+            .collect()
     }
 }
 
@@ -102,6 +106,13 @@ mod tests {
         assert_eq!(commands(edits, "2, user web on", "p", "p"), removal);
         assert!(commands(edits, "2, user web on", "p", "p").is_empty());
         assert!(commands(edits, "3, user web on", "p", "p").is_empty());
+    }
+
+    #[test]
+    fn a_user_that_is_removed_and_created_again_returns() {
+        let edits = &mut Edits::default();
+        commands(edits, "1, user web on", "p, user web on", "p");
+        assert_eq!(commands(edits, "1", "p", "p, user web on"), ["ACL SETUSER web reset on"]);
     }
 
     #[test]

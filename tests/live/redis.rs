@@ -493,6 +493,18 @@ fn a_change_of_the_files_neither_empties_redis_nor_surprises_at_its_next_start()
     cluster.lab().heal(&replica).unwrap();
     cluster.steady();
 
+    // The TLS port of the running server is no obstacle, so the file of users is named.
+    let tls = cluster.file(&replica, "tls");
+    let tls = tls.display();
+    let port = free_port();
+    let own = format!(
+        "tls-port {port}\ntls-cert-file {tls}/cert.pem\ntls-key-file {tls}/key.pem\ntls-ca-cert-file {tls}/ca.pem"
+    );
+    cluster.append(&replica, "redis.conf", &own);
+    cluster.lab().kill(&replica, What::Redis).unwrap();
+    cluster.client_sees("the TLS port", 30, || {
+        std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
+    });
     cluster.append(&replica, "redis.conf", "aclfile /nonexistent/users.acl");
     cluster.until("the missing file is found", 30, |view| {
         let reports = view.nodes.iter().filter_map(|node| node.report.as_ref());

@@ -15,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{NOWHERE, Setup};
 use crate::model::message::{Message, message};
+use crate::wire::redis::Connection;
 
 /// The first version that keeps a demoted primary's replicas connected.
 const VERSION_MIN: u32 = 7;
@@ -157,13 +158,16 @@ pub(super) async fn rejected_line(setup: &Setup, file: &Path) -> std::io::Result
 pub(super) async fn refused_start(setup: &Setup, file: &Path) -> std::io::Result<Option<Message>> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let scratch = tempfile::Builder::new().prefix("quorate-").tempdir()?;
-    let directory = scratch.path().join("data");
+    let directory = scratch.path().join("quorate.data");
     create_data_dir(&directory)?;
     // The configuration may name files relative to the data directory.
     for entry in setup.config.data_dir.read_dir()?.flatten() {
         std::os::unix::fs::symlink(entry.path(), directory.join(entry.file_name()))?;
     }
-    let socket = scratch.path().join("socket");
+    for entry in setup.config.data_dir.join("..").read_dir().into_iter().flatten().flatten() {
+        std::os::unix::fs::symlink(entry.path(), scratch.path().join(entry.file_name()))?;
+    }
+    let socket = scratch.path().join("quorate.socket");
     let mut command =
         tokio::process::Command::from(crate::os::child::without_secrets(&setup.program));
     command.arg(file).arg("--include").arg(config_file(&setup.state_dir));
@@ -179,7 +183,15 @@ pub(super) async fn refused_start(setup: &Setup, file: &Path) -> std::io::Result
         "",
     ]);
     command.args(["--syslog-enabled", "no", "--logfile", ""]);
-    if setup.config.tls.is_some() {
+    // The owner's file may have a TLS port, and a build without TLS refuses that setting.
+    let has_tls = async {
+        let mut server =
+            Connection::unix(&setup.config.socket, &super::login(&setup.config)?).await?;
+        Ok::<_, String>(
+            !server.call::<Vec<String>>(&["CONFIG", "GET", "tls-port"]).await?.is_empty(),
+        )
+    };
+    if tokio::time::timeout(CHECK_MAX, has_tls).await?.map_err(std::io::Error::other)? {
         command.args(["--tls-port", "0"]);
     }
     command.current_dir(&setup.config.data_dir).stdin(Stdio::null()).stderr(Stdio::null());

@@ -134,6 +134,22 @@ async fn refusal(
     Ok(start(config, programs, &directory, command_line, Ending::BeforeLibraries).await)
 }
 
+/// The settings that name the owner's certificates and keys, with paths that do not depend on the stand-in.
+fn tls_files(config: &PostgresConfig, stand_in: &Path) -> Vec<String> {
+    if !files::is_on_at_start(config, "ssl") {
+        return vec![];
+    }
+    let absolute = |kind| {
+        let name = format!("ssl_{kind}");
+        let value = files::auto_value(stand_in, &name)
+            .or_else(|| files::configured_value(&config.main_file(), &name));
+        let path = config.data_dir.join(value.filter(|value| !value.is_empty())?);
+        Some(format!("{name}={}", path.display()))
+    };
+    let kinds = ["cert_file", "key_file", "ca_file", "crl_file", "crl_dir", "dh_params_file"];
+    kinds.into_iter().filter_map(absolute).collect()
+}
+
 /// The server's complaint, if it has one.
 async fn start(
     config: &PostgresConfig,
@@ -143,11 +159,15 @@ async fn start(
     ending: Ending,
 ) -> Option<String> {
     let own = "listen_addresses= lc_messages=C log_line_prefix= log_min_messages=fatal log_error_verbosity=terse";
+    let tls_files = tls_files(config, directory);
     let started = programs.run("postgres", |command| {
         if ending == Ending::AfterTls {
             command.args(["-C", "shared_memory_size"]);
         }
         command.arg("-D").arg(directory).envs(ServerEnvironment::of(config).variables());
+        for setting in &tls_files {
+            command.args(["-c", setting]);
+        }
         for setting in command_line.iter().map(String::as_str).chain(own.split(' ')) {
             command.args(["-c", setting]);
         }

@@ -317,6 +317,8 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
             return refused(format!(
                 "the settings of {name} must be one line, without host and port"
             ));
+        } else if entry.reset_sessions == Some(true) && settings.contains("connect_query") {
+            return refused(format!("{name} {}", crate::model::route::CONNECT_QUERY_IS_RESET));
         }
     }
     let own_password = entry.admin_password_file.as_ref().map(|file| relative_to(path, file));

@@ -91,6 +91,10 @@ pub struct Pooler {
     pub(crate) pause_limit: Span,
 }
 
+/// Said of a pooled database. Its `connect_query` may restrict the clients, as with `SET ROLE`.
+pub(crate) const CONNECT_QUERY_IS_RESET: &str = "has a connect_query, which reset_sessions would undo after the first \
+    transaction. Hint: use ALTER ROLE ... SET instead, or set reset_sessions: false";
+
 /// Why a pooler does not verify the server's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -391,6 +391,16 @@ impl PoolerFiles {
             Some(Err(why)) => Err(why),
             None => Ok(()),
         };
+        // The finding stays, and `install`, which it advises, names the entry.
+        let waits = self.leaks_sessions
+            && session_reset::with_connect_query(
+                &os::read_text(value("conffile")).unwrap_or_default(),
+            )
+            .is_some();
+        let pooler = &Pooler {
+            resets_sessions: pooler.resets_sessions.filter(|_| !waits),
+            ..pooler.clone()
+        };
         if !looked_up_databases(route).is_empty() {
             let version = admin.rows("SHOW VERSION").await?;
             let has_prepared_statements = version

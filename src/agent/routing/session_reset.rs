@@ -24,6 +24,13 @@ pub(crate) fn leaks<'a>(pooler: &Pooler, setting: impl Fn(&str) -> &'a str) -> b
     !(is_complete && (pools_sessions || setting("server_reset_query_always") == "1"))
 }
 
+/// The first database in a `pgbouncer.ini` whose `connect_query` the reset would undo.
+pub(crate) fn with_connect_query(ini: &str) -> Option<&str> {
+    let lines = ini.lines().map(str::trim).filter(|line| !line.starts_with([';', '#']));
+    let mut entries = lines.filter_map(|line| line.split_once('='));
+    Some(entries.find(|(_, settings)| settings.contains("connect_query"))?.0.trim())
+}
+
 /// Whether protocol-level prepared statements work through this PgBouncer. `version` is as in `PgBouncer 1.18.0`.
 pub(crate) fn keeps_prepared_statements(pooler: &Pooler, version: &str) -> bool {
     let parts = version.split_whitespace().nth(1).unwrap_or_default().split('.');
@@ -34,6 +41,13 @@ pub(crate) fn keeps_prepared_statements(pooler: &Pooler, version: &str) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connect_query_counts_unless_it_is_a_comment() {
+        let ini = "[databases]\n; old = connect_query='SELECT 1'\nshop = host=a connect_query='SET ROLE reader'";
+        assert_eq!(with_connect_query(ini), Some("shop"));
+        assert_eq!(with_connect_query(&ini.replace("shop", "#")), None);
+    }
 
     #[test]
     fn only_a_complete_reset_after_each_client_leaks_nothing() {

@@ -381,6 +381,15 @@ pub(super) fn plan(
             route.name
         ));
     }
+    let text = bstr::join("\n", &ini.0);
+    if pooler.resets_sessions == Some(true)
+        && let Some(name) = session_reset::with_connect_query(&text.to_str_lossy())
+    {
+        plan.obstacles.push(format!(
+            "{name} in {PGBOUNCER_INI} {}",
+            crate::model::route::CONNECT_QUERY_IS_RESET
+        ));
+    }
     lacking.extend(ini.lacking_for_reset(pooler));
     adjust_unit(ini.includes_settings(pooler), plan)?;
     let restarts = lacking.iter().any(|(_, line)| line == OPEN);

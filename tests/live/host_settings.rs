@@ -273,18 +273,13 @@ fn what_would_keep_the_server_from_starting_is_found_while_it_runs() {
     std::fs::set_permissions(&data, Permissions::from_mode(0o700)).unwrap();
     cluster.until("no problem", 30, |view| problem(view).is_none());
 
-    // A change of the settings is refused unless the rehearsal finds these files.
-    let own = "ssl = on\nssl_cert_file = '../tls/cert.pem'\nssl_key_file = '../tls/key.pem'";
+    // The server reads its certificate first, so that was found.
+    let own = "ssl = on\nssl_cert_file = '../tls/cert.pem'\nssl_key_file = '../tls/key.pem'\nssl_ca_file = 'missing.pem'";
     cluster.append(&primary, "data/postgresql.conf", own);
-    cluster.runs(&[
-        "settings",
-        "set",
-        "shared_buffers=40MB",
-        "--reason",
-        "test",
-        "--confirm",
-        &primary,
-    ]);
+    cluster.until("the missing file is found", 30, |view| {
+        problem(view).is_some_and(|why| why.contains("missing.pem"))
+    });
+
     cluster.append(&primary, "data/postgresql.conf", "shared_preload_libraries = uninstalled");
     cluster.until("the library is found", 30, |view| {
         problem(view).is_some_and(|why| why.contains("uninstalled"))

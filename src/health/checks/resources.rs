@@ -191,7 +191,7 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
 
 pub(super) fn dropping(case: &Case<'_>, found: Finding, node: &NodeId, slot: &Slot) -> Finding {
     // Without a primary, the command is refused, and the slot may be the last copy.
-    if case.primary().is_none() {
+    if case.view.primary.is_none() {
         return found.remedied(format!("add disk space on {node}"));
     }
     found

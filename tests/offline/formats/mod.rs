@@ -64,14 +64,11 @@ fn assert_shows_its_records(directory: &Path, store: &str) {
     };
     let logged = store.records(1, 10_000).unwrap().into_iter().map(|chained| chained.record);
     let mut logged = Vec::from_iter(logged.filter(is_decided).map(|record| (record, false)));
-    // The plane may add the origin only when it logs a record.
+    // The plane adds the origin and its own facts when it logs a record.
     for (record, _) in logged.iter_mut().chain(&mut shown) {
-        if let Some(data) = record.data.as_object_mut()
-            && data.remove("actor_origin").is_some()
-            && data.is_empty()
-        {
-            record.data = Value::Null;
-        }
+        let mut data = record.data.as_object().cloned().unwrap_or_default();
+        data.retain(|key, _| !["actor_origin", "facts"].contains(&key.as_str()));
+        record.data = data.into();
     }
     assert!(logged.len() > 20 && shown == logged, "{} of {}", shown.len(), logged.len());
 }

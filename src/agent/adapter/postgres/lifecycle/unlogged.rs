@@ -15,6 +15,8 @@ use crate::model::{Lsn, Position, Span};
 use crate::os;
 
 const EMPTIED: &str = "the unlogged tables are emptied";
+/// In the state directory: the checkpoint of the last files that were sent, set aside or discarded.
+const GIVEN_UP: &str = "unlogged-given-up";
 /// How long a promotion waits for the server to load the command that restores the files.
 const RELOAD_MAX: Span = Span::secs(2);
 /// A replay that is paused or delayed goes on only with the promotion.
@@ -68,15 +70,28 @@ impl Driver {
     pub(super) async fn give_up_unlogged(&mut self, upstream: &Upstream) -> Done {
         let setup = self.setup.clone();
         let data_dir = &setup.config.data_dir;
-        // What the successor has made of them is in the record of its plan.
-        if keep::was_sent(data_dir, &upstream.node) {
+        let is_stopped_primary = self.server.pid().is_none() && is_shut_down(data_dir);
+        let has_files = is_stopped_primary || keep::exists(data_dir);
+        let control =
+            if has_files { Some(Control::read(&setup.programs, data_dir).await?) } else { None };
+        // The tables' own files stay until the server starts, and must not be taken for the only copy meanwhile.
+        let marker = setup.state_dir.join(GIVEN_UP);
+        let checkpoint = control.as_ref().map(|control| control.checkpoint.to_string());
+        if checkpoint.is_some() && os::read_text(&marker).ok() == checkpoint {
             return self.discard_unlogged().await;
         }
+        // What the successor has made of them is in the record of its plan.
+        let was_sent = keep::was_sent(data_dir, &upstream.node);
         let tables = self.checks.unlogged.tables().map(|tables| tables.to_string());
-        let mut done = tables.as_ref().map(|names| format!("{EMPTIED}: {names}"));
-        let is_stopped_primary = self.server.pid().is_none() && is_shut_down(data_dir);
-        if !*self.discards_unlogged.borrow() && (is_stopped_primary || keep::exists(data_dir)) {
-            let control = Control::read(&setup.programs, data_dir).await?;
+        let mut done = if was_sent {
+            None
+        } else {
+            tables.as_ref().map(|names| format!("{EMPTIED}: {names}"))
+        };
+        if let Some(control) = control
+            && !was_sent
+            && !*self.discards_unlogged.borrow()
+        {
             let kept = spawn_blocking(move || {
                 if is_stopped_primary {
                     keep::save(&setup.config.data_dir, &control)?;
@@ -87,6 +102,12 @@ impl Driver {
                 let emptied = done.unwrap_or(EMPTIED.into());
                 done = Some(format!("{emptied}; their files are in {}", directory.display()));
             }
+        }
+        if let Some(checkpoint) = checkpoint
+            && keep::exists(&self.setup.config.data_dir)
+            && let Err(error) = std::fs::write(&marker, checkpoint)
+        {
+            tracing::warn!("cannot write {}: {error}", marker.display());
         }
         if let Some(done) = done {
             self.report.note_found("another node has become primary", done);

@@ -246,7 +246,7 @@ fn a_failed_transfer_aborts_the_switchover_and_a_lost_primary_is_failed_over() {
          echo 'local all all trust' >copy/rules && \
          start() {{ pg_ctl -s -l copy.log -D copy -o \"-c config_file=/dev/null -c data_directory=copy -c hba_file=copy/rules -k $PWD \
          -c listen_addresses= -c archive_mode=off -c synchronous_standby_names=\" start; }} && \
-         start && pg_ctl -s -D copy stop && cp -r --keep-directory-symlink {files}/. copy/ && start && \
+         start && pg_ctl -s -D copy stop && tar -C {files} -c . | tar -C copy -x --keep-directory-symlink && start && \
          psql -h $PWD -U postgres -Atc 'SELECT count(*) FROM ballast'; pg_ctl -s -D copy stop",
         dir = cluster.dir("node-1").display(),
         bin = cluster.program("").display(),

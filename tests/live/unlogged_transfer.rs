@@ -277,7 +277,7 @@ fn a_session_that_reads_an_index_during_the_promotion_leaves_it_sound() {
 }
 
 #[test]
-fn a_target_without_the_shutdown_checkpoint_aborts_the_switchover_before_its_claim() {
+fn a_target_that_did_not_stream_the_shutdown_checkpoint_loses_no_rows() {
     let (mut cluster, hash) = filled();
     cluster.await_transfer_plan("node-2");
     let checkpointer = cluster.freeze_backend("node-1", "checkpointer");
@@ -293,9 +293,11 @@ fn a_target_without_the_shutdown_checkpoint_aborts_the_switchover_before_its_cla
     }
     let ended = switchover.wait_with_output().unwrap();
     let output = String::from_utf8(ended.stdout).unwrap();
-    assert!(!ended.status.success() && output.contains("shutdown checkpoint"), "{output}");
-    assert_eq!(cluster.steady_primary(), "node-1");
-    assert_eq!(cluster.check_unlogged("node-1"), hash);
+    // The target fetches that WAL from the stopped primary. If the tables arrive first, the switchover is aborted.
+    assert!(ended.status.success() || output.contains("shutdown checkpoint"), "{output}");
+    let primary = if ended.status.success() { "node-2" } else { "node-1" };
+    assert_eq!(cluster.steady_primary(), primary);
+    assert_eq!(cluster.check_unlogged(primary), hash);
     cluster.assert_no_leftovers();
 }
 

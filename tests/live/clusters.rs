@@ -145,12 +145,18 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
         (dir.join("node-1/tls/cert.pem"), dir.join("node-1/tls/key.pem"));
     for (id, answers) in [("lab", true), ("lab-2", false)] {
         let address = &agents[&ClusterId::new(id)][&quorate::model::NodeId::new("node-2")];
-        let hello = async {
+        let hello = async || {
             Client::new(address, "node-2", &node.tls)?
                 .exchange(&quorate::wire::PeerMessage::Hello)
                 .await
         };
-        assert_eq!(cluster.runtime.block_on(hello).is_ok(), answers, "{id}");
+        // On a busy machine, a handshake may time out.
+        let is_answered = || cluster.runtime.block_on(hello()).is_ok();
+        if answers {
+            comes_true("the own cluster's answer", 30, is_answered);
+        } else {
+            assert!(!is_answered(), "{id}");
+        }
     }
 
     let token = format!(

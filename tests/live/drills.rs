@@ -51,7 +51,10 @@ impl Place {
     fn until(&self, line: &str, words: &str) {
         let end = Instant::now() + Duration::from_secs(120);
         while !String::from_utf8_lossy(&self.run(line).stdout).contains(words) {
-            assert!(Instant::now() < end, "`{line}` never showed {words:?}: {:?}", self.run(line));
+            let outputs = || [line, "status --output table"].map(|line| self.run(line));
+            assert!(Instant::now() < end, "`{line}` never showed {words:?}: {:?}", outputs());
+            // Without a pause, these commands help to saturate the CPUs, and the cluster is DEGRADED.
+            std::thread::sleep(Duration::from_millis(200));
         }
     }
 }

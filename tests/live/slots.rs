@@ -94,11 +94,12 @@ fn the_owners_physical_slot_is_on_every_new_primary_until_it_is_dropped() {
         "SELECT active::text FROM pg_replication_slots WHERE slot_name = 'barman'",
         "false",
     );
-    cluster.until("the former primary's slot is a copy", 30, |view| {
-        let servers =
-            view.nodes.iter().filter_map(|node| node.report.as_ref()?.resource.serving.as_ref());
-        servers.flat_map(|server| &server.slots).filter(|slot| slot.carried).count() == 2
-    });
+    for node in NODES.into_iter().filter(|node| *node != rebuilt) {
+        let list = cluster.file(node, "state/physical-slots.json");
+        cluster.client_sees("a copy of the new primary's slot", 30, || {
+            std::fs::read_to_string(&list).is_ok_and(|text| text.contains(&rebuilt))
+        });
+    }
     cluster.ok(&rebuilt, "SELECT pg_drop_replication_slot('barman')");
     NODES.iter().for_each(|node| cluster.until_sql(node, count, "0"));
 }

@@ -56,10 +56,13 @@ impl Shared {
         !slot.logical && self.slots.get(&slot.name).is_some_and(Option::is_some)
     }
 
-    /// Whether a standby has yet to create or drop a copy.
-    pub(super) fn differs_from(&self, upstream: &[Slot], own: &[Slot]) -> bool {
+    /// Whether a standby has yet to create or drop a copy, or to note that a new primary has the original.
+    pub(super) fn differs_from(&self, (node, upstream): (&NodeId, &[Slot]), own: &[Slot]) -> bool {
+        let has_other_source =
+            |slot: &&Slot| self.has(slot) && self.slots[&slot.name].as_ref() != Some(node);
         let has = |slots: &[Slot], name: &str| slots.iter().any(|slot| slot.name == name);
         upstream.iter().any(|slot| !has(own, &slot.name))
+            || own.iter().filter(has_other_source).any(|slot| has(upstream, &slot.name))
             || own
                 .iter()
                 .any(|slot| self.is_copy(slot) && !slot.active && !has(upstream, &slot.name))
@@ -204,6 +207,16 @@ mod tests {
         assert!(shared.is_copy(&barman(5)));
         assert_eq!(shared.plan_as_standby(&[barman(5)], (&b, &[]), ROOMY), []);
         assert!(!shared.is_copy(&barman(5)));
+    }
+
+    #[test]
+    fn a_copy_follows_a_new_primary_at_once() {
+        let (mut shared, [a, b]) = (Shared::default(), ["a", "b"].map(NodeId::new));
+        let slots = [barman(5)];
+        shared.plan_as_standby(&[], (&a, &slots), ROOMY);
+        assert_eq!([&a, &b].map(|node| shared.differs_from((node, &slots), &slots)), [false, true]);
+        shared.plan_as_standby(&slots, (&b, &slots), ROOMY);
+        assert!(!shared.differs_from((&b, &slots), &slots));
     }
 
     #[test]

@@ -337,7 +337,7 @@ impl Driver {
     pub(crate) fn has_physical_slot_to_copy(&self) -> bool {
         let Slots { shared, all, .. } = &self.downstream.slots;
         let both = shared.as_ref().zip(self.upstreams_physical_slots());
-        both.is_some_and(|(shared, (_, theirs))| shared.differs_from(&theirs, all))
+        both.is_some_and(|(shared, (node, theirs))| shared.differs_from((&node, &theirs), all))
     }
 
     /// The slots must have just been read.

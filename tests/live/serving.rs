@@ -353,7 +353,7 @@ fn a_library_missing_on_a_standby_is_reported_in_advance() {
     cluster.steady();
 }
 
-/// A backup tool's slot stays on the former primary and retains WAL there.
+/// A backup tool's slot follows the primary, and retains WAL there.
 #[test]
 fn an_unused_slot_is_reported_on_its_node() {
     let mut cluster = Cluster::start(quick());
@@ -375,10 +375,13 @@ fn an_unused_slot_is_reported_on_its_node() {
         let own = v.nodes.iter().filter(|n| n.node.as_str() == standby);
         own.filter_map(|n| n.report.as_ref()).any(|r| r.resource.replayed >= end)
     });
-    let plan = cluster.runs(&["plan", "--to", &standby, "--reason", "what is lost?"]);
-    assert!(plan.contains("replication slots missing on") && plan.contains("backup"), "{plan}");
+    let count = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'backup'";
+    cluster.until_sql(&standby, count, "1");
     cluster.runs(&["switchover", "--to", &standby, "--confirm", &primary]);
-    cluster.until("the slot on the former primary", 60, |v| is_calm(v) && reports(v, &primary));
-    cluster.sql(&primary, &["SELECT pg_drop_replication_slot('backup')"]).unwrap();
-    cluster.until("the warning to clear", 60, |v| !reports(v, &primary));
+    for _ in 0..6 {
+        cluster.sql(&standby, &["INSERT INTO f VALUES (0)", "SELECT pg_switch_wal()"]).unwrap();
+    }
+    cluster.until("the slot on the new primary", 60, |v| is_calm(v) && reports(v, &standby));
+    cluster.sql(&standby, &["SELECT pg_drop_replication_slot('backup')"]).unwrap();
+    cluster.until("the warning to clear", 60, |v| !reports(v, &primary) && !reports(v, &standby));
 }

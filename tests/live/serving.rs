@@ -377,6 +377,8 @@ fn an_unused_slot_is_reported_on_its_node() {
     });
     let count = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'backup'";
     cluster.until_sql(&standby, count, "1");
+    let list = cluster.file(&primary, "state/physical-slots.json");
+    cluster.client_sees("the primary's list", 30, || list.exists());
     cluster.runs(&["switchover", "--to", &standby, "--confirm", &primary]);
     for _ in 0..6 {
         cluster.sql(&standby, &["INSERT INTO f VALUES (0)", "SELECT pg_switch_wal()"]).unwrap();

@@ -63,6 +63,8 @@ fn the_owners_physical_slot_is_on_every_new_primary_until_it_is_dropped() {
     let count = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'barman' AND restart_lsn IS NOT NULL";
     cluster.ok(&primary, "SELECT pg_create_physical_replication_slot('barman', true)");
     NODES.iter().for_each(|node| cluster.until_sql(node, count, "1"));
+    let list = cluster.file(&primary, "state/physical-slots.json");
+    cluster.client_sees("the primary's list", 5, || list.exists());
     cluster.ends(&rebuilt);
     std::fs::remove_dir_all(cluster.file(&rebuilt, "data")).unwrap();
     cluster.lab().heal(&rebuilt).unwrap();

@@ -68,6 +68,12 @@ impl Shared {
                 .any(|slot| self.is_copy(slot) && !slot.active && !has(upstream, &slot.name))
     }
 
+    /// Whether a primary has a slot that is not yet listed as its own. After a role change, it would take that
+    /// for one that the owner has created on a standby.
+    pub(super) fn lacks_original(&self, own: &[Slot]) -> bool {
+        own.iter().any(|slot| !slot.logical && self.slots.get(&slot.name) != Some(&None))
+    }
+
     fn plan_as_primary(&mut self, own: &[Slot], major: u32) -> Vec<Change> {
         let present = own.iter().filter(|slot| !slot.logical).map(|slot| (slot.name.clone(), None));
         let before = std::mem::replace(&mut self.slots, present.collect());
@@ -223,7 +229,9 @@ mod tests {
     fn a_primary_creates_a_missing_slot_only_after_an_upgrade() {
         for (major, expected) in [(15, 0), (17, 1)] {
             let mut shared = Shared::default();
+            assert!(shared.lacks_original(&[barman(5)]));
             assert_eq!(shared.plan_as_primary(&[barman(5)], 15), []);
+            assert!(!shared.lacks_original(&[barman(5)]));
             assert_eq!(shared.plan_as_primary(&[], major).len(), expected);
         }
     }

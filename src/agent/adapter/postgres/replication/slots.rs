@@ -333,9 +333,12 @@ impl Driver {
         Some((upstream.clone(), slots))
     }
 
-    /// Whether the upstream has a physical slot more or less than this standby.
+    /// Whether the list of shared physical slots, or this standby's copies, are out of date.
     pub(crate) fn has_physical_slot_to_copy(&self) -> bool {
         let Slots { shared, all, .. } = &self.downstream.slots;
+        if self.report.resource.writable {
+            return shared.as_ref().is_some_and(|shared| shared.lacks_original(all));
+        }
         let both = shared.as_ref().zip(self.upstreams_physical_slots());
         both.is_some_and(|(shared, (node, theirs))| shared.differs_from((&node, &theirs), all))
     }

@@ -1,23 +1,17 @@
-//! Compiles the .proto files with protox, so that no protoc is needed on the machine, and tells
-//! `main.rs` where to find the commit.
+//! Tells `main.rs` where to find the commit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=src/wire/quorate.proto");
-    let descriptors = protox::compile(["quorate.proto"], ["src/wire"])?;
-    tonic_prost_build::configure().compile_fds(descriptors)?;
-    println!("cargo:rerun-if-changed=src/store/etcd/etcd.proto");
-    let descriptors = protox::compile(["etcd.proto"], ["src/store/etcd"])?;
-    tonic_prost_build::configure().build_server(false).compile_fds(descriptors)?;
+    println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rustc-env=QUORATE_HEAD_LOG={}", head_log()?.display());
     Ok(())
 }
 
 /// A file whose last line has the checked-out commit as its second word, as Git's log of `HEAD` does.
-/// `main.rs` includes it, so a commit rebuilds only the binary; running this script again would
-/// rebuild the library too. For a debug build, and outside a Git checkout, the file is empty.
+/// `main.rs` includes it, so a commit rebuilds only the binary. For a debug build, and outside a Git
+/// checkout, the file is empty.
 fn head_log() -> Result<PathBuf, Box<dyn std::error::Error>> {
     let is_stamped = std::env::var("PROFILE")? == "release" && Path::new(".git").exists();
     let git = |arguments: &[&str]| {

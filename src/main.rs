@@ -19,7 +19,7 @@ const COMMIT: Option<[u8; 7]> = {
 
 fn main() -> std::process::ExitCode {
     match COMMIT {
-        Some(commit) => quorate::cli::main_of_commit(&String::from_utf8_lossy(&commit)),
-        None => quorate::cli::main(),
+        Some(commit) => quorate_cli::main_of_commit(&String::from_utf8_lossy(&commit)),
+        None => quorate_cli::main(),
     }
 }

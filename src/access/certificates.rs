@@ -2,38 +2,38 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_config::Allowlist;
+use quorate_model::permission::Privilege;
+use quorate_model::plan::{Approval, digest_of};
+use quorate_model::text::TEXT_MAX;
+use quorate_model::{ClusterId, Digest, NotDone, WallTime};
 use serde::{Deserialize, Serialize};
 
-use super::reload::missing_for;
-use super::{check_signers, revision};
-use crate::config::Allowlist;
-use crate::config::rbac::Privilege;
-use crate::model::plan::{Approval, digest_of};
-use crate::model::text::TEXT_MAX;
-use crate::model::{ClusterId, Digest, NotDone, WallTime};
+use crate::reload::missing_for;
+use crate::{check_signers, revision};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct CertificateChange {
-    pub(crate) cluster: ClusterId,
+pub struct CertificateChange {
+    pub cluster: ClusterId,
     /// The validity of the renewed certificates; `None` renews none.
-    pub(crate) days: Option<u32>,
+    pub days: Option<u32>,
     /// The whole revocation list: each serial number with its certificate's name.
-    pub(crate) revoked: BTreeMap<String, String>,
+    pub revoked: BTreeMap<String, String>,
     /// The author's, then the approvers'.
-    pub(crate) signatures: Vec<Approval>,
+    pub signatures: Vec<Approval>,
 }
 
 impl CertificateChange {
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         digest_of(&("certificate change", &self.cluster, self.days, &self.revoked))
     }
 
-    pub(crate) fn serials(&self) -> BTreeSet<String> {
+    pub fn serials(&self) -> BTreeSet<String> {
         self.revoked.keys().cloned().collect()
     }
 
     /// What it does on a host that knows these revocations, one fact a line.
-    pub(crate) fn effects(&self, known: &BTreeSet<String>) -> Vec<String> {
+    pub fn effects(&self, known: &BTreeSet<String>) -> Vec<String> {
         let renewal =
             self.days.map(|days| format!("renew the hosts' certificates for {days} days"));
         let new = self.revoked.iter().filter(|(serial, _)| !known.contains(*serial));
@@ -45,7 +45,7 @@ impl CertificateChange {
     }
 
     /// Checks the signatures as those of a revision, and returns the sign-off.
-    pub(crate) fn authorize(
+    pub fn authorize(
         &self,
         cluster: &ClusterId,
         users: &Allowlist,
@@ -82,7 +82,7 @@ impl CertificateChange {
 }
 
 /// Only a revision can remove an approval key, because stored revisions are verified with the keys of their time.
-pub(crate) fn key_stays_valid(user: &str) -> NotDone {
+pub fn key_stays_valid(user: &str) -> NotDone {
     NotDone::new(
         "approval",
         format!(
@@ -94,18 +94,18 @@ pub(crate) fn key_stays_valid(user: &str) -> NotDone {
 
 /// Whom a revocation shuts out, and who remains.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Exclusion<'a> {
+pub struct Exclusion<'a> {
     /// The nodes and users that can no longer connect, and `plane` if any plane may not.
-    pub(crate) names: Vec<&'a str>,
-    pub(crate) author: &'a str,
-    pub(crate) primary: Option<&'a str>,
+    pub names: Vec<&'a str>,
+    pub author: &'a str,
+    pub primary: Option<&'a str>,
     /// Each voter, and whether it is running.
-    pub(crate) voters: Vec<(&'a str, bool)>,
+    pub voters: Vec<(&'a str, bool)>,
 }
 
 impl Exclusion<'_> {
     /// Refuses one that would stop writes, or leave a user able to approve.
-    pub(crate) fn check(&self, users: &Allowlist) -> Result<(), NotDone> {
+    pub fn check(&self, users: &Allowlist) -> Result<(), NotDone> {
         let is_out = |name: &str| self.names.contains(&name);
         let remaining = self.voters.iter().filter(|(name, runs)| *runs && !is_out(name)).count();
         let (check, why) = if is_out("plane") {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::revision::is_possible_without;
-use crate::config::Allowlist;
-use crate::config::rbac::Privilege;
+use quorate_config::Allowlist;
+use quorate_model::permission::Privilege;
+
+use crate::revision::is_possible_without;
 
 /// What these users could not recover from.
-pub(crate) fn shortages(users: &Allowlist) -> Vec<String> {
+pub fn shortages(users: &Allowlist) -> Vec<String> {
     let mut found = vec![];
     let signers = users.users().filter(|user| users.may(user, Privilege::EmergencyOverride));
     let keys = BTreeSet::from_iter(signers.filter_map(|user| users.approval_key(user))).len();

@@ -1,13 +1,13 @@
 //! What a user may ask of a plane, as the plane tells a console. The console only uses it to choose what to
 //! offer; every request is still checked.
 
-use crate::config::Allowlist;
-use crate::config::rbac::Privilege;
-use crate::model::approval::RequestView;
+use quorate_config::Allowlist;
+use quorate_model::approval::RequestView;
+use quorate_model::permission::Privilege;
 
 /// One kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Permission {
+pub enum Permission {
     /// Request and dismiss plans.
     Plan,
     /// Request a plan that accepts unknown data loss.
@@ -38,12 +38,12 @@ const WORDS: [(Permission, &str); 7] = [
 
 /// A set of permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Permissions(u8);
+pub struct Permissions(u8);
 
 impl Permissions {
-    pub(crate) const NONE: Self = Self(0);
+    pub const NONE: Self = Self(0);
     /// What is assumed of a plane that reports no permissions.
-    pub(crate) const ALL: Self = Self(u8::MAX);
+    pub const ALL: Self = Self(u8::MAX);
 
     fn such_that(holds: impl Fn(Permission, &str) -> bool) -> Self {
         Self(
@@ -55,7 +55,7 @@ impl Permissions {
         )
     }
 
-    pub(crate) fn of(list: &Allowlist, name: &str) -> Self {
+    pub fn of(list: &Allowlist, name: &str) -> Self {
         Self::such_that(|permission, _| match permission {
             Plan => list.may(name, Privilege::GeneratePlan),
             AcceptLoss => list.may(name, Privilege::OverrideConstraints),
@@ -68,33 +68,33 @@ impl Permissions {
     }
 
     /// Reads [`Permissions::words`]. Words of a later release are ignored.
-    pub(crate) fn parse(words: &str) -> Self {
+    pub fn parse(words: &str) -> Self {
         Self::such_that(|_, word| words.split(',').any(|given| given == word))
     }
 
-    pub(crate) fn words(self) -> String {
-        crate::model::words::joined(
+    pub fn words(self) -> String {
+        quorate_model::words::joined(
             WORDS.iter().filter(|(one, _)| self.has(*one)).map(|(_, word)| word),
             ",",
         )
     }
 
-    pub(crate) fn has(self, permission: Permission) -> bool {
+    pub fn has(self, permission: Permission) -> bool {
         self.0 & 1 << permission as u8 != 0
     }
 
     /// The part that needs no approval key.
-    pub(crate) fn unsigned(self) -> Self {
+    pub fn unsigned(self) -> Self {
         Self::such_that(|one, _| self.has(one) && matches!(one, Plan | AcceptLoss | Operate))
     }
 
     /// Whether the user may act on runbooks and incidents.
-    pub(crate) fn runs_runbooks(self) -> bool {
+    pub fn runs_runbooks(self) -> bool {
         self.has(Plan) || self.has(Operate)
     }
 
     /// Whether the user may execute the plan of this request, once it has its approvals.
-    pub(crate) fn executes(self, request: Option<&RequestView>) -> bool {
+    pub fn executes(self, request: Option<&RequestView>) -> bool {
         self.has(if request.is_some_and(|request| request.workflow.is_some()) {
             ExecuteApproved
         } else {

@@ -3,19 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use super::revision::{self, Receiver, Source};
-use super::workflow;
-use crate::config::allowlist::Permission;
-use crate::config::rbac::Privilege;
-use crate::config::revisions::allowlist_of;
-use crate::config::sources::{self, Sources};
-use crate::config::{self, Allowlist};
-use crate::model::plan::{Approval, digest_of};
-use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP, SignOff};
-use crate::model::revision::Revision;
-use crate::model::text::{TEXT_MAX, counted};
-use crate::model::topology::{Cluster, Policy};
-use crate::model::{NotDone, Span, WallTime};
+use quorate_config as config;
+use quorate_config::Allowlist;
+use quorate_config::allowlist::Permission;
+use quorate_config::revisions::allowlist_of;
+use quorate_config::sources::{self, Sources};
+use quorate_model::permission::Privilege;
+use quorate_model::plan::{Approval, digest_of};
+use quorate_model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP, SignOff};
+use quorate_model::revision::Revision;
+use quorate_model::text::{TEXT_MAX, counted};
+use quorate_model::topology::{Cluster, Policy};
+use quorate_model::{NotDone, Span, WallTime};
+
+use crate::revision::{self, Receiver, Source};
+use crate::workflow;
 
 /// The files that every process reloads. The `policy_change` workflow covers them, and they include
 /// those that define it.
@@ -27,7 +29,7 @@ pub(super) const CLOCK_SKEW: Span = Span::secs(60);
 
 /// The parts of a configuration that planes and agents have in common.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Files<'a> {
+pub struct Files<'a> {
     /// The declared topology.
     pub cluster: &'a Cluster,
     /// The failover policy.
@@ -39,12 +41,12 @@ pub(crate) struct Files<'a> {
 }
 
 /// The permission that a request needs. A dry run shows the diff, as the audit log later does.
-pub(crate) fn privilege(request: &ReloadRequest) -> Privilege {
+pub fn privilege(request: &ReloadRequest) -> Privilege {
     if request.dry_run { Privilege::ViewAudit } else { Privilege::ConfigurePolicy }
 }
 
 /// The refusal of files that have an error.
-pub(crate) fn invalid(why: impl std::fmt::Display) -> NotDone {
+pub fn invalid(why: impl std::fmt::Display) -> NotDone {
     NotDone::new("configuration", why.to_string())
 }
 
@@ -52,12 +54,12 @@ pub(crate) fn invalid(why: impl std::fmt::Display) -> NotDone {
 ///
 /// # Errors
 /// If the new files are valid one by one, but would break the running cluster.
-pub(crate) fn review(running: Files<'_>, new: Files<'_>) -> Result<Change, NotDone> {
+pub fn review(running: Files<'_>, new: Files<'_>) -> Result<Change, NotDone> {
     review_revisions(running, new, &[], Source::User)
 }
 
 /// Like [`review`], for files that may be the last of a chain of revisions.
-pub(crate) fn review_revisions(
+pub fn review_revisions(
     running: Files<'_>,
     new: Files<'_>,
     chain: &[Revision],
@@ -190,7 +192,7 @@ pub(crate) fn authorize(
 }
 
 /// Decides on a reload of the host's own files, or on revisions.
-pub(crate) fn decide(
+pub fn decide(
     change: &mut Change,
     (running, new): (Files<'_>, Files<'_>),
     (who, request): (&str, &ReloadRequest),
@@ -212,7 +214,7 @@ pub(crate) fn decide(
 
 /// Refuses a sign-off that has applied a change before. Otherwise an edit that was signed, applied and
 /// undone could be applied again until its signature expires.
-pub(crate) fn check_unused<'a>(
+pub fn check_unused<'a>(
     applied: &AppliedChange,
     used: impl IntoIterator<Item = &'a Approval>,
 ) -> Result<(), NotDone> {
@@ -232,7 +234,7 @@ pub(crate) fn missing(needed: &SignOff, author: &str, given: usize) -> String {
     missing_for("`quorate reload`", needed, author, given)
 }
 
-pub(crate) fn missing_for(command: &str, needed: &SignOff, author: &str, given: usize) -> String {
+pub fn missing_for(command: &str, needed: &SignOff, author: &str, given: usize) -> String {
     let others: Vec<&str> =
         needed.eligible.iter().map(String::as_str).filter(|name| *name != author).collect();
     let hint = match others.as_slice() {

@@ -1,8 +1,9 @@
 //! Reviews and sign-offs of changed files.
 
+use quorate_config::PlaneConfig;
+
 use super::*;
-use crate::access::ApprovalKey;
-use crate::config::PlaneConfig;
+use crate::ApprovalKey;
 
 const CLUSTER: &str = include_str!("../../packaging/examples/cluster.yaml");
 const POLICY: &str = include_str!("../../packaging/examples/policy.yaml");

@@ -8,36 +8,36 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::reload::{CLOCK_SKEW, Files, invalid, missing_for};
-use super::{check_signature, check_signers, workflow};
-use crate::config::Allowlist;
-use crate::config::rbac::Privilege;
-use crate::config::revisions::{Allowed, allowlist_of, check_deliverable};
-use crate::config::sources;
-use crate::model::plan::Approval;
-use crate::model::reload::{AppliedChange, Change, ReloadRequest, SignOff};
-use crate::model::revision::{FILES, Revision, VERSION};
-use crate::model::route::{Login, Method};
-use crate::model::text::TEXT_MAX;
-use crate::model::topology::Cluster;
-use crate::model::{Digest, NodeId, NotDone, WallTime};
+use quorate_config::revisions::{Allowed, allowlist_of, check_deliverable};
+use quorate_config::{Allowlist, sources};
+use quorate_model::permission::Privilege;
+use quorate_model::plan::Approval;
+use quorate_model::reload::{AppliedChange, Change, ReloadRequest, SignOff};
+use quorate_model::revision::{FILES, Revision, VERSION};
+use quorate_model::route::{Login, Method};
+use quorate_model::text::TEXT_MAX;
+use quorate_model::topology::Cluster;
+use quorate_model::{Digest, NodeId, NotDone, WallTime};
+
+use crate::reload::{CLOCK_SKEW, Files, invalid, missing_for};
+use crate::{check_signature, check_signers, workflow};
 
 /// The end of the author's reason in a revision that each host's administrator has to sign off. Being
 /// signed, it tells such a revision from an old one.
-pub(crate) const WITHOUT_APPROVERS: &str = " (without the approvers' sign-off)";
+pub const WITHOUT_APPROVERS: &str = " (without the approvers' sign-off)";
 
 /// The process that decides.
 #[derive(Clone, Copy)]
-pub(crate) struct Receiver<'a> {
+pub struct Receiver<'a> {
     /// `None` for a plane.
-    pub(crate) node: Option<&'a NodeId>,
-    pub(crate) wall: WallTime,
-    pub(crate) source: Source,
+    pub node: Option<&'a NodeId>,
+    pub wall: WallTime,
+    pub source: Source,
 }
 
 /// Where revisions come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub enum Source {
     /// A user delivers them, and the last one is new.
     User,
     /// Another process has accepted them earlier, so their signatures may have expired.
@@ -59,7 +59,7 @@ fn executors(users: &Allowlist) -> impl Iterator<Item = &str> {
     })
 }
 
-pub(crate) fn sign_off(digest: Digest, users: &Allowlist) -> Option<SignOff> {
+pub fn sign_off(digest: Digest, users: &Allowlist) -> Option<SignOff> {
     let workflow = users.revision_workflow()?;
     let mut eligible = Vec::from_iter(users.signers(&workflow.roles));
     if eligible.len() <= workflow.required {
@@ -382,7 +382,7 @@ fn uses<'a>(cluster: &'a Cluster, node: &NodeId) -> Vec<Use<'a>> {
             path(backup.scratch_dir.as_ref(), "scratch"),
         ]);
         found.push(
-            (backup.verify_query != crate::model::backup::VERIFY_QUERY)
+            (backup.verify_query != quorate_model::backup::VERIFY_QUERY)
                 .then_some(Use::Sql(&backup.verify_query)),
         );
     }
@@ -390,7 +390,7 @@ fn uses<'a>(cluster: &'a Cluster, node: &NodeId) -> Vec<Use<'a>> {
 }
 
 /// What `revisions_may_use` lacks for this cluster, as keys with their entries.
-pub(crate) fn lacking_opt_ins(
+pub fn lacking_opt_ins(
     cluster: &Cluster,
     node: &NodeId,
     allowed: &Allowed,

@@ -1,10 +1,11 @@
 //! An agent's decisions on revisions.
 
+use quorate_config::AgentConfig;
+use quorate_config::revisions::Archive;
+
 use super::*;
-use crate::access::ApprovalKey;
-use crate::access::reload::review_revisions;
-use crate::config::AgentConfig;
-use crate::config::revisions::Archive;
+use crate::ApprovalKey;
+use crate::reload::review_revisions;
 
 const CLUSTER: &str = "cluster_id: c\nname: C\nregions: [r]\nnodes: [{node_id: db1, hostname: h, role: primary, region: r}]\n";
 const AGENT: &str = "{node_id: db1, cluster: cluster.yaml, policy: policy.yaml, allowlist: allowlist.yaml, \
@@ -88,7 +89,12 @@ impl Host {
             Receiver { node: Some(&node), wall, source },
         );
         applied.map_err(|refusal| refusal.why)?.ok_or("nothing to apply")?;
-        Archive::in_directory(self.0.path()).keep(&request.revisions, new.sources).unwrap();
+        quorate_store::revisions::keep(
+            &Archive::in_directory(self.0.path()),
+            &request.revisions,
+            new.sources,
+        )
+        .unwrap();
         Ok(change)
     }
 
@@ -264,7 +270,7 @@ fn a_new_path_command_or_query_needs_the_hosts_permission() {
 
 #[test]
 fn a_stored_revision_of_version_1_keeps_its_signature() {
-    let stored = Archive::in_directory("tests/formats/0.4.0".as_ref()).get(1).unwrap();
+    let stored = Archive::in_directory("../../tests/formats/0.4.0".as_ref()).get(1).unwrap();
     assert_eq!(author(&stored, &allowlist_of(&stored).unwrap(), None).unwrap().reason, "sample");
 }
 
@@ -338,7 +344,7 @@ fn too_few_operators_are_named() {
     let shortages = |names: &[&str], rbac: Option<&str>| {
         let mut revision = next(&base(), ("allowlist.yaml", &users(names)), &[]);
         revision.files.extend(rbac.map(|text| ("rbac.yaml".into(), text.into())));
-        crate::access::operators::shortages(&allowlist_of(&revision).unwrap()).concat()
+        crate::operators::shortages(&allowlist_of(&revision).unwrap()).concat()
     };
     assert!(shortages(&["ann"], None).contains("lost quorum"));
     assert!(shortages(&["ann", "also_anns_key"], None).contains("lost quorum"));

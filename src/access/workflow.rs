@@ -6,18 +6,20 @@
 
 use std::collections::BTreeSet;
 
-use super::check_signature;
-use crate::config::Allowlist;
-use crate::config::rbac::{Privilege, Workflow};
-use crate::model::approval::break_glass_digest;
-use crate::model::loss::LossAccount;
-use crate::model::plan::{Approval, Plan, PlanKind};
-use crate::model::text::counted;
-use crate::model::{Digest, WallTime};
+use quorate_config::Allowlist;
+use quorate_config::rbac::Workflow;
+use quorate_model::approval::break_glass_digest;
+use quorate_model::loss::LossAccount;
+use quorate_model::permission::Privilege;
+use quorate_model::plan::{Approval, Plan, PlanKind};
+use quorate_model::text::counted;
+use quorate_model::{Digest, WallTime};
+
+use crate::check_signature;
 
 /// The approvals that count: validly signed by an allowed role, not with the key of an `excluded`
 /// user, and each key once.
-pub(crate) fn counting<'a>(
+pub fn counting<'a>(
     approvals: impl IntoIterator<Item = &'a Approval>,
     digest: &Digest,
     workflow: &Workflow,
@@ -38,11 +40,7 @@ pub(crate) fn counting<'a>(
 ///
 /// # Errors
 /// With the roles that may.
-pub(crate) fn check_approver(
-    who: &str,
-    workflow: &Workflow,
-    allowlist: &Allowlist,
-) -> Result<(), String> {
+pub fn check_approver(who: &str, workflow: &Workflow, allowlist: &Allowlist) -> Result<(), String> {
     if allowlist.has_role(who, &workflow.roles) {
         return Ok(());
     }
@@ -58,7 +56,7 @@ pub(crate) fn check_approver(
 ///
 /// # Errors
 /// What is missing.
-pub(crate) fn check_plan(
+pub fn check_plan(
     plan: &Plan,
     digest: &Digest,
     signatures: &[Approval],
@@ -81,7 +79,7 @@ pub(crate) fn check_plan(
 /// # Errors
 /// If a switchover or failback accepts unknown data loss without need, and that would select its workflow. One from
 /// a hung Redis has that need.
-pub(crate) fn check_accepted_loss(plan: &Plan, allowlist: &Allowlist) -> Result<(), String> {
+pub fn check_accepted_loss(plan: &Plan, allowlist: &Allowlist) -> Result<(), String> {
     let kind = plan.kind;
     let is_unknown = |loss: &LossAccount| matches!(loss, LossAccount::Unknown { .. });
     let is_needless =
@@ -137,11 +135,11 @@ fn check(
         return check_signature(executor, &executor.plan, allowlist, now);
     }
     let Some(workflow) = workflow else {
-        super::check_approval(executor, digest, allowlist, now)?;
+        crate::check_approval(executor, digest, allowlist, now)?;
         return approvals.iter().try_for_each(|s| check_signature(s, digest, allowlist, now));
     };
     check_signature(executor, digest, allowlist, now)?;
-    super::check_acts(executor)?;
+    crate::check_acts(executor)?;
     if !allowlist.may_execute_approved(who) {
         return Err(format!("{who} has no role with {}", Privilege::TriggerManualFailover.word()));
     }
@@ -160,14 +158,15 @@ fn check(
 mod tests {
     use std::path::Path;
 
-    use super::super::{ApprovalKey, check_claim, check_order};
+    use quorate_config::rbac::Rbac;
+    use quorate_model::approval::rejection_digest;
+    use quorate_model::command::Order;
+    use quorate_model::plan::PlanKind;
+    use quorate_model::topology::Strategy;
+    use quorate_model::{Epoch, Member};
+
     use super::*;
-    use crate::config::rbac::Rbac;
-    use crate::model::approval::rejection_digest;
-    use crate::model::command::Order;
-    use crate::model::plan::PlanKind;
-    use crate::model::topology::Strategy;
-    use crate::model::{Epoch, Member};
+    use crate::{ApprovalKey, check_claim, check_order};
 
     const RBAC: &str = "rbac:
   approval_workflows:
@@ -207,7 +206,7 @@ mod tests {
         Plan {
             kind: PlanKind::Failover,
             requested_by: requested_by.into(),
-            loss: crate::model::words::Basis::NeverWritten.proves(vec![], &[]),
+            loss: quorate_model::words::Basis::NeverWritten.proves(vec![], &[]),
             accept_unknown_loss,
             ..plan
         }
@@ -274,7 +273,7 @@ mod tests {
 
     #[test]
     fn the_assessed_loss_selects_the_emergency_workflow() {
-        let loss = crate::model::loss::LossAccount::unknown("the links are not drained");
+        let loss = quorate_model::loss::LossAccount::unknown("the links are not drained");
         let plan = Plan { kind: PlanKind::Diversion, loss, ..failover("ann", false) };
         let signed =
             |names: &[&str]| Vec::from_iter(names.iter().map(|name| sign(name, plan.digest())));

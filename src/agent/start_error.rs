@@ -1,22 +1,17 @@
 //! Why an agent does not start, or has to exit.
 
-use super::adapter;
-
 /// Why an agent does not start, or has to exit.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StartError {
+pub enum StartError {
     /// The voter's store cannot be used.
     #[error(transparent)]
-    Store(#[from] crate::store::StoreError),
-    /// PostgreSQL is missing or not supported.
-    #[error(transparent)]
-    Program(#[from] adapter::postgres::ProgramError),
+    Store(#[from] quorate_store::StoreError),
     /// An address or certificate cannot be used.
     #[error(transparent)]
-    Wire(#[from] crate::wire::Refused),
+    Wire(#[from] quorate_wire::Refused),
     /// The TLS files cannot be used.
     #[error(transparent)]
-    Tls(#[from] crate::wire::tls::TlsError),
+    Tls(#[from] quorate_wire::tls::TlsError),
     /// The node was released with `quorate release`. Restarting the agent does not help.
     #[error("{0}")]
     Released(String),

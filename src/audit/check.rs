@@ -5,30 +5,30 @@ use std::io::BufRead;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate_model::seal::{ExportFormat, Head, Seal, Statement};
 
-use super::export::{ExportError, Lines, record};
-use super::exporter::{Checksum, VERSION, around_seal};
-use super::fields::{CSV_HEADER, number_in};
-use super::stored::Stored;
-use super::{Broken, Verifier};
-use crate::model::seal::{ExportFormat, Head, Seal, Statement};
+use crate::export::{ExportError, Lines, record};
+use crate::exporter::{Checksum, VERSION, around_seal};
+use crate::fields::{CSV_HEADER, number_in};
+use crate::stored::Stored;
+use crate::{Broken, Verifier};
 
 /// An export whose contents are consistent.
 #[derive(Clone, Debug, Default)]
 pub struct Checked {
     /// How many records it has.
-    pub(crate) count: u64,
+    pub count: u64,
     /// The number of its first record; 0 if it has none.
-    pub(crate) first: u64,
+    pub first: u64,
     /// Its last record; `None` if it has none.
-    pub(crate) last: Option<Head>,
+    pub last: Option<Head>,
     /// Its seal, which describes exactly these records; `None` if it is unsealed.
-    pub(crate) seal: Option<(Seal, Statement)>,
+    pub seal: Option<(Seal, Statement)>,
 }
 
 /// Why an export does not verify.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CheckError {
+pub enum CheckError {
     /// A line is not a record, or a record is not the one that belongs there.
     #[error(transparent)]
     Record(#[from] ExportError),
@@ -49,7 +49,7 @@ pub(crate) enum CheckError {
 ///
 /// # Errors
 /// The first line or record that is wrong.
-pub(crate) fn check(reader: impl BufRead) -> Result<Checked, CheckError> {
+pub fn check(reader: impl BufRead) -> Result<Checked, CheckError> {
     let mut lines = Lines::new(reader);
     let mut checked = Checked::default();
     let mut checksum = Checksum::default();

@@ -7,18 +7,18 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, Read as _};
 
+use quorate_model::record::ChainedRecord;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-use super::Broken;
-use crate::model::record::ChainedRecord;
+use crate::Broken;
 
 /// The longest line, which is also the largest message that a plane can send.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 
 /// Why a line of an export is not accepted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ExportError {
+pub enum ExportError {
     /// It is not a record.
     #[error("{line}: not an audit record: {why}")]
     Unreadable {
@@ -58,7 +58,7 @@ impl<R: BufRead> Lines<R> {
                 Ok(_) => {
                     // Only the first line can have a byte order mark, and an export may be large.
                     if self.line == 1 {
-                        self.text = crate::model::text::decoded(self.text.as_bytes()).into_owned();
+                        self.text = quorate_model::text::decoded(self.text.as_bytes()).into_owned();
                     }
                     if self.text.trim().is_empty() {
                         continue;
@@ -139,13 +139,13 @@ mod tests {
     }
 
     fn lines() -> Vec<String> {
-        crate::audit::sample_chain(4).iter().map(|r| serde_json::to_string(r).unwrap()).collect()
+        crate::sample_chain(4).iter().map(|r| serde_json::to_string(r).unwrap()).collect()
     }
 
     #[test]
     fn what_editors_add_does_not_change_the_records() {
         let saved = format!("\u{feff}{}\r\n\r\n", lines().join("\r\n").replace("\":", "\": "));
-        assert_eq!(read(&saved), Ok(crate::audit::sample_chain(4)));
+        assert_eq!(read(&saved), Ok(crate::sample_chain(4)));
         assert!(read(&(lines()[0].clone() + "\n\n{")).unwrap_err().starts_with("3: not an audit"));
     }
 

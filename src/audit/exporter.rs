@@ -8,15 +8,14 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate_model::seal::{ExportFormat, Exported, Filter, Head, Seal, Statement};
+use quorate_model::{ClusterId, NodeId, WallTime, rules};
 use sha2::{Digest as _, Sha256};
 
-use super::fields::{CSV_HEADER, Fields};
-use super::role_changes::RoleChanges;
-use super::stored::Stored;
-use super::{Broken, Verifier};
-use crate::engine::rules;
-use crate::model::seal::{ExportFormat, Exported, Filter, Head, Seal, Statement};
-use crate::model::{ClusterId, NodeId, WallTime};
+use crate::fields::{CSV_HEADER, Fields};
+use crate::role_changes::RoleChanges;
+use crate::stored::Stored;
+use crate::{Broken, Verifier};
 
 /// The version of the export format. Version 1 is a plain list of records, without a seal.
 pub(crate) const VERSION: u32 = 2;
@@ -52,7 +51,7 @@ pub(super) fn around_seal(format: ExportFormat) -> (&'static str, &'static str) 
 
 /// What the plane knows of its log without reading the store, which may have been edited.
 #[derive(Clone, Debug)]
-pub(crate) struct Known {
+pub struct Known {
     /// The last record that the plane wrote.
     pub head: Head,
     /// The newest head that each agent has stored.
@@ -62,7 +61,7 @@ pub(crate) struct Known {
 /// An export in progress. Feed it every record from the first to the known head, including those
 /// that its filter leaves out.
 #[derive(Debug)]
-pub(crate) struct Exporter {
+pub struct Exporter {
     format: ExportFormat,
     filter: Filter,
     known: Known,
@@ -77,12 +76,7 @@ pub(crate) struct Exporter {
 
 impl Exporter {
     /// Begins an export, and appends its header, if it has one, to `lines`.
-    pub(crate) fn begin(
-        format: ExportFormat,
-        filter: Filter,
-        known: Known,
-        lines: &mut String,
-    ) -> Self {
+    pub fn begin(format: ExportFormat, filter: Filter, known: Known, lines: &mut String) -> Self {
         if format == ExportFormat::Csv {
             lines.extend([CSV_HEADER, "\n"]);
         }
@@ -101,7 +95,7 @@ impl Exporter {
     }
 
     /// Takes record `number` as the store holds it, and appends its line if the filter selects it.
-    pub(crate) fn push(&mut self, number: u64, json: &str, lines: &mut String) {
+    pub fn push(&mut self, number: u64, json: &str, lines: &mut String) {
         if self.format == ExportFormat::Stored {
             lines.extend([json, "\n"]);
         }
@@ -147,12 +141,12 @@ impl Exporter {
     }
 
     /// How many records have been exported.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count
     }
 
     /// Call this when the store has no more records.
-    pub(crate) fn end_of_log(&mut self) {
+    pub fn end_of_log(&mut self) {
         let (last, _) = self.verifier.so_far();
         if last < self.known.head.number {
             self.broken.get_or_insert_with(|| Broken::missing(last + 1));
@@ -160,7 +154,7 @@ impl Exporter {
     }
 
     /// The first break in the records so far.
-    pub(crate) fn broken(&self) -> Option<&Broken> {
+    pub fn broken(&self) -> Option<&Broken> {
         self.broken.as_ref()
     }
 
@@ -169,7 +163,7 @@ impl Exporter {
     ///
     /// # Errors
     /// Those of `sign`.
-    pub(crate) fn finish<E>(
+    pub fn finish<E>(
         self,
         (cluster, at, requested_by): (ClusterId, WallTime, String),
         broken: Option<String>,

@@ -1,15 +1,14 @@
 //! The fields that an export shows for each record, derived from the record and from earlier ones
 //! about the same plan. A field that the log does not hold is `null`.
 
+use quorate_model::history::RoleChange;
+use quorate_model::record::RecordKind;
+use quorate_model::text::visible;
+use quorate_model::view::Outcome;
+use quorate_model::{NodeId, Span, WallTime, rules};
 use serde::Serialize;
 
-use super::stored::{Contents, Stored};
-use crate::engine::rules;
-use crate::model::history::RoleChange;
-use crate::model::record::RecordKind;
-use crate::model::text::visible;
-use crate::model::view::Outcome;
-use crate::model::{NodeId, Span, WallTime};
+use crate::stored::{Contents, Stored};
 
 /// The first line of a CSV export.
 pub(super) const CSV_HEADER: &str = "audit_id,timestamp,operation,cluster_id,initiated_by,role,\
@@ -18,7 +17,7 @@ pub(super) const CSV_HEADER: &str = "audit_id,timestamp,operation,cluster_id,ini
     text,hash,checksum";
 
 /// The id of a record in exports, such as `audit-orders-20260312-031246-1204`.
-pub(crate) fn audit_id(cluster: &str, wall: WallTime, number: u64) -> String {
+pub fn audit_id(cluster: &str, wall: WallTime, number: u64) -> String {
     id_at(cluster, &wall.rfc3339(), number)
 }
 
@@ -30,7 +29,7 @@ fn id_at(cluster: &str, timestamp: &str, number: u64) -> String {
 }
 
 /// The record number in an [`audit_id`].
-pub(crate) fn number_in(id: &str) -> Option<u64> {
+pub fn number_in(id: &str) -> Option<u64> {
     id.strip_prefix("audit-")?.rsplit_once('-')?.1.parse().ok()
 }
 

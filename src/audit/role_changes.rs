@@ -3,18 +3,17 @@
 
 use std::collections::VecDeque;
 
+use quorate_model::approval::Authority;
+use quorate_model::event::EventFacts;
+use quorate_model::history::RoleChange;
+use quorate_model::plan::PlanKind;
+use quorate_model::record::RecordKind;
+use quorate_model::view::{Outcome, StepState};
+use quorate_model::{Digest, NodeId, Span, rules};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-use super::stored::Contents;
-use crate::engine::rules;
-use crate::model::approval::Authority;
-use crate::model::event::EventFacts;
-use crate::model::history::RoleChange;
-use crate::model::plan::PlanKind;
-use crate::model::record::RecordKind;
-use crate::model::view::{Outcome, StepState};
-use crate::model::{Digest, NodeId, Span};
+use crate::stored::Contents;
 
 /// One plan is pending at a time and one runs, so a few are enough.
 const PLANS_KEPT: usize = 8;
@@ -56,11 +55,11 @@ struct Member {
 
 /// The most recent plans of a log that is read in order.
 #[derive(Debug, Default)]
-pub(crate) struct RoleChanges(VecDeque<RoleChange>);
+pub struct RoleChanges(VecDeque<RoleChange>);
 
 impl RoleChanges {
     /// Takes the next record. If it concerns a plan, returns what is known of that plan so far.
-    pub(crate) fn observe(&mut self, number: u64, record: &Contents<'_>) -> Option<&RoleChange> {
+    pub fn observe(&mut self, number: u64, record: &Contents<'_>) -> Option<&RoleChange> {
         if !matches!(record.kind(), RecordKind::Plan | RecordKind::Approval | RecordKind::Outcome) {
             return None;
         }
@@ -70,7 +69,7 @@ impl RoleChanges {
             self.0.truncate(PLANS_KEPT - 1);
             let change = created(number, &evidence.plan)?;
             let is_own = change.requested_by == record.actor
-                || crate::model::plan::is_policy(&change.requested_by);
+                || quorate_model::plan::is_policy(&change.requested_by);
             self.0.push_front(RoleChange { origin: record.origin().filter(|_| is_own), ..change });
             return self.0.front();
         }
@@ -128,7 +127,8 @@ fn created(number: u64, json: &str) -> Option<RoleChange> {
         from: plan.from.map(|member| member.node),
         to: plan.to.node,
         reason: plan.reason,
-        proposed_by: Some(plan.requested_by.clone()).filter(|by| crate::model::plan::is_policy(by)),
+        proposed_by: Some(plan.requested_by.clone())
+            .filter(|by| quorate_model::plan::is_policy(by)),
         approval_reasons: Default::default(),
         requested_by: plan.requested_by,
         approval_required: false,
@@ -146,7 +146,7 @@ fn created(number: u64, json: &str) -> Option<RoleChange> {
     })
 }
 
-pub(crate) fn outcome(rule: u16) -> Outcome {
+pub fn outcome(rule: u16) -> Outcome {
     match rule {
         rules::VERIFIED => Outcome::Verified,
         rules::UNPROVED => Outcome::Unproved,

@@ -3,34 +3,33 @@
 
 use std::borrow::Cow;
 
+use quorate_model::WallTime;
+use quorate_model::event::EventFacts;
+use quorate_model::history::RoleChange;
+use quorate_model::record::{Origin, RecordKind};
+use quorate_model::seal::Filter;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-
-use crate::model::WallTime;
-use crate::model::event::EventFacts;
-use crate::model::history::RoleChange;
-use crate::model::record::{Origin, RecordKind};
-use crate::model::seal::Filter;
 
 /// A chained record, borrowed from its JSON text.
 #[derive(Debug, Deserialize)]
 pub struct Stored<'a> {
     /// Its number in the chain.
-    pub(crate) number: u64,
+    pub number: u64,
     /// The hash of the record before it.
     pub(crate) previous: &'a str,
     /// Its own hash.
-    pub(crate) hash: &'a str,
+    pub hash: &'a str,
     /// The text that the hash covers.
     #[serde(borrow)]
     pub(crate) record: &'a RawValue,
 }
 
-/// The fields of a [`Stored`] record, as in [`Record`](crate::model::record::Record).
+/// The fields of a [`Stored`] record, as in [`Record`](quorate_model::record::Record).
 #[derive(Debug, Deserialize)]
-pub(crate) struct Contents<'a> {
+pub struct Contents<'a> {
     #[serde(borrow)]
-    pub cluster: Cow<'a, str>,
+    pub(crate) cluster: Cow<'a, str>,
     pub wall: WallTime,
     pub rule: u16,
     #[serde(borrow)]
@@ -40,7 +39,7 @@ pub(crate) struct Contents<'a> {
     #[serde(borrow)]
     pub text: Cow<'a, str>,
     #[serde(borrow)]
-    pub data: &'a RawValue,
+    pub(crate) data: &'a RawValue,
 }
 
 impl<'a> Stored<'a> {
@@ -48,7 +47,7 @@ impl<'a> Stored<'a> {
     ///
     /// # Errors
     /// If it is not one.
-    pub(crate) fn parse(json: &'a str) -> serde_json::Result<(Self, Contents<'a>)> {
+    pub fn parse(json: &'a str) -> serde_json::Result<(Self, Contents<'a>)> {
         let stored: Self = serde_json::from_str(json)?;
         let contents = serde_json::from_str(stored.record.get())?;
         Ok((stored, contents))
@@ -56,16 +55,16 @@ impl<'a> Stored<'a> {
 }
 
 impl Contents<'_> {
-    pub(crate) fn kind(&self) -> RecordKind {
+    pub fn kind(&self) -> RecordKind {
         RecordKind::named(&self.kind)
     }
 
     /// The evidence as a `T`; `None` if it has another shape.
-    pub(crate) fn evidence<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
+    pub fn evidence<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_str(self.data.get()).ok()
     }
 
-    pub(crate) fn facts(&self) -> Option<EventFacts> {
+    pub fn facts(&self) -> Option<EventFacts> {
         EventFacts::read(&self.kind, &self.actor, &self.text, &self.evidence()?)
     }
 

@@ -3,38 +3,38 @@
 
 use std::sync::Arc;
 
+use quorate_access::permissions::Permissions;
+use quorate_config as config;
+use quorate_control::{Controller, Setup};
+use quorate_engine::Input;
+use quorate_health::{Budget, Facts, alerts};
+use quorate_incident::report::Report;
+use quorate_incident::{Incidents, Observation};
+use quorate_model::backup::{Backup, BackupReport, Repository};
+use quorate_model::finding::{Alert, Answer, Code, Part};
+use quorate_model::fixtures::{report, stepped_down};
+use quorate_model::fleet::ClusterSummary;
+use quorate_model::flows::Flow;
+use quorate_model::history::Configuration;
+use quorate_model::link::{LinkState, LinkStatus};
+use quorate_model::notification::{ChannelState, ChannelStatus, EventKind};
+use quorate_model::observation::{Certificate, NodeReport, ResourceState, Room, Setback};
+use quorate_model::probe::{ProbeState, ProbeStatus};
+use quorate_model::readiness::{ArchiveFails, Serving};
+use quorate_model::record::ChainVerdict;
+use quorate_model::route::{RouteReport, Written};
+use quorate_model::supervised::{self, Server};
+use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::vitals::{Vital, Vitals};
+use quorate_model::writes::{WriteRecord, Writes};
+use quorate_model::{Epoch, Lsn, NodeId, Span, Timestamp, WallTime};
+use quorate_presentation::answers;
+use quorate_presentation::next_step::{self, User};
+use quorate_presentation::summary::{Attention, attention};
+use quorate_runbook::Variables;
 use serde_json::json;
 
-use super::Outcome;
-use crate::access::permissions::Permissions;
-use crate::config;
-use crate::control::{Controller, Setup};
-use crate::engine::Input;
-use crate::engine::tests::{report, stepped_down};
-use crate::health::{Budget, Facts, alerts};
-use crate::incident::report::Report;
-use crate::incident::{Incidents, Observation};
-use crate::model::backup::{Backup, BackupReport, Repository};
-use crate::model::finding::{Alert, Answer, Code, Part};
-use crate::model::fleet::ClusterSummary;
-use crate::model::flows::Flow;
-use crate::model::history::Configuration;
-use crate::model::link::{LinkState, LinkStatus};
-use crate::model::notification::{ChannelState, ChannelStatus, EventKind};
-use crate::model::observation::{Certificate, NodeReport, ResourceState, Room, Setback};
-use crate::model::probe::{ProbeState, ProbeStatus};
-use crate::model::readiness::{ArchiveFails, Serving};
-use crate::model::record::ChainVerdict;
-use crate::model::route::{RouteReport, Written};
-use crate::model::supervised::{self, Server};
-use crate::model::view::{ClusterState, ClusterView, Verdict};
-use crate::model::vitals::{Vital, Vitals};
-use crate::model::writes::{WriteRecord, Writes};
-use crate::model::{Epoch, Lsn, NodeId, Span, Timestamp, WallTime};
-use crate::presentation::answers;
-use crate::presentation::next_step::{self, User};
-use crate::presentation::summary::{Attention, attention};
-use crate::runbook::Variables;
+use crate::Outcome;
 
 const CLUSTER: &str = "
 cluster_id: c
@@ -256,8 +256,10 @@ impl Plane {
     }
 
     pub(super) fn hold(&mut self) {
-        let order =
-            crate::engine::PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "r".into() };
+        let order = quorate_model::request::PersonOrder::Hold {
+            lasts: Some(Span::secs(600)),
+            reason: "r".into(),
+        };
         _ = self.controller.input(self.now, self.wall(), Input::Person { who: "a".into(), order });
         assert!(self.controller.view().automation_off.is_some());
     }
@@ -419,7 +421,7 @@ fn what_a_successor_lacks_is_a_finding_and_a_line_of_the_plan() {
     let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
     let lacking = vec!["the Redis user web".into()];
     let differences =
-        vec![crate::model::drift::Difference { from: "n1".into(), to: "n2".into(), lacking }];
+        vec![quorate_model::drift::Difference { from: "n1".into(), to: "n2".into(), lacking }];
     _ = plane.controller.input(plane.now, plane.wall(), Input::Differences(differences));
     evidence.node(2).backup.as_mut().unwrap().unwritable = Some("[13] Permission denied".into());
     let view = plane.pass(&evidence, Span::secs(2));
@@ -429,8 +431,8 @@ fn what_a_successor_lacks_is_a_finding_and_a_line_of_the_plan() {
             == 2
     );
     assert_eq!((view.state, view.engine_state()), (ClusterState::Degraded, ClusterState::Healthy));
-    let proposal = crate::model::plan::Proposal { to: Some("n2".into()), ..Default::default() };
-    let order = crate::engine::PersonOrder::Propose(proposal);
+    let proposal = quorate_model::plan::Proposal { to: Some("n2".into()), ..Default::default() };
+    let order = quorate_model::request::PersonOrder::Propose(proposal);
     _ = plane.controller.input(plane.now, plane.wall(), Input::Person { who: "a".into(), order });
     let plan = plane.controller.view().plan.unwrap().blast_radius.join("\n");
     assert!(expected.iter().all(|text| plan.contains(text)), "{plan}");
@@ -446,8 +448,8 @@ fn an_outage_ends_with_the_first_pooler_that_works_although_another_has_no_resul
         _ = plane.controller.assess_and_observe(plane.now, plane.wall(), &[]);
     }
     let mut view = plane.step(&Evidence::good(false));
-    let state = crate::model::route::RouteState::Updating;
-    view.routes.push(crate::model::route::RouteStatus { state, ..view.routes[0].clone() });
+    let state = quorate_model::route::RouteState::Updating;
+    view.routes.push(quorate_model::route::RouteStatus { state, ..view.routes[0].clone() });
     view.assessment.as_mut().unwrap().writes = Writes::Unknown;
     _ = plane.controller.observe(&view, plane.now, plane.wall(), &[]);
     assert_eq!(
@@ -500,7 +502,7 @@ pub(super) fn assert_agreement(plane: &Plane, view: &ClusterView) {
     assert_eq!(view.state, worst.map_or(ClusterState::Healthy, |worst| worst.state()), "{context}");
     let next =
         next_step::of_cluster(view, User { name: "a", may: Permissions::ALL }, Span::ZERO).text;
-    let (passes, metrics) = crate::plane::answers_for(view);
+    let (passes, metrics) = quorate_plane::answers_for(view);
     let variables = Variables::of(view, &Default::default(), None);
     let (cluster, policy) =
         (plane.controller.engine().cluster().clone(), plane.controller.engine().policy().clone());
@@ -508,7 +510,7 @@ pub(super) fn assert_agreement(plane: &Plane, view: &ClusterView) {
     let configuration =
         Configuration { cluster, policy, keys, flows, identities, workflows, break_glass_roles };
     let report = Report::of(
-        &crate::incident::Ledger::default().summary(None, None, view.made),
+        &quorate_incident::Ledger::default().summary(None, None, view.made),
         &configuration,
         view,
         99.0,
@@ -653,7 +655,7 @@ fn a_spent_error_budget_and_lost_traces_alert_without_degrading_the_cluster() {
 #[test]
 fn a_manual_strategy_is_not_forecast_as_a_blocked_failover() {
     let view = Plane::start(false, "").step(&Evidence::good(false));
-    assert_eq!(view.losses[0].hint, Some(crate::model::resilience::Hint::Manual));
+    assert_eq!(view.losses[0].hint, Some(quorate_model::resilience::Hint::Manual));
     assert_eq!(answers::data(&view).to_string(), "Safe: no loss if n1 fails");
 }
 

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_console::input::keymap::{self, Keymap};
+use quorate_console::theme::{self, Depth, Theme, contrast};
 
-use super::Outcome;
-use super::output::say;
-use crate::console::input::keymap;
-use crate::console::input::keymap::Keymap;
-use crate::console::theme::{self, Depth, Theme, contrast};
+use crate::Outcome;
+use crate::output::say;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_access::ApprovalKey;
 
-use super::Outcome;
-use super::output::say;
-use crate::access::ApprovalKey;
+use crate::Outcome;
+use crate::output::say;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {

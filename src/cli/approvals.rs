@@ -3,21 +3,21 @@
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_access::Verdict;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NotDone;
+use quorate_model::approval::{ApprovalRequest, ApprovalsView};
+use quorate_model::cost::Warning;
+use quorate_model::outlook::Rehearsed;
+use quorate_model::plan::Plan;
+use quorate_os as os;
+use quorate_presentation::approval;
+use quorate_wire::Client;
 use serde::Serialize;
 
-use super::Outcome;
-use super::identity::{IdentityArguments, approval_key, refused};
-use super::output::{self, Format, say};
-use crate::access::Verdict;
-use crate::model::NotDone;
-use crate::model::approval::{ApprovalRequest, ApprovalsView};
-use crate::model::cost::Warning;
-use crate::model::outlook::Rehearsed;
-use crate::model::plan::Plan;
-use crate::os;
-use crate::presentation::approval;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, approval_key, refused};
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct ListArguments {
@@ -71,7 +71,7 @@ impl Listing {
     pub(super) async fn assessed(client: &Client) -> Result<Self> {
         let mut listing = Self::fetch(client).await?;
         if let Some(plan) = &listing.plan {
-            listing.warnings = super::submission::warnings(client, plan).await;
+            listing.warnings = crate::submission::warnings(client, plan).await;
         }
         Ok(listing)
     }
@@ -118,7 +118,7 @@ impl Listing {
 
 pub(super) fn list(arguments: &ListArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
-    let listing = super::runtime()?
+    let listing = crate::runtime()?
         .block_on(async { Listing::assessed(&IdentityArguments::client(&identity)?).await })?;
     if Format::or_default(arguments.output) == Format::Json {
         output::json(&listing);
@@ -194,7 +194,7 @@ fn send(
     make: impl Fn(&Listing) -> Result<Result<ApprovalRequest, NotDone>>,
 ) -> Result<Outcome> {
     let identity = arguments.list.person.identity()?;
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let before = Listing::assessed(&client).await?;
         let request = match make(&before)? {

@@ -8,21 +8,23 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_console as console;
+use quorate_console::{Local, Options, Source};
+use quorate_model::finding::Code;
+use quorate_model::plan::Proposal;
+use quorate_model::supervised::{Attempt, Supervisor, Tool};
+use quorate_model::view::ClusterView;
+use quorate_model::words::joined;
+use quorate_model::{NodeId, NotDone};
+use quorate_os::errln;
+use quorate_supervised::{Logins, Observer, POLL_INTERVAL};
+use quorate_wire::redis::host_and_port;
 use tokio::sync::mpsc;
 
-use super::Outcome;
-use super::console::{AppearanceArguments, runtime};
-use super::identity::refused;
-use super::output::{self, Format, say};
-use crate::console::{self, Local, Options, Source};
-use crate::model::finding::Code;
-use crate::model::plan::Proposal;
-use crate::model::supervised::{Attempt, Supervisor, Tool};
-use crate::model::view::ClusterView;
-use crate::model::words::joined;
-use crate::model::{NodeId, NotDone};
-use crate::supervised::{Logins, Observer, POLL_INTERVAL};
-use crate::wire::redis::host_and_port;
+use crate::Outcome;
+use crate::console::{AppearanceArguments, runtime};
+use crate::identity::refused;
+use crate::output::{self, Format, say};
 
 const GOODBYE: Duration = Duration::from_millis(5);
 
@@ -129,7 +131,7 @@ impl Place {
 
 fn print_help() -> Result<Outcome> {
     let asked =
-        super::definition().try_get_matches_from(["quorate", "attach", "postgres", "--help"]);
+        crate::definition().try_get_matches_from(["quorate", "attach", "postgres", "--help"]);
     asked.err().map_or(Ok(()), |help| help.print())?;
     Ok(Outcome::Done)
 }
@@ -232,7 +234,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         errln!("quorate: these options of the URL are ignored: {}", joined(ignored, ", "));
     }
     let supervisor =
-        crate::config::supervisor::check(Path::new(""), supervisor).map_err(|why| eyre!(why))?;
+        quorate_config::supervisor::check(Path::new(""), supervisor).map_err(|why| eyre!(why))?;
     let runtime = runtime()?;
     let may_prompt = std::io::stdin().is_terminal()
         && !matches!(command, Command::Postgres { no_password: true, .. });
@@ -265,7 +267,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         runtime.block_on(observer.time_waits());
         let is_strict = common.check || servers.is_some();
         let view = if is_strict { observer.view_without_grace() } else { observer.view() };
-        super::status::print(&view, common.output, common.check, false);
+        crate::status::print(&view, common.output, common.check, false);
         // A server logs a connection that ends without its goodbye.
         drop((observer, servers));
         runtime.block_on(async { tokio::time::sleep(GOODBYE).await });
@@ -273,8 +275,8 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
             return Ok(Outcome::of_check(view.state));
         }
     } else {
-        super::console::need_terminal()?;
-        super::logging::to_file("console");
+        crate::console::need_terminal()?;
+        crate::logging::to_file("console");
         let options = Options { read_only: true, ..common.look.options()? };
         let (views, inbox) = mpsc::channel(1);
         runtime.spawn(async move {

@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand, ValueEnum};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::inspection::Agents;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::backup::{Backup, BackupReport, BackupTask};
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::restore::RestoreRequest;
+use quorate_model::{NodeId, WallTime};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_presentation::{applications, number};
 use serde_json::json;
 
-use super::Outcome;
-use super::identity::{IdentityArguments, refused};
-use super::output::{self, Format, say};
-use super::submission::{self, Submission};
-use crate::engine::PersonOrder;
-use crate::model::backup::Backup;
-use crate::model::backup::{BackupReport, BackupTask};
-use crate::model::plan::Proposal;
-use crate::model::restore::RestoreRequest;
-use crate::model::{NodeId, WallTime};
-use crate::os;
-use crate::presentation::{applications, number};
-use crate::wire::inspection::Agents;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say};
+use crate::submission::{self, Submission};
 
 /// A task that its agent has not reported for this long has an unknown result.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -104,7 +104,7 @@ pub(super) fn restore(arguments: &RestoreArguments) -> Result<Outcome> {
         timeline: arguments.timeline,
     };
     if arguments.to_copy || arguments.remove_copy {
-        return super::runtime()?
+        return crate::runtime()?
             .block_on(copy(arguments, arguments.to_copy.then_some(request.to_time)));
     }
     submission::submit(
@@ -114,7 +114,7 @@ pub(super) fn restore(arguments: &RestoreArguments) -> Result<Outcome> {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         match &arguments.what {
             What::Run { kind: Kind::Full, common } => perform(common, BackupTask::Full, None).await,
             What::Run { kind: Kind::Diff, common } => perform(common, BackupTask::Diff, None).await,

@@ -5,12 +5,12 @@
 use std::path::Path;
 
 use prost::Message as _;
-
-use crate::engine::journal;
-use crate::sim::scenario;
-use crate::wire::message::{CallReply, CallRequest, FromAgent, PeerMessage, PeerReply, ToAgent};
-use crate::wire::proto::Envelope;
-use crate::{config, wire};
+use quorate_config as config;
+use quorate_engine::journal;
+use quorate_messages::{CallReply, CallRequest, FromAgent, PeerMessage, PeerReply, ToAgent};
+use quorate_sim::scenario;
+use quorate_wire as wire;
+use quorate_wire::proto::Envelope;
 
 const HERE: &str = "input";
 

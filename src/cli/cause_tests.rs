@@ -2,25 +2,25 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
+use quorate_engine::Input;
+use quorate_health::alerts;
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::event::{EventFacts, ServerChange, ServerEvent};
+use quorate_model::finding::Code;
+use quorate_model::notification::{Condition, EventKind};
+use quorate_model::observation::{Certificate, LockWaits, NodeReport, ResourceState, Setback};
+use quorate_model::probe::ProbeState;
+use quorate_model::readiness::{ArchiveFails, Reach};
+use quorate_model::record::Record;
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::vitals::Vital;
+use quorate_model::writes::Writes;
+use quorate_model::{Span, Timestamp, WallTime, rules};
+use quorate_presentation::next_step::Target;
+use quorate_presentation::{before, events};
 
-use super::agreement_tests::{Evidence, Plane};
-use super::workload_tests::{after, next, vitals};
-use crate::engine::{Input, rules};
-use crate::health::alerts;
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::event::{EventFacts, ServerChange, ServerEvent};
-use crate::model::finding::Code;
-use crate::model::notification::{Condition, EventKind};
-use crate::model::observation::{Certificate, LockWaits, NodeReport, ResourceState, Setback};
-use crate::model::probe::ProbeState;
-use crate::model::readiness::{ArchiveFails, Reach};
-use crate::model::record::Record;
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::vitals::Vital;
-use crate::model::writes::Writes;
-use crate::model::{Span, Timestamp, WallTime};
-use crate::presentation::next_step::Target;
-use crate::presentation::{before, events};
+use crate::agreement_tests::{Evidence, Plane};
+use crate::workload_tests::{after, next, vitals};
 
 pub(super) fn titles(view: &ClusterView) -> Vec<String> {
     view.causes().into_iter().map(|cause| cause.finding.summary).collect()
@@ -48,7 +48,7 @@ fn commits_that_wait_for_a_standby_on_an_earlier_timeline_name_its_lag() {
         after(10, |e| {
             for sender in &mut e.node(1).resource.standbys {
                 sender.state = "catchup".into();
-                sender.flushed = crate::model::Lsn(1);
+                sender.flushed = quorate_model::Lsn(1);
                 sender.lag_bytes = bytes;
             }
             [2, 3].into_iter().for_each(|number| e.node(number).resource.position.timeline -= 1);
@@ -84,7 +84,7 @@ fn standbys_that_cannot_log_in_are_one_cause_with_its_own_remedy() {
 
 #[test]
 fn a_client_that_gives_up_its_wait_is_no_sign_that_some_commits_complete() {
-    use crate::model::message::{Kind, Message};
+    use quorate_model::message::{Kind, Message};
     let writes = |kind| {
         let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
         [2, 3].into_iter().for_each(|number| disconnect(&mut evidence, number, Some(NO_PASSWORD)));
@@ -296,7 +296,7 @@ fn an_incident_takes_the_title_of_the_outage_that_follows_a_lesser_problem() {
     let mut cut = good.clone();
     cut.reports.remove(1);
     let mut failed = good.clone();
-    failed.reports = ["n1", "n2", "n3"].map(crate::engine::tests::stepped_down).into();
+    failed.reports = ["n1", "n2", "n3"].map(quorate_model::fixtures::stepped_down).into();
     let mut pass = |evidence: &Evidence, seconds| {
         for _ in 0..2 * seconds {
             plane.step(evidence);
@@ -397,7 +397,7 @@ fn after_server_event(change: ServerChange, fault: fn(&mut Evidence)) -> (String
     let [record] = &records[..] else { panic!("{records:?}") };
     fault(&mut evidence);
     let mut view = plane.pass(&evidence, Span::secs(16));
-    view.records = vec![crate::audit::seal(1, "", record.clone())];
+    view.records = vec![quorate_audit::seal(1, "", record.clone())];
     let before = before::change(&view, &view.cause().unwrap().finding, |_| String::new()).unwrap();
     (events::line(record), before.ok().map(|line| line.trim_start().into()))
 }

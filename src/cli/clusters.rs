@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::fleet::ClusterSummary;
+use quorate_model::view::ClusterState;
+use quorate_wire::{Client, Refused};
 
-use super::Outcome;
-use super::output::{self, Format, say};
-use crate::config::Identity;
-use crate::model::fleet::ClusterSummary;
-use crate::model::view::ClusterState;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::{Client, Refused};
+use crate::Outcome;
+use crate::output::{self, Format, say};
 
 /// How long the console waits for the list of clusters before it starts.
 const LIST_TIME_MAX: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ pub(super) async fn expand(identity: Identity) -> Vec<Identity> {
 
 /// `quorate status` on a plane with several clusters.
 pub(super) fn status(identity: &Identity, format: Option<Format>, check: bool) -> Result<Outcome> {
-    let clusters = super::runtime()?.block_on(list(identity))?;
+    let clusters = crate::runtime()?.block_on(list(identity))?;
     let unhealthy = Vec::from_iter(clusters.iter().filter(|c| c.state != ClusterState::Healthy));
     match format {
         None if check => {

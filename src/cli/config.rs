@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::Problem;
+use quorate_model::text::counted;
+use quorate_setup::check;
 use serde_json::json;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use super::revisions::{self, Delivery};
-use crate::config::Problem;
-use crate::model::text::counted;
-use crate::setup::check;
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
+use crate::revisions::{self, Delivery};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -39,7 +39,7 @@ enum Command {
     ///
     /// Covers every cluster, unless --cluster names one. Secrets are never shown. Exits 7 on a critical
     /// difference, and 6 on a warning or if a process could not be read.
-    Drift(super::drift::Arguments),
+    Drift(crate::drift::Arguments),
     /// Sign the shared files in a directory, and deliver them to the planes and agents as a new revision.
     ///
     /// Every reachable host checks the revision first. If one refuses it, nothing changes anywhere.
@@ -86,7 +86,7 @@ enum Command {
 fn check_file(file: &std::path::Path) -> Result<&'static str, Problem> {
     let kind = check::check(file)?;
     if kind == "plane" {
-        super::resilience::warn(file)?;
+        crate::resilience::warn(file)?;
     }
     Ok(kind)
 }
@@ -105,7 +105,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             let dir = dir.as_ref().or(out.as_ref()).ok_or_else(|| eyre!("name a directory"))?;
             return revisions::export(person, dir, *revision);
         }
-        Command::Drift(arguments) => return super::drift::run(arguments),
+        Command::Drift(arguments) => return crate::drift::run(arguments),
     };
     let mut results = vec![];
     for path in paths {

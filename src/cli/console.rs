@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_console as console;
+use quorate_console::input::keymap;
+use quorate_console::{Options, Source, theme};
+use quorate_model::topology::Strategy;
+use quorate_os::errln;
 use tokio::sync::mpsc;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use crate::console;
-use crate::console::input::keymap;
-use crate::console::{Options, Source, theme};
-use crate::model::topology::Strategy;
+use crate::Outcome;
+use crate::identity::IdentityArguments;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -129,7 +130,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     options.cluster = first.or(usual.map(ToString::to_string));
     let mut identities = vec![];
     for identity in given {
-        identities.extend(runtime()?.block_on(super::clusters::expand(identity)));
+        identities.extend(runtime()?.block_on(crate::clusters::expand(identity)));
     }
     if let Some(file) = &arguments.picture {
         let still = console::still(identities, options, arguments.size, &arguments.keys, file);
@@ -137,7 +138,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return Ok(Outcome::Done);
     }
     need_terminal()?;
-    super::logging::to_file("console");
+    crate::logging::to_file("console");
     runtime()?
         .block_on(console::run(Source::Identities(identities), options))
         .map_err(|e| eyre!(e))?;
@@ -145,8 +146,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// A single-threaded runtime: each event causes one wakeup and no handoff between threads.
-pub(super) fn runtime() -> std::io::Result<crate::os::tasks::Runtime> {
-    crate::os::threads::local_runtime()
+pub(super) fn runtime() -> std::io::Result<quorate_os::tasks::Runtime> {
+    quorate_os::threads::local_runtime()
 }
 
 pub(super) fn need_terminal() -> Result<()> {
@@ -162,18 +163,19 @@ pub(super) fn need_terminal() -> Result<()> {
 pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
     let options = Options { cluster: arguments.cluster.clone(), ..arguments.look.options()? };
     need_terminal()?;
-    let simulated = super::lab::must_simulate()?;
-    super::logging::to_file("lab");
+    let simulated = crate::lab::must_simulate()?;
+    crate::logging::to_file("lab");
     let directory = tempfile::Builder::new().prefix("quorate-").tempdir()?.keep();
     let program = std::env::current_exe()?;
     let strategy = if arguments.manual { Strategy::Manual } else { Strategy::Automatic };
-    let lab_options = crate::lab::Options { strategy, simulated, ..crate::lab::Options::default() };
+    let lab_options =
+        quorate_lab::Options { strategy, simulated, ..quorate_lab::Options::default() };
     let (steps, inbox) = mpsc::channel(32);
     let (stage, incidents) = mpsc::channel(4);
     let decision = {
         let directory = directory.clone();
-        crate::os::threads::spawn("demo", move || {
-            super::demo::run(&directory, lab_options, &program, &steps, incidents)
+        quorate_os::threads::spawn("demo", move || {
+            crate::demo::run(&directory, lab_options, &program, &steps, incidents)
         })
     };
     let left = runtime()?

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use color_eyre::Result;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use quorate_config::Identity;
+use quorate_console::Step;
+use quorate_lab::approver::ScriptedApprover;
+use quorate_lab::background_load::BackgroundLoad;
+use quorate_lab::{Lab, Options, measure};
+use quorate_model::staged_incident::Incident;
 use tokio::sync::mpsc;
 
-use super::approvals::Listing;
-use crate::config::Identity;
-use crate::console::Step;
-use crate::lab::approver::ScriptedApprover;
-use crate::lab::background_load::BackgroundLoad;
-use crate::lab::incidents::Incident;
-use crate::lab::{Lab, Options, measure};
+use crate::approvals::Listing;
 
 /// The console opens after this long even if the cluster is not healthy, and shows why.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
@@ -47,7 +47,7 @@ pub(super) fn run(
     };
     progress("initialising the primary and cloning the standbys");
     let serve = || {
-        super::runtime()?.block_on(async {
+        crate::runtime()?.block_on(async {
             tokio::select! {
                 () = steps.closed() => Ok(()),
                 failed = serve(&lab, steps, incidents) => failed,

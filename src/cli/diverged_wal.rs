@@ -8,17 +8,18 @@ use std::collections::BTreeMap;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::AgentConfig;
+use quorate_model::Lsn;
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_pgdata::programs::Programs;
+use quorate_pgdata::wal::begins;
+use quorate_postgres::rebuild::diverged_wal::{self, Fork};
+use quorate_presentation::number;
 use serde::Serialize;
 
-use super::Outcome;
-use super::output::{self, Format, say};
-use crate::agent::adapter::postgres::rebuild::diverged_wal;
-use crate::agent::adapter::postgres::rebuild::diverged_wal::Fork;
-use crate::agent::adapter::postgres::{Programs, begins};
-use crate::config::AgentConfig;
-use crate::model::Lsn;
-use crate::os;
-use crate::presentation::number;
+use crate::Outcome;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -55,7 +56,7 @@ enum What {
 #[derive(Debug, Args)]
 struct Where {
     #[command(flatten)]
-    agent: super::host::AgentFile,
+    agent: crate::host::AgentFile,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -162,7 +163,7 @@ fn show_unlogged(copy: &Fork, tables: &str, place: &Where) {
         return output::json(copy);
     }
     say!("{}  the files of unlogged tables, from {}", copy.name, copy.kept.rfc3339());
-    say!("  largest tables: {}", crate::model::text::visible(tables));
+    say!("  largest tables: {}", quorate_model::text::visible(tables));
     say!("  directory: {}", copy.folder.display());
     say!(
         "  To get the rows back, see docs/reference/postgresql.md, \"Recovering emptied tables\"."

@@ -3,18 +3,18 @@
 use clap::Args;
 use color_eyre::Result;
 use futures_util::future::join_all;
+use quorate_config::Identity;
+use quorate_config::drift::{self, Process};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::ClusterId;
+use quorate_model::drift::{Drift, Setting, Settings};
+use quorate_model::finding::{Code, Finding};
+use quorate_model::notification::Severity;
+use quorate_wire::Client;
 
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use super::{Outcome, clusters, reload};
-use crate::config::Identity;
-use crate::config::drift::{self, Process};
-use crate::model::ClusterId;
-use crate::model::drift::{Drift, Setting, Settings};
-use crate::model::finding::{Code, Finding};
-use crate::model::notification::Severity;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
+use crate::{Outcome, clusters, reload};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -95,7 +95,7 @@ fn of_link(cluster: &ClusterId, finding: &Finding) -> Drift {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let (mut found, mut unknown) = (vec![], vec![]);
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let all = match identity.cluster {
             Some(_) => vec![identity],
             None => clusters::expand(identity).await,

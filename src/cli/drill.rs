@@ -3,25 +3,27 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum as _};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::problem::nearest;
+use quorate_console as console;
+use quorate_console::{Source, Step};
+use quorate_drill as drill;
+use quorate_drill::{Drill, DrillError, Place, Runner, Setup, random};
+use quorate_model::drill::{DrillInput, DrillProgress, DrillReport};
+use quorate_model::staged_incident::Incident;
+use quorate_os::errln;
+use quorate_presentation as presentation;
+use quorate_presentation::number;
+use quorate_runbook::Library;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use super::Outcome;
-use super::console::{AppearanceArguments, need_terminal};
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use crate::config::problem::nearest;
-use crate::console::{self, Source, Step};
-use crate::drill::random;
-use crate::drill::{self, Drill, DrillError, Place, Runner, Setup};
-use crate::lab::incidents::Incident;
-use crate::model::drill::{DrillInput, DrillProgress, DrillReport};
-use crate::presentation::{self, number};
-use crate::runbook::Library;
-use clap::ValueEnum as _;
+use crate::Outcome;
+use crate::console::{AppearanceArguments, need_terminal};
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -122,7 +124,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     };
     ended.or_else(|error| match error.downcast::<DrillError>()? {
         DrillError::Refused(why) => {
-            Ok(super::identity::refused(&crate::model::NotDone::new("drill", why)))
+            Ok(crate::identity::refused(&quorate_model::NotDone::new("drill", why)))
         }
         failed @ DrillError::Failed(_) => Err(failed.into()),
     })
@@ -131,7 +133,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 /// The built-in drills, with a new choice for the random one.
 fn built_in(
     library: &Library,
-) -> impl Iterator<Item = (&'static str, Result<Drill, crate::config::Problem>)> {
+) -> impl Iterator<Item = (&'static str, Result<Drill, quorate_config::Problem>)> {
     drill::built_in(library).chain([(random::ID, random_drill(library, None))])
 }
 
@@ -159,9 +161,9 @@ fn note_played(incident: Incident) -> Option<()> {
 fn random_drill(
     library: &Library,
     chosen: Option<Incident>,
-) -> Result<Drill, crate::config::Problem> {
-    let pgbouncer = crate::lab::pgbouncer::program().is_ok();
-    let redis = crate::agent::adapter::redis::find_program(None).is_ok();
+) -> Result<Drill, quorate_config::Problem> {
+    let pgbouncer = quorate_lab::pgbouncer::program().is_ok();
+    let redis = quorate_redis::find_program(None).is_ok();
     let number = getrandom::u32().unwrap_or_default() as usize;
     let drawn = || random::draw(number, &played(), random::Installed { pgbouncer, redis });
     random::drill(library, chosen.unwrap_or_else(drawn), pgbouncer)
@@ -250,9 +252,9 @@ fn play(
         need_terminal().map_err(|_| eyre!("a drill needs a terminal; in scripts, add --auto"))?;
     }
     let setup = Setup {
-        dir: crate::config::whole(dir),
+        dir: quorate_config::whole(dir),
         program: std::env::current_exe()?,
-        simulated: in_lab && (arguments.simulated || super::lab::must_simulate()?),
+        simulated: in_lab && (arguments.simulated || crate::lab::must_simulate()?),
         solo: in_lab && !arguments.no_solo,
         auto: *auto,
         keep: *keep,
@@ -300,12 +302,12 @@ fn elsewhere(setup: &Setup) -> Vec<(String, String)> {
 }
 
 fn scripted(runner: &mut Runner, drill: Drill) -> Result<DrillReport> {
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let (sender, mut inputs) = mpsc::channel(1);
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let [interrupt, terminate, hangup] = kinds.map(signal);
         let (mut interrupt, mut terminate, mut hangup) = (interrupt?, terminate?, hangup?);
-        crate::os::tasks::spawn(async move {
+        quorate_os::tasks::spawn(async move {
             tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} _ = hangup.recv() => {} }
             drop(sender);
         });
@@ -324,7 +326,7 @@ fn guided(
     options: console::Options,
     elsewhere: &[(String, String)],
 ) -> Result<DrillReport> {
-    super::logging::to_file("drill");
+    crate::logging::to_file("drill");
     let ((steps, inbox), (sender, mut inputs)) =
         (mpsc::channel(32), mpsc::channel::<DrillInput>(8));
     let work = async move {
@@ -350,9 +352,9 @@ fn guided(
         steps.closed().await;
         Ok(report)
     };
-    let (background, foreground) = (super::runtime()?, super::console::runtime()?);
+    let (background, foreground) = (crate::runtime()?, crate::console::runtime()?);
     std::thread::scope(|scope| {
-        let working = crate::os::threads::spawn_in(scope, "drill", || background.block_on(work));
+        let working = quorate_os::threads::spawn_in(scope, "drill", || background.block_on(work));
         let shown = foreground.block_on(console::run(Source::Drill(inbox, sender), options));
         if !working.is_finished() {
             // The terminal may be gone, and the lab still has to be removed.
@@ -366,7 +368,7 @@ fn guided(
 
 fn end(Location { dir, keep, person: operator }: &Location) -> Result<Outcome> {
     let identity = || operator.identity().map_err(|e| e.to_string());
-    let left = super::runtime()?.block_on(drill::end(dir, *keep, identity))?;
+    let left = crate::runtime()?.block_on(drill::end(dir, *keep, identity))?;
     left.iter().for_each(|what| say!("left: {}", output::text(what)));
     match (left.is_empty(), dir.exists()) {
         (false, _) => return Ok(Outcome::NotDone),

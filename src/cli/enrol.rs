@@ -5,19 +5,22 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::node_changes;
+use quorate_config as config;
+use quorate_config::sources::Texts;
+use quorate_config::{AgentConfig, Identity};
+use quorate_model::topology::{Cluster, Role};
+use quorate_model::{NodeId, NotDone};
+use quorate_os::{err, errln};
+use quorate_setup::newcomer::Newcomer;
+use quorate_setup::pki::Pki;
+use quorate_wire::Client;
 
-use super::identity::{IdentityArguments, refused};
-use super::init::{NamedAddress, next_steps};
-use super::output::{self, Format};
-use super::revisions::{Delivery, Hosts, deliver};
-use super::{Outcome, host};
-use crate::config::sources::Texts;
-use crate::config::{self, AgentConfig, Identity};
-use crate::model::topology::{Cluster, Role};
-use crate::model::{NodeId, NotDone};
-use crate::setup::newcomer::Newcomer;
-use crate::setup::pki::Pki;
-use crate::wire::{Client, node_changes};
+use crate::identity::{IdentityArguments, refused};
+use crate::init::{NamedAddress, next_steps};
+use crate::output::{self, Format};
+use crate::revisions::{Delivery, Hosts, deliver};
+use crate::{Outcome, host};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -63,7 +66,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let pki = Pki::open(arguments.authority.as_ref().unwrap_or(&arguments.dir))?;
     let id = config::cluster::read(&arguments.dir.join("shared/cluster.yaml"))?.cluster_id;
     let identity = arguments.delivery.person.identity()?.for_cluster(id);
-    super::runtime()?.block_on(enrol(arguments, &pki, &identity))
+    crate::runtime()?.block_on(enrol(arguments, &pki, &identity))
 }
 
 async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<Outcome> {
@@ -122,7 +125,7 @@ async fn enrol(arguments: &Arguments, pki: &Pki, identity: &Identity) -> Result<
         let local = local.filter(|own| own.cluster.cluster_id == after.cluster_id);
         newcomer.write(pki, (&after, &files), local.as_ref())?;
         if let Some(local) = local.filter(|_| !newcomer.is_witness) {
-            super::install::needs::record(&local, &[newcomer.directory()])?;
+            crate::install::needs::record(&local, &[newcomer.directory()])?;
         }
     }
     let mut outcome = Outcome::Done;

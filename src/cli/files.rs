@@ -6,15 +6,16 @@ use std::path::PathBuf;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_model::plan::Proposal;
+use quorate_model::topology::{Cluster, Policy};
+use quorate_model::{Span, WallTime};
+use quorate_os as os;
+use quorate_sim::{Conditions, WarmCluster, whatif};
 use serde::{Deserialize, Serialize};
 
-use super::identity::IdentityArguments;
-use super::simulate;
-use crate::model::plan::Proposal;
-use crate::model::topology::{Cluster, Policy};
-use crate::model::{Span, WallTime};
-use crate::sim::{Conditions, WarmCluster, whatif};
-use crate::{config, os};
+use crate::identity::IdentityArguments;
+use crate::simulate;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct FileArguments {

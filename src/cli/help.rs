@@ -61,7 +61,7 @@ const EVERYDAY: [(&str, &[&str]); 4] = [
 
 /// The definition with a help that lists `groups`. clap has no headings for subcommands.
 fn listing(groups: &[(&str, &[&str])], end: &str) -> clap::Command {
-    let command = super::definition();
+    let command = crate::definition();
     let mut list = String::new();
     for (heading, names) in groups {
         let _ = writeln!(list, "{heading}:");

@@ -5,20 +5,21 @@ use std::time::Duration;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::Span;
+use quorate_model::request::PersonOrder;
+use quorate_os::errln;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::say;
-use crate::engine::PersonOrder;
-use crate::model::Span;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::say;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
     person: IdentityArguments,
     /// Duration of the hold, such as 30m or 2h; at most 7 days.
-    #[arg(long = "for", value_name = "DURATION", value_parser = crate::model::time::parse_duration, required_unless_present = "end")]
+    #[arg(long = "for", value_name = "DURATION", value_parser = quorate_model::time::parse_duration, required_unless_present = "end")]
     lasts: Option<Duration>,
     /// End the hold now, as `quorate resume` does.
     #[arg(long, conflicts_with = "lasts")]
@@ -54,7 +55,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let lasts = arguments.lasts.map(Span::from);
     let reason = arguments.reason.clone().unwrap_or_default();
     let order = CallRequest::Order(PersonOrder::Hold { lasts, reason });
-    let reply = super::runtime()?.block_on(async {
+    let reply = crate::runtime()?.block_on(async {
         IdentityArguments::call(&IdentityArguments::client(&identity)?, order).await
     })?;
     match reply {
@@ -72,7 +73,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             Ok(Outcome::Done)
         }
         CallReply::Refused(refused) => {
-            errln!("quorate: {}", super::output::text(&refused.to_string()));
+            errln!("quorate: {}", crate::output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         other => Err(eyre!("unexpected answer: {other:?}")),

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_config::plane::PlaneFiles;
+use quorate_config::{AgentConfig, Identity};
+use quorate_os::account::Account;
+use quorate_wire::renewed::Renewable as _;
 
-use super::Outcome;
-use crate::config::plane::PlaneFiles;
-use crate::config::{AgentConfig, Identity};
-use crate::os::account::Account;
+use crate::Outcome;
 
 pub(super) const ETC: &str = "/etc/quorate";
 pub(super) const AGENT: &str = "/etc/quorate/agent.yaml";

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_access::ApprovalKey;
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::{ClusterId, NotDone};
+use quorate_os::errln;
+use quorate_wire::Client;
 
-use super::Outcome;
-use crate::access::ApprovalKey;
-use crate::config::Identity;
-use crate::model::{ClusterId, NotDone};
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct IdentityArguments {
@@ -144,7 +145,7 @@ impl IdentityArguments {
         Ok(client.call(&request).await?)
     }
 
-    pub(super) async fn view(client: &Client) -> Result<crate::model::view::ClusterView> {
+    pub(super) async fn view(client: &Client) -> Result<quorate_model::view::ClusterView> {
         match Self::call(client, CallRequest::View).await? {
             CallReply::View(view) => Ok(*view),
             other => Err(eyre!("unexpected answer: {other:?}")),
@@ -173,7 +174,7 @@ impl IdentityArguments {
 
 /// Reports a refusal.
 pub(super) fn refused(refusal: &NotDone) -> Outcome {
-    errln!("quorate: {}", super::output::text(&refusal.to_string()));
+    errln!("quorate: {}", crate::output::text(&refusal.to_string()));
     Outcome::Refused
 }
 

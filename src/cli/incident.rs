@@ -5,20 +5,23 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::history;
+use quorate_evidence as evidence;
+use quorate_evidence::Progress;
+use quorate_evidence::pack::document;
+use quorate_incident::postmortem;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::incident::{Findings, FollowUp, Incident, IncidentRequest};
+use quorate_model::record::ChainedRecord;
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_wire::Client;
 
-use super::Outcome;
-use super::audit::export;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use super::period::Period;
-use crate::evidence::pack::document;
-use crate::evidence::{self, Progress};
-use crate::incident::postmortem;
-use crate::model::incident::{Findings, FollowUp, Incident, IncidentRequest};
-use crate::model::record::ChainedRecord;
-use crate::os;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::audit::export;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
+use crate::period::Period;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -95,7 +98,7 @@ fn follow_up(text: &str) -> Result<FollowUp, &'static str> {
 pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let format = Format::or_default(arguments.output);
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let request = match arguments.command {
             Command::List { period } => return list(&client, period.checked()?, format).await,
@@ -129,7 +132,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
 }
 
 async fn list(client: &Client, period: Period, format: Format) -> Result<Outcome> {
-    let incidents = client.history(period.from, period.to).await?.incidents;
+    let incidents = history::summary(client, period.from, period.to).await?.incidents;
     if incidents.count > incidents.items.len() {
         let (shown, count) = (incidents.items.len(), incidents.count);
         errln!("quorate: showing the newest {shown} of {count}; use --to for older ones");
@@ -140,7 +143,7 @@ async fn list(client: &Client, period: Period, format: Format) -> Result<Outcome
             incident.id.clone(),
             incident.opened.seconds(),
             incident.status.word().into(),
-            crate::presentation::incident::outage(incident, os::wall()),
+            quorate_presentation::incident::outage(incident, os::wall()),
             incident.loss.as_ref().map_or("-".into(), |loss| loss.short()),
             incident.commander.clone().unwrap_or_else(|| "-".into()),
             format!("{drill}{}", incident.title),
@@ -158,8 +161,8 @@ async fn list(client: &Client, period: Period, format: Format) -> Result<Outcome
 }
 
 async fn show(client: &Client, id: Option<&str>, format: Format) -> Result<Outcome> {
-    let incident = client.incident(id).await?;
-    let records = client.timeline(&incident).await?;
+    let incident = history::incident(client, id).await?;
+    let records = history::timeline(client, &incident).await?;
     if format == Format::Json {
         output::json(&document(&incident, &records));
         return Ok(Outcome::Done);
@@ -178,7 +181,7 @@ async fn show(client: &Client, id: Option<&str>, format: Format) -> Result<Outco
 }
 
 async fn write(client: &Client, id: Option<&str>, dir: Option<PathBuf>) -> Result<Outcome> {
-    let incident = client.incident(id).await?;
+    let incident = history::incident(client, id).await?;
     let number = Incident::number_of(&incident.id).unwrap_or_default();
     let dir = dir.unwrap_or_else(|| format!("inc-{number}").into());
     let written = evidence::incident::write(client, &incident, &dir, Progress::Shown).await?;

@@ -6,16 +6,17 @@ use std::time::Duration;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::bail;
+use quorate_client::inspection::Agents;
+use quorate_model::inspection::{Inquiry, Inspection, LINES_MAX, LogSource, LogTail};
+use quorate_model::sessions::{self, Group, Grouping};
+use quorate_model::{DatabaseKind, NodeId};
+use quorate_os::errln;
+use quorate_presentation::activity::{self, Grouped};
 use serde_json::json;
 
-use super::Outcome;
-use super::identity::{IdentityArguments, refused};
-use super::output::{self, Format, say};
-use crate::model::inspection::{Inquiry, Inspection, LINES_MAX, LogSource, LogTail};
-use crate::model::sessions::{self, Group, Grouping};
-use crate::model::{DatabaseKind, NodeId};
-use crate::presentation::activity::{self, Grouped};
-use crate::wire::inspection::Agents;
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -100,17 +101,17 @@ fn print_groups<M: Grouped>(members: &[M], by: By, format: Format) {
         return output::json(&json!({"groups": Vec::from_iter(groups.iter().map(document))}));
     }
     let rows = groups.iter().map(|group| activity::group(group, by)).map(|mut row| {
-        row[0] = crate::model::text::shortened(&row[0], output::width() / 2);
+        row[0] = quorate_model::text::shortened(&row[0], output::width() / 2);
         row
     });
     output::table(M::columns(by), rows);
 }
 
-fn print_statements(found: &crate::model::statements::Statements) {
-    use crate::presentation::statements;
+fn print_statements(found: &quorate_model::statements::Statements) {
+    use quorate_presentation::statements;
     say!("{}\n", statements::load(found));
     let rows = found.statements.iter().map(statements::row).map(|mut row| {
-        row[4] = crate::model::text::shortened(&row[4], output::width() / 2);
+        row[4] = quorate_model::text::shortened(&row[4], output::width() / 2);
         row
     });
     output::table(statements::columns(statements::names(found.source).1).map(str::trim), rows);
@@ -159,7 +160,7 @@ pub(super) async fn activity(
         (Ok(Inspection::Activity(found)), _) => {
             say!("{}\n{}\n", activity::load(&found), activity::transactions(&found));
             let rows = found.sessions.iter().map(activity::session).map(|mut row| {
-                row[6] = crate::model::text::shortened(&row[6], output::width() / 3);
+                row[6] = quorate_model::text::shortened(&row[6], output::width() / 3);
                 row
             });
             output::fitted_table(activity::SESSION, rows, &[2, 1]);

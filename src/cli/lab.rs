@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use color_eyre::Result;
+use quorate_lab::{Engine, Lab, Layout, NodeState, Options, PlaneState, What, load, measure, net};
+use quorate_model::text::counted;
+use quorate_model::topology::Strategy;
+use quorate_os::errln;
+use quorate_pgdata::programs::{ProgramError, Programs};
+use quorate_presentation::SIMULATED;
 
-use super::{Outcome, output::say};
-use crate::agent::adapter::postgres::{ProgramError, Programs};
-use crate::lab::{Engine, Lab, Layout, NodeState, Options, PlaneState, What, load, measure, net};
-use crate::model::text::counted;
-use crate::model::topology::Strategy;
-use crate::presentation::SIMULATED;
+use crate::Outcome;
+use crate::output::say;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -58,7 +60,7 @@ enum Command {
         #[arg(conflicts_with_all = ["asynchronous", "no_plane", "simulated"])]
         active_active: Option<String>,
         /// Round trip to add between regions, such as 30ms.
-        #[arg(long, default_value = "0s", value_parser = crate::model::time::parse_duration)]
+        #[arg(long, default_value = "0s", value_parser = quorate_model::time::parse_duration)]
         region_delay: Duration,
         /// Use synchronous replication with one standby (the default).
         #[arg(long, conflicts_with = "asynchronous")]
@@ -67,10 +69,10 @@ enum Command {
         #[arg(long = "async", id = "asynchronous")]
         asynchronous: bool,
         /// With --async: fail over automatically within this estimated lag, such as 5s.
-        #[arg(long, value_name = "DURATION", requires = "asynchronous", value_parser = crate::model::time::parse_duration)]
+        #[arg(long, value_name = "DURATION", requires = "asynchronous", value_parser = quorate_model::time::parse_duration)]
         accept_loss: Option<std::time::Duration>,
         /// Duration of the primary's lease.
-        #[arg(long, default_value = "2s", value_parser = crate::model::time::parse_duration)]
+        #[arg(long, default_value = "2s", value_parser = quorate_model::time::parse_duration)]
         lease: Duration,
         /// Wait for an operator before a failover.
         #[arg(long)]
@@ -106,7 +108,7 @@ enum Command {
     /// Insert numbered rows, then count the acknowledged rows that are lost.
     Load {
         /// Duration of the load.
-        #[arg(long, default_value = "10s", value_parser = crate::model::time::parse_duration)]
+        #[arg(long, default_value = "10s", value_parser = quorate_model::time::parse_duration)]
         time: Duration,
         /// Output format: `table` or `json`.
         #[arg(long, default_value = "table")]
@@ -126,7 +128,7 @@ enum Command {
         #[arg(long)]
         floor: bool,
         #[command(flatten)]
-        workload: crate::lab::workload::Workload,
+        workload: quorate_lab::workload::Workload,
         /// Output format: `table` or `json`.
         #[arg(long, default_value = "table")]
         output: String,
@@ -169,7 +171,7 @@ enum Command {
     Stage {
         /// The incident.
         #[arg(value_enum)]
-        incident: crate::lab::incidents::Incident,
+        incident: quorate_model::staged_incident::Incident,
         /// Name of the node.
         node: String,
     },
@@ -265,9 +267,9 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
             let others = lab.others();
             for one in [&lab].into_iter().chain(&others) {
                 let ready =
-                    super::runtime()?.block_on(one.target().prepare(Duration::from_secs(60)));
+                    crate::runtime()?.block_on(one.target().prepare(Duration::from_secs(60)));
                 ready.map_err(color_eyre::eyre::Error::msg)?;
-                super::runtime()?.block_on(measure::await_protection(one))?;
+                crate::runtime()?.block_on(measure::await_protection(one))?;
                 if backups {
                     errln!("  making the first backup");
                     one.back_up()?;
@@ -277,7 +279,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 lab.start_schedules()?;
             }
             active_active.iter().for_each(|_| errln!("  creating the table notes and its link"));
-            super::runtime()?.block_on(lab.create_link())?;
+            crate::runtime()?.block_on(lab.create_link())?;
             say!("The lab in {} accepts writes.", lab.dir().display());
             for n in lab.status() {
                 say!("{:<8} {}", n.node_id, addresses(&lab, &n));
@@ -304,7 +306,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                 say!("Try: quorate schedule list, or quorate restore --to-copy --to-time 10s");
             }
             let operator = lab.dir().join("operator");
-            if operator != std::path::Path::new(super::identity::LAB) {
+            if operator != std::path::Path::new(crate::identity::LAB) {
                 say!("Open the console with: quorate console --identity {}", operator.display());
             }
             if approvals > 0 {
@@ -325,11 +327,11 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Load { time, output } => {
             let lab = open()?;
             let target = lab.target();
-            let report = super::runtime()?.block_on(async {
+            let report = crate::runtime()?.block_on(async {
                 target.prepare(Duration::from_secs(30)).await?;
                 let stop = Arc::new(AtomicBool::new(false));
                 let end = Arc::clone(&stop);
-                crate::os::tasks::spawn(async move {
+                quorate_os::tasks::spawn(async move {
                     tokio::select! {
                         () = tokio::time::sleep(time) => {}
                         _ = tokio::signal::ctrl_c() => {}
@@ -363,10 +365,10 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
                     r.overlaps
                 )
             };
-            let figures = super::runtime()?
+            let figures = crate::runtime()?
                 .block_on(measure::run_under(workload, &mut lab, event, runs, floor, message))?;
             if output == "json" {
-                super::output::json(&figures);
+                crate::output::json(&figures);
             } else {
                 let best = figures.outages_ms.first().copied().unwrap_or(0.0);
                 say!(
@@ -416,7 +418,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Stage { incident, node } => {
             let lab = open()?;
             let staging = lab.stage(incident, &node, || say!("The incident has begun on {node}."));
-            super::runtime()?.block_on(staging).map_err(color_eyre::eyre::Error::msg)?
+            crate::runtime()?.block_on(staging).map_err(color_eyre::eyre::Error::msg)?
         }
         Command::Heal { region: Some(region), .. } => open()?.heal_region(&region)?,
         Command::Heal { node, .. } => match &*node.unwrap_or_default() {
@@ -428,7 +430,7 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Down { keep } => Lab::open(&dir)?.down(keep)?,
         Command::Net => {
             let links = serde_json::from_str(&std::fs::read_to_string(dir.join("links.json"))?)?;
-            super::runtime()?.block_on(net::run(&dir, links))?;
+            crate::runtime()?.block_on(net::run(&dir, links))?;
         }
     }
     Ok(Outcome::Done)
@@ -451,7 +453,7 @@ fn addresses(lab: &Lab, node: &NodeState) -> String {
     if lab.state.options.is_witness(&node.node_id) {
         return "no database".into();
     }
-    let has_postgres = lab.state.options.engine.database() != crate::model::DatabaseKind::Redis;
+    let has_postgres = lab.state.options.engine.database() != quorate_model::DatabaseKind::Redis;
     let ports = [
         ("postgres", has_postgres.then_some(node.postgres_port)),
         ("redis", node.redis_port),

@@ -44,7 +44,7 @@ fn dispatch(
 ) -> tracing::Dispatch {
     let fields = debug_fn(|line, field, value| {
         let value = format!("{value:?}");
-        match (field.name(), crate::model::text::visible(&value)) {
+        match (field.name(), quorate_model::text::visible(&value)) {
             ("message", message) => write!(line, "{message}"),
             (name, value) => write!(line, "{name}={value}"),
         }
@@ -64,8 +64,8 @@ fn start(dispatch: tracing::Dispatch) {
 
 pub(super) fn to_stderr() {
     use tracing_subscriber::fmt::writer::MakeWriterExt as _;
-    let writer = std::io::stderr.and(|| crate::os::recent_log::Writer);
-    start(dispatch(writer, crate::os::logs_to_journal()));
+    let writer = std::io::stderr.and(|| quorate_os::recent_log::Writer);
+    start(dispatch(writer, quorate_os::logs_to_journal()));
 }
 
 /// Logs to a file, so that log lines do not corrupt the console's screen.

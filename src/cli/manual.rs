@@ -7,8 +7,8 @@ use clap_complete::Shell;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 
-use super::Outcome;
-use super::output::say;
+use crate::Outcome;
+use crate::output::say;
 
 #[derive(Debug, Args)]
 pub(super) struct ManArguments {
@@ -27,7 +27,7 @@ pub(super) struct CompletionsArguments {
 pub(super) fn man(arguments: &ManArguments) -> Result<Outcome> {
     let dir = &arguments.dir;
     std::fs::create_dir_all(dir).map_err(|e| eyre!("{}: {e}", dir.display()))?;
-    let mut command = super::definition();
+    let mut command = crate::definition();
     command.build();
     let pages = pages(&command, dir)?;
     say!("wrote {pages} man pages to {}", dir.display());
@@ -52,7 +52,7 @@ fn pages(command: &clap::Command, dir: &Path) -> Result<usize> {
 pub(super) fn completions(arguments: &CompletionsArguments) -> Result<Outcome> {
     // Generate into memory first: the generator panics on a closed pipe.
     let mut text = vec![];
-    clap_complete::generate(arguments.shell, &mut super::definition(), "quorate", &mut text);
+    clap_complete::generate(arguments.shell, &mut crate::definition(), "quorate", &mut text);
     say!("{}", String::from_utf8_lossy(&text).trim_end());
     Ok(Outcome::Done)
 }

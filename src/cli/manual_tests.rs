@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::error::ErrorKind;
 use regex_lite::Regex;
 
-use super::help;
+use crate::help;
 
 const TABLE: &str = "\n| Argument | Meaning |\n|---|---|\n";
 
@@ -64,9 +64,9 @@ fn the_reference_is_generated_from_the_definitions() {
     let mut command = help::command();
     command.build();
     let mut page = format!(
-        "# Command-line reference\n\nGenerated from the code: `UPDATE_GOLDEN=1 cargo test --lib \
-         cli::manual_tests`.\n\n```text\n{}\n```\n\n## Common options\n",
-        super::EXIT_CODES
+        "# Command-line reference\n\nGenerated from the code: `UPDATE_GOLDEN=1 tests/run --crate \
+         cli manual_tests`.\n\n```text\n{}\n```\n\n## Common options\n",
+        crate::EXIT_CODES
     );
     let common = COMMON.map(|(title, owner, names)| {
         let options = || command.find_subcommand(owner).unwrap().get_arguments();
@@ -82,7 +82,7 @@ fn the_reference_is_generated_from_the_definitions() {
             section(command.find_subcommand(name).unwrap(), "quorate", &common, &mut page);
         }
     }
-    let path = "docs/reference/cli.md";
+    let path = "../../docs/reference/cli.md";
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &page).unwrap();
     }
@@ -99,7 +99,7 @@ fn files(path: impl AsRef<Path>) -> Vec<(PathBuf, String)> {
 }
 
 fn pages() -> Vec<(PathBuf, String)> {
-    let all = ["README.md", "docs"].into_iter().flat_map(files);
+    let all = ["../../README.md", "../../docs"].into_iter().flat_map(files);
     all.filter(|(path, _)| path.extension().is_some_and(|kind| kind == "md")).collect()
 }
 
@@ -138,9 +138,9 @@ fn every_link_has_its_target() {
 
 #[test]
 fn the_index_links_to_every_page() {
-    let index = std::fs::read_to_string("docs/README.md").unwrap();
-    for (path, _) in pages().iter().filter(|(path, _)| path.iter().count() > 2) {
-        let link = format!("]({})", path.strip_prefix("docs").unwrap().display());
+    let index = std::fs::read_to_string("../../docs/README.md").unwrap();
+    for (path, _) in pages().iter().filter(|(path, _)| path.iter().count() > 4) {
+        let link = format!("]({})", path.strip_prefix("../../docs").unwrap().display());
         assert!(index.contains(&link), "{link}");
     }
 }
@@ -155,7 +155,9 @@ fn every_page_and_heading_that_the_program_names_exists() {
     let pages = pages();
     let mut broken = vec![];
     let mut headings = 0;
-    for (path, text) in ["src", "packaging", "assets/monitoring"].into_iter().flat_map(files) {
+    for (path, text) in
+        ["../../src", "../../packaging", "../../assets/monitoring"].into_iter().flat_map(files)
+    {
         let joined: String = text.split("\\\n").map(str::trim_start).collect();
         for line in joined.replace("\\\"", "\"").lines().filter(|line| line.contains(".md")) {
             for found in named.captures_iter(line) {

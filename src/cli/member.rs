@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_config::member::{MemberFlags, Version};
+use quorate_config::store::EtcdConfig;
+use quorate_os::errln;
+use quorate_store::etcd::member;
+use quorate_wire::renewed::Renewable as _;
 
-use super::Outcome;
-use crate::config::{
-    self,
-    member::{MemberFlags, Version},
-    store::EtcdConfig,
-};
-use crate::store::etcd::member;
+use crate::Outcome;
 
 /// A file in the data directory, by which an operator declares that all other members are gone for good.
 const ALONE: &str = "force-new-cluster";
@@ -57,7 +57,7 @@ pub(super) fn run(plane: &Path, promoted: Option<u32>) -> Result<Outcome> {
     let state_dir = config::plane::read_state_dir(plane)?;
     let etcd = &etcd.in_use(&state_dir);
     if let Some(pid) = promoted {
-        for attempt in (0..).take_while(|_| crate::os::runs(pid)) {
+        for attempt in (0..).take_while(|_| quorate_os::runs(pid)) {
             std::thread::sleep(RETRY_AFTER);
             match member::promote(etcd, &state_dir, &flags) {
                 Ok(()) => break,
@@ -124,7 +124,7 @@ fn drop_other_members(
         std::thread::sleep(RETRY_AFTER / 10);
     }
     // An open connection of the plane can delay a clean stop for ever.
-    crate::os::signal(child.id(), rustix::process::Signal::TERM);
+    quorate_os::signal(child.id(), rustix::process::Signal::TERM);
     let began = Instant::now();
     while child.try_wait()?.is_none() && began.elapsed() < STOP_MAX {
         std::thread::sleep(RETRY_AFTER / 10);

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::{Arg, ArgMatches, Command};
 
-use super::output::{self, Format};
+use crate::output::{self, Format};
 
 const OPTION: &str = "message_format";
 
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn every_listed_command_has_the_option() {
-        let root = crate::cli::definition();
+        let root = crate::definition();
         for path in COMMANDS {
             let command = path.split(' ').try_fold(&root, Command::find_subcommand).expect(path);
             assert!(command.get_arguments().any(|one| one.get_id() == OPTION), "{path}");

@@ -7,19 +7,22 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::node_changes::{
+    self, Changed, GOOD_FOR_MS, NodeChange, Signer, holder, member,
+};
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::command::{AloneOrder, HistoryOrder, OverrideOrder};
+use quorate_model::plan::Approval;
+use quorate_model::request::PersonOrder;
+use quorate_model::{Digest, NodeId, VoterSet, WallTime};
+use quorate_os as os;
+use quorate_os::errln;
 
-use super::Outcome;
-use super::identity::{IdentityArguments, approval_key};
-use super::output::say;
-use super::rolling::{self, Rolling};
-use crate::config::Identity;
-use crate::engine::PersonOrder;
-use crate::model::command::{AloneOrder, HistoryOrder, OverrideOrder};
-use crate::model::plan::Approval;
-use crate::model::{Digest, NodeId, VoterSet, WallTime};
-use crate::os;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::{Changed, GOOD_FOR_MS, NodeChange, Signer, holder, member};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, approval_key};
+use crate::output::say;
+use crate::rolling::{self, Rolling};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -34,7 +37,7 @@ enum What {
     /// Run it where the authority is kept. It writes the directory for `quorate install`, and applies a
     /// revision with the node. Afterwards, `node add` or `node readmit` gives the node its vote.
     #[command(visible_alias = "enroll")]
-    Enrol(super::enrol::Arguments),
+    Enrol(crate::enrol::Arguments),
     /// Add a node from cluster.yaml to the voter set.
     ///
     /// A data node also becomes eligible as a synchronous standby.
@@ -46,7 +49,7 @@ enum What {
     /// Run it where the authority is kept. It lists its steps, and asks. It removes the node's vote, its
     /// entries in the shared files and its plane, and revokes its certificates. Run it again after an
     /// interruption. Afterwards, run `quorate uninstall --retired` on the node's host.
-    Retire(super::retire::Arguments),
+    Retire(crate::retire::Arguments),
     /// Readmit a node that was reinstalled.
     ///
     /// The new installation replaces the old one in the voter set.
@@ -82,11 +85,11 @@ enum What {
     /// the second signs and executes it (--with).
     CommitAlone(CommitAlone),
     /// Show a node's sessions and who blocks whom, or the clients and slow log of its Redis.
-    Activity(super::inspect::ActivityArguments),
+    Activity(crate::inspect::ActivityArguments),
     /// Show the end of the log of a node's server or agent.
-    Log(super::inspect::LogArguments),
+    Log(crate::inspect::LogArguments),
     #[command(flatten)]
-    Remedy(super::remedy::Command),
+    Remedy(crate::remedy::Command),
 }
 
 #[derive(Debug, Args)]
@@ -134,7 +137,7 @@ struct Restart {
     #[arg(long)]
     confirm: Option<String>,
     #[command(flatten)]
-    losses: super::submission::AcceptLoss,
+    losses: crate::submission::AcceptLoss,
     #[command(flatten)]
     person: IdentityArguments,
     /// Reason to record in the audit log.
@@ -194,10 +197,10 @@ struct Signed<T> {
 
 impl<T: serde::Serialize + serde::de::DeserializeOwned> Signed<T> {
     fn read(path: &Path) -> Result<Self> {
-        Ok(crate::config::read_json(path)?)
+        Ok(quorate_config::read_json(path)?)
     }
     fn write(&self, path: &Path, command: &str) -> Result<Outcome> {
-        super::output::SIGNED_REQUEST.write(path, self)?;
+        crate::output::SIGNED_REQUEST.write(path, self)?;
         say!(
             "signed, but not executed yet. A second operator must run: quorate node {command} \
              --with {}",
@@ -209,13 +212,13 @@ impl<T: serde::Serialize + serde::de::DeserializeOwned> Signed<T> {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     match &arguments.what {
-        What::Enrol(arguments) => super::enrol::run(arguments),
-        What::Retire(arguments) => super::retire::run(arguments),
+        What::Enrol(arguments) => crate::enrol::run(arguments),
+        What::Retire(arguments) => crate::retire::run(arguments),
         What::Activity(arguments) => {
-            super::runtime()?.block_on(super::inspect::activity(arguments))
+            crate::runtime()?.block_on(crate::inspect::activity(arguments))
         }
-        What::Log(arguments) => super::runtime()?.block_on(super::inspect::log(arguments)),
-        What::Remedy(command) => super::remedy::run(command),
+        What::Log(arguments) => crate::runtime()?.block_on(crate::inspect::log(arguments)),
+        What::Remedy(command) => crate::remedy::run(command),
         What::Add(one) => change(one, NodeChange::Add),
         What::Remove(one) => change(one, NodeChange::Remove),
         What::Readmit(one) => change(one, NodeChange::Readmit),
@@ -230,7 +233,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 fn restart(asked: &Restart) -> Result<Outcome> {
     let identity = asked.person.identity()?;
-    let runtime = super::runtime()?;
+    let runtime = crate::runtime()?;
     let Some(node) = &asked.node else {
         let wanted = Rolling {
             outdated: asked.outdated,
@@ -243,7 +246,8 @@ fn restart(asked: &Restart) -> Result<Outcome> {
     let node = NodeId::from(node.as_str());
     let ended = runtime.block_on(async {
         let client = IdentityArguments::client(&identity)?;
-        let change = client.change_node(NodeChange::Restart, &node, &asked.reason, None);
+        let change =
+            node_changes::change_node(&client, NodeChange::Restart, &node, &asked.reason, None);
         Ok::<_, color_eyre::Report>(change.await?)
     })?;
     print_change(ended)
@@ -263,9 +267,11 @@ pub(super) fn change_as(
     let key = if signed { Some(approval_key(identity)?) } else { None };
     let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
     let signer = key.as_ref().map(|key| Signer { key, name: &identity.name, expires });
-    let ended = super::runtime()?.block_on(async {
+    let ended = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(identity)?;
-        Ok::<_, color_eyre::Report>(client.change_node(what, node, reason, signer).await?)
+        Ok::<_, color_eyre::Report>(
+            node_changes::change_node(&client, what, node, reason, signer).await?,
+        )
     })?;
     print_change(ended)
 }
@@ -274,11 +280,11 @@ pub(super) fn change_as(
 pub(super) fn print_change(ended: Changed) -> Result<Outcome> {
     Ok(match ended {
         Changed::Done(words) => {
-            say!("{}", super::output::text(&words));
+            say!("{}", crate::output::text(&words));
             Outcome::Done
         }
         Changed::Refused(refused) => {
-            errln!("quorate: {}", super::output::text(&refused.to_string()));
+            errln!("quorate: {}", crate::output::text(&refused.to_string()));
             Outcome::Refused
         }
         Changed::NotAsked(why) => return Err(eyre!(why)),
@@ -305,13 +311,13 @@ fn override_voters(o: &Override) -> Result<Outcome> {
         }
         None => {
             let now =
-                super::runtime()?.block_on(async { IdentityArguments::view(&client()?).await })?;
+                crate::runtime()?.block_on(async { IdentityArguments::view(&client()?).await })?;
             // Without a lease holder, use the newest voter set that a reachable voter reports. Each
             // voter checks the version again.
             let reported = now
                 .nodes
                 .iter()
-                .filter(|n| n.heartbeat_age.is_some_and(|a| a < crate::model::Span::secs(5)));
+                .filter(|n| n.heartbeat_age.is_some_and(|a| a < quorate_model::Span::secs(5)));
             let best =
                 reported.filter_map(|n| n.report.as_ref()).max_by_key(|r| r.vote.voters_version);
             let vote = &best.ok_or_else(|| eyre!("no agent is reachable"))?.vote;
@@ -362,7 +368,7 @@ fn take_history(h: &History) -> Result<Outcome> {
     let mut signed = match (&h.with, &h.node) {
         (Some(path), _) => Signed::<HistoryOrder>::read(path)?,
         (None, Some(node)) => {
-            let now = super::runtime()?.block_on(async {
+            let now = crate::runtime()?.block_on(async {
                 IdentityArguments::view(&IdentityArguments::client(&identity)?).await
             })?;
             let member = member(&now, &NodeId::from(node.as_str())).map_err(|e| eyre!(e))?;
@@ -396,7 +402,7 @@ fn take_history(h: &History) -> Result<Outcome> {
 
 fn commit_alone(asked: &CommitAlone) -> Result<Outcome> {
     let identity = asked.person.identity()?;
-    let runtime = super::runtime()?;
+    let runtime = crate::runtime()?;
     let client = runtime.block_on(async { IdentityArguments::client(&identity) })?;
     let mut signed = match &asked.with {
         Some(path) => Signed::<AloneOrder>::read(path)?,
@@ -415,24 +421,26 @@ fn commit_alone(asked: &CommitAlone) -> Result<Outcome> {
     signed.approvals.push(approve(&identity, signed.order.digest(), &signed.order.reason)?);
     match &asked.sign {
         Some(path) => signed.write(path, "commit-alone"),
-        None => {
-            print_change(runtime.block_on(client.commit_alone(signed.order, signed.approvals))?)
-        }
+        None => print_change(runtime.block_on(node_changes::commit_alone(
+            &client,
+            signed.order,
+            signed.approvals,
+        ))?),
     }
 }
 
 fn send_signed_request(identity: &Identity, order: PersonOrder, words: &str) -> Result<Outcome> {
-    let reply = super::runtime()?.block_on(async {
+    let reply = crate::runtime()?.block_on(async {
         IdentityArguments::call(&IdentityArguments::client(identity)?, CallRequest::Order(order))
             .await
     })?;
     match reply {
         CallReply::Accepted { .. } => {
-            say!("sent to every voter: {}. Check `quorate why`", super::output::text(words));
+            say!("sent to every voter: {}. Check `quorate why`", crate::output::text(words));
             Ok(Outcome::Done)
         }
         CallReply::Refused(refused) => {
-            errln!("quorate: {}", super::output::text(&refused.to_string()));
+            errln!("quorate: {}", crate::output::text(&refused.to_string()));
             Ok(Outcome::Refused)
         }
         other => Err(eyre!("unexpected answer: {other:?}")),

@@ -3,13 +3,14 @@
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::notification::ChannelStatus;
+use quorate_os::errln;
+use quorate_presentation::channels;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use crate::model::notification::ChannelStatus;
-use crate::presentation::channels;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -45,7 +46,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Command::Status { .. } => CallRequest::View,
         Command::Test { channel } => CallRequest::TestChannel { channel: channel.clone() },
     };
-    let reply = super::runtime()?.block_on(async {
+    let reply = crate::runtime()?.block_on(async {
         IdentityArguments::call(&IdentityArguments::client(&identity)?, request).await
     })?;
     match (&arguments.command, reply) {

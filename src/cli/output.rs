@@ -4,8 +4,9 @@ use std::io::{IsTerminal as _, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use color_eyre::eyre::eyre;
+use quorate_os::errln;
 
-pub(super) use crate::model::text::visible as text;
+pub(super) use quorate_model::text::visible as text;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -106,7 +107,7 @@ impl Kind {
 
 /// Prints a line. A closed pipe ends the program quietly; any other failure ends it with code 1.
 pub(super) fn line(text: &str) {
-    if super::messages::collect(text) {
+    if crate::messages::collect(text) {
         return;
     }
     match writeln!(std::io::stdout(), "{text}") {
@@ -126,7 +127,7 @@ pub(super) fn lines(printed: &str) -> String {
 }
 
 macro_rules! say {
-    ($($arg:tt)*) => { $crate::cli::output::line(&$crate::cli::output::lines(&format!($($arg)*))) };
+    ($($arg:tt)*) => { $crate::output::line(&$crate::output::lines(&format!($($arg)*))) };
 }
 pub(super) use say;
 
@@ -140,7 +141,7 @@ pub(super) fn width() -> usize {
 /// Prints a label and its text, which is wrapped under itself.
 pub(super) fn labelled(label: &str, indent: usize, words: &str) {
     let mut label = Some(label);
-    for row in crate::presentation::wrap_words(&text(words), width().saturating_sub(indent)) {
+    for row in quorate_presentation::wrap_words(&text(words), width().saturating_sub(indent)) {
         line(&format!(
             "{:<indent$}{}",
             label.take().unwrap_or_default(),

@@ -1,9 +1,8 @@
 //! `--from` and `--to`, shared by the commands that cover a period.
 
 use clap::Args;
-
-use crate::model::WallTime;
-use crate::os;
+use quorate_model::WallTime;
+use quorate_os as os;
 
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(super) struct Period {

@@ -6,20 +6,21 @@ use std::path::PathBuf;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::{Digest, NodeId};
+use quorate_os::errln;
 
-use super::files::FileArguments;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, Output, say};
-use super::plan_output::{PlanFile, PlanSource, present, present_pending, read, show};
-use super::submission::{
+use crate::files::FileArguments;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, Output, say};
+use crate::plan_output::{PlanFile, PlanSource, present, present_pending, read, show};
+use crate::submission::{
     AcceptLoss, CONFIRMED, Confirmation, Move, confirm_and_run, missing_approvals, move_role,
     propose, warn, warnings,
 };
-use super::{Outcome, simulate};
-use crate::engine::PersonOrder;
-use crate::model::plan::Proposal;
-use crate::model::{Digest, NodeId};
-use crate::wire::message::{CallReply, CallRequest};
+use crate::{Outcome, simulate};
 
 #[derive(Debug, Args)]
 pub(super) struct PlanArguments {
@@ -172,7 +173,7 @@ pub(super) struct DismissArguments {
 
 pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let CallReply::View(view) = IdentityArguments::call(&client, CallRequest::View).await?
         else {
@@ -242,7 +243,7 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
     }
     let identity = arguments.person.identity()?;
     let client_identity = identity.clone();
-    let (reply, missing, warnings) = super::runtime()?.block_on(async {
+    let (reply, missing, warnings) = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&client_identity)?;
         let reply = propose(&client, wanted).await?;
         let missing = match &reply {
@@ -311,7 +312,7 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
         return dry_run(arguments);
     }
     let identity = arguments.person.identity()?;
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let CallReply::View(view) = IdentityArguments::call(&client, CallRequest::View).await?
         else {
@@ -376,14 +377,14 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
         }
     }
     let held = outcome.violations.is_empty()
-        && outcome.ended == Some(crate::model::view::Outcome::Verified);
+        && outcome.ended == Some(quorate_model::view::Outcome::Verified);
     Ok(if held { Outcome::Done } else { Outcome::NotDone })
 }
 
 fn dry_run(arguments: &ExecuteArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let request = CallRequest::DryRun { plan: arguments.plan.clone() };
-    let (reply, warnings) = super::runtime()?.block_on(async {
+    let (reply, warnings) = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let reply = IdentityArguments::call(&client, request).await?;
         let warnings = match &reply {
@@ -434,7 +435,7 @@ pub(super) fn switchover(arguments: &SwitchoverArguments) -> Result<Outcome> {
         accept_loss: arguments.losses.accept_loss.clone(),
         accept_unknown_loss: arguments.accept_unknown_loss,
     };
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         move_role(&client, &identity, wanted).await
     })

@@ -2,13 +2,13 @@
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_model::Digest;
+use quorate_model::cost::Warning;
+use quorate_model::plan::{Plan, PlanKind, Proposal};
+use quorate_model::view::{self, RunView};
 
-use super::files::Files;
-use super::output::{self, Format, Output, say};
-use crate::model::Digest;
-use crate::model::cost::Warning;
-use crate::model::plan::{Plan, PlanKind, Proposal};
-use crate::model::view::{self, RunView};
+use crate::files::Files;
+use crate::output::{self, Format, Output, say};
 
 /// Prints or saves a pending plan, with what to do next.
 pub(super) fn present_pending(
@@ -66,7 +66,7 @@ pub(super) fn present(written: &PlanFile, output: Option<&Output>) -> Result<For
 
 /// Reads a file written by `plan --output`, and checks the plan against its digest.
 pub(super) fn read(file: &std::path::Path) -> Result<PlanFile> {
-    let written: PlanFile = crate::config::read_json(file)?;
+    let written: PlanFile = quorate_config::read_json(file)?;
     if written.plan.digest() != written.digest {
         return Err(eyre!("{}: the plan was modified after it was saved", file.display()));
     }
@@ -99,7 +99,7 @@ pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
     let outcome = run.outcome.map_or("", view::Outcome::word);
     say!("");
     for part @ (name, _, found) in &run.verification {
-        say!("  {} {name:<12} {found}", crate::model::words::mark(part));
+        say!("  {} {name:<12} {found}", quorate_model::words::mark(part));
     }
     let rto =
         run.rto.map_or("unknown".into(), |t| format!("{}{t}", view.incidents.at_least(&run.plan)));
@@ -148,7 +148,7 @@ pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
     } else {
         say!("{outcome}: downtime {rto}{times}; data loss: {rpo}");
     }
-    crate::model::words::slot_problem(&run.verification)
+    quorate_model::words::slot_problem(&run.verification)
         .inspect(|problem| say!("warning: {problem}"));
 }
 
@@ -220,7 +220,7 @@ pub(super) fn show(plan: &Plan, digest: &Digest, warnings: &[Warning]) {
                 if c.passed {
                     format!("{} ✓", c.name)
                 } else {
-                    format!("{} ✗ {}", c.name, crate::presentation::check::found(c))
+                    format!("{} ✗ {}", c.name, quorate_presentation::check::found(c))
                 }
             })
             .collect();

@@ -3,14 +3,15 @@
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::region::RegionHealth;
+use quorate_os::errln;
+use quorate_presentation::region::advice;
+use quorate_wire::Client;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use crate::model::region::RegionHealth;
-use crate::presentation::region::advice;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -23,14 +24,14 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
-    let runtime = super::runtime()?;
+    let runtime = crate::runtime()?;
     let reply =
         runtime.block_on(async { Client::of(&identity)?.call(&CallRequest::Regions).await })?;
     let CallReply::Regions(regions) = reply else {
         return Err(eyre!("unexpected answer: {reply:?}"));
     };
     for listed in
-        runtime.block_on(super::clusters::list(&identity))?.iter().filter(|one| one.phase.is_none())
+        runtime.block_on(crate::clusters::list(&identity))?.iter().filter(|one| one.phase.is_none())
     {
         errln!("quorate: {} is not counted: {}", listed.cluster, output::text(&listed.why));
     }

@@ -9,25 +9,24 @@ use std::path::Path;
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_config::AgentConfig;
+use quorate_config::agent::RELEASED;
+use quorate_fencing::guard::guards_of;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::route::{Method, Route, VirtualIp};
+use quorate_model::{Member, NodeId, Span};
+use quorate_os as os;
+use quorate_os::{Process, errln};
+use quorate_pgclient::session::Session;
+use quorate_postgres::lifecycle::release::{give_back, give_to_patroni, query_peer};
+use quorate_redis::unmanaged::PlainRedis;
+use quorate_routing::virtual_ip;
 use rustix::process::Signal;
 use serde::Serialize;
 
-use super::Outcome;
-use super::adopt::hello;
-use super::output::{self, Format, say};
-use crate::agent::adapter::postgres::lifecycle::release::{
-    RELEASED, give_back, give_to_patroni, query_peer,
-};
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::redis::unmanaged::PlainRedis;
-use crate::agent::fencing::guard::guards_of;
-use crate::agent::routing::virtual_ip;
-use crate::config::AgentConfig;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::route::{Method, Route, VirtualIp};
-use crate::model::{Member, NodeId, Span};
-use crate::os;
-use crate::os::Process;
+use crate::Outcome;
+use crate::adopt::hello;
+use crate::output::{self, Format, say};
 
 /// How long to wait for a killed process to exit.
 const GONE_WITHIN: Span = Span::secs(5);
@@ -35,7 +34,7 @@ const GONE_WITHIN: Span = Span::secs(5);
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    agent: super::host::AgentFile,
+    agent: crate::host::AgentFile,
     /// Confirm with this node's name and release it.
     #[arg(long, visible_alias = "confirm", value_name = "NODE")]
     begin: Option<String>,
@@ -101,7 +100,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
         );
         return Ok(Outcome::Refused);
     }
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let own = match hello(&config, &config.node.node_id, &config.node.agent_address).await {
             Ok(report) => report,
             Err(_) if arguments.begin.is_some() && config.state_dir.join(RELEASED).exists() => {
@@ -289,7 +288,7 @@ fn fate(route: &Route, lease: Span) -> String {
                 format!(
                     ". {address} disappears within {} s of its host's release. To keep it until the next boot, \
                      run this on the last host: ip address replace {address}/32 dev {interface}",
-                    crate::agent::routing::pooler_ip::LIFETIME_S
+                    quorate_routing::pooler_ip::LIFETIME_S
                 )
             });
             let file = pooler.file.display();
@@ -400,6 +399,9 @@ pub(super) async fn restore(
 ) -> Result<Vec<String>, String> {
     let mut done = vec![];
     if let Some(postgres) = &config.postgres {
+        for pooler in config.cluster.routes.iter().filter_map(|route| route.pooler()) {
+            quorate_routing::pooler_files::stop_verifying(pooler).await?;
+        }
         done = give_back(config, postgres, upstream).await?;
         if os::managers::is_patroni_paused(&postgres.data_dir).is_some() {
             done.push(give_to_patroni(postgres).await?);

@@ -5,20 +5,21 @@ use std::io::IsTerminal as _;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::bail;
-
-use super::Outcome;
-use super::identity::{IdentityArguments, refused};
-use super::output::{self, say};
-use super::submission::{Submission, prompt, submit};
-use crate::config::Identity;
-use crate::model::inspection::{
+use quorate_client::inspection::Agents;
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::inspection::{
     Activity, GroupName, Inspection, Intervened, Intervention, Remedy, Sought,
 };
-use crate::model::maintenance::{Finish, Repair, Task};
-use crate::model::sessions::{self, Doing, Grouping, Member, Selection};
-use crate::model::{NodeId, NotDone, WallTime};
-use crate::wire::inspection::Agents;
-use crate::wire::message::{CallReply, CallRequest};
+use quorate_model::maintenance::{Finish, Repair, Task};
+use quorate_model::sessions::{self, Doing, Grouping, Member, Selection};
+use quorate_model::{NodeId, NotDone, WallTime};
+use quorate_os::errln;
+
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, say};
+use crate::submission::{Submission, prompt, submit};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -185,9 +186,9 @@ fn listed<T>(
     pick: impl FnOnce(Inspection) -> Option<T>,
 ) -> Result<Result<T, NotDone>> {
     let (identity, id) = (person.identity()?, NodeId::new(node));
-    let found = super::runtime()?.block_on(async {
+    let found = crate::runtime()?.block_on(async {
         let agents = Agents::of(&identity).await?;
-        let inquiry = super::inspect::inquiry(&agents, &id, of_redis).await?;
+        let inquiry = crate::inspect::inquiry(&agents, &id, of_redis).await?;
         let found = agents.inspect(&id, inquiry).await?;
         Ok::<_, color_eyre::Report>(
             match found.as_ref().ok().and_then(|it| it.search_for(sought)) {
@@ -295,7 +296,7 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
 }
 
 fn send(identity: &Identity, asked: Intervention) -> Result<Outcome> {
-    let reply = super::runtime()?.block_on(async {
+    let reply = crate::runtime()?.block_on(async {
         let plane = IdentityArguments::client(identity)?;
         IdentityArguments::call(&plane, CallRequest::Intervene(asked)).await
     })?;

@@ -7,22 +7,24 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_engine::journal::{self, Entry, Replayed};
+use quorate_model::Span;
+use quorate_model::loss::LossAccount;
+use quorate_model::plan::Plan;
+use quorate_model::record::{Record, RecordKind};
+use quorate_model::topology::{Cluster, Policy, Strategy};
+use quorate_model::view::ClusterView;
+use quorate_os::errln;
+use quorate_sim as sim;
+use quorate_sim::forecast::{self, Sample};
+use quorate_sim::whatif;
+use quorate_store::{Sqlite, Store as _};
+use quorate_wire as wire;
 
-use super::Outcome;
-use super::output::{self, Format, say};
-use super::simulate::dealt;
-use crate::config;
-use crate::engine::journal::{self, Entry, Replayed};
-use crate::model::Span;
-use crate::model::loss::LossAccount;
-use crate::model::plan::Plan;
-use crate::model::record::{Record, RecordKind};
-use crate::model::topology::{Cluster, Policy, Strategy};
-use crate::model::view::ClusterView;
-use crate::sim::forecast::{self, Sample};
-use crate::sim::{self, whatif};
-use crate::store::{Sqlite, Store as _};
-use crate::wire;
+use crate::Outcome;
+use crate::output::{self, Format, say};
+use crate::simulate::dealt;
 
 #[derive(Debug, Args)]
 pub(super) struct ReplayArguments {
@@ -64,7 +66,7 @@ const RECORDS_PAGE: usize = 1_000;
 
 fn read(path: &Path, plane: Option<&Path>) -> Result<Vec<Entry>> {
     let keys = match plane.map(config::plane::PlaneFiles::read).transpose()? {
-        Some(files) => super::runtime()?.block_on(crate::plane::storage::state_dir(&files))?.keys,
+        Some(files) => crate::runtime()?.block_on(quorate_plane::storage::state_dir(&files))?.keys,
         None => Default::default(),
     };
     let mut start = [0; 15];

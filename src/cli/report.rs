@@ -2,15 +2,15 @@
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_evidence::pack;
+use quorate_incident::report::{Item, access_row};
+use quorate_incident::{data_flows, recovery_tests};
+use quorate_model::keys::KeyAge;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use super::period::Period;
-use crate::evidence::pack;
-use crate::incident::report::{Item, access_row};
-use crate::incident::{data_flows, recovery_tests};
-use crate::model::keys::KeyAge;
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
+use crate::period::Period;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -47,7 +47,7 @@ fn percent(text: &str) -> Result<f64, &'static str> {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
-    let (report, ..) = super::runtime()?.block_on(async {
+    let (report, ..) = crate::runtime()?.block_on(async {
         pack::report(&IdentityArguments::client(&identity)?, arguments.scope.checked()?).await
     })?;
     if Format::or_default(arguments.output) == Format::Json {
@@ -63,8 +63,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     output::table(["READINESS", "RESULT", "EVIDENCE"], report.readiness.iter().map(item));
     say!("");
     section(
-        crate::incident::report::FINDING_COLUMNS,
-        report.findings.iter().map(crate::incident::report::finding_row),
+        quorate_incident::report::FINDING_COLUMNS,
+        report.findings.iter().map(quorate_incident::report::finding_row),
     );
     section(recovery_tests::COLUMNS, report.recovery_tests.iter().map(recovery_tests::row));
     section(data_flows::COLUMNS, report.data_flows.iter().map(data_flows::row));

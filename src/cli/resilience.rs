@@ -4,19 +4,21 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_client::history;
+use quorate_config::plane::PlaneFiles;
+use quorate_config::{PlaneConfig, Problem};
+use quorate_model::protection::Domain;
+use quorate_model::resilience::{DomainLoss, Hint, Places};
+use quorate_model::{Span, WallTime};
+use quorate_os::errln;
+use quorate_presentation::number;
+use quorate_sim::{Conditions, whatif};
+use quorate_wire::Client;
 
-use super::Outcome;
-use super::files::FileArguments;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use crate::config::plane::PlaneFiles;
-use crate::config::{PlaneConfig, Problem};
-use crate::model::protection::Domain;
-use crate::model::resilience::{DomainLoss, Hint, Places};
-use crate::model::{Span, WallTime};
-use crate::presentation::number;
-use crate::sim::{Conditions, whatif};
-use crate::wire::Client;
+use crate::Outcome;
+use crate::files::FileArguments;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -38,7 +40,7 @@ fn from_files(plane: &PlaneConfig) -> Vec<DomainLoss> {
     }
     let conditions = Conditions {
         write_interval: Span::secs(1),
-        begins: crate::os::wall(),
+        begins: quorate_os::wall(),
         ..Conditions::default()
     };
     let mut places = plane.places();
@@ -94,7 +96,8 @@ impl EveryHost {
         if !has_backups {
             return Some(Self::default());
         }
-        let overview = client.history(Some(crate::os::wall()), None).await.ok()?.overview?;
+        let overview =
+            history::summary(client, Some(quorate_os::wall()), None).await.ok()?.overview?;
         let (at, passed) = overview.last_restore_test.unzip();
         Some(Self {
             has_backups,
@@ -132,7 +135,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         }
         (None, None) => {
             let identity = arguments.person.identity()?;
-            super::runtime()?.block_on(async {
+            crate::runtime()?.block_on(async {
                 let client = IdentityArguments::client(&identity)?;
                 let view = IdentityArguments::view(&client).await?;
                 every_host = EveryHost::ask(&client, view.backup.is_some()).await;

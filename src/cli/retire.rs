@@ -8,23 +8,25 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::{WrapErr as _, eyre};
+use quorate_client::node_changes::{NodeChange, holder};
+use quorate_config as config;
+use quorate_config::Identity;
+use quorate_config::sources::Texts;
+use quorate_config::store::EtcdConfig;
+use quorate_model::topology::Cluster;
+use quorate_model::view::ClusterView;
+use quorate_model::{NodeId, NotDone};
+use quorate_os::errln;
+use quorate_setup::pki::Pki;
+use quorate_setup::{newcomer, planes, retirement};
+use quorate_store::etcd::{self, Overview};
 
-use super::enrol::cluster_of;
-use super::identity::{IdentityArguments, refused};
-use super::install::{confirms, list};
-use super::output::{Format, say};
-use super::revisions::{self, Delivery, Hosts};
-use super::{Outcome, node, pki, runtime};
-use crate::config::sources::Texts;
-use crate::config::store::EtcdConfig;
-use crate::config::{self, Identity};
-use crate::model::topology::Cluster;
-use crate::model::view::ClusterView;
-use crate::model::{NodeId, NotDone};
-use crate::setup::pki::Pki;
-use crate::setup::{newcomer, planes, retirement};
-use crate::store::etcd::{self, Overview};
-use crate::wire::node_changes::{NodeChange, holder};
+use crate::enrol::cluster_of;
+use crate::identity::{IdentityArguments, refused};
+use crate::install::{confirms, list};
+use crate::output::{Format, say};
+use crate::revisions::{self, Delivery, Hosts};
+use crate::{Outcome, node, pki, runtime};
 
 /// How long the services may take to restart, or to elect a leader.
 const SETTLES_WITHIN: Duration = Duration::from_secs(120);
@@ -246,7 +248,7 @@ impl Retirement<'_> {
         )?;
         if self.directory().exists() {
             let first = root.join("retired").join(name);
-            let target = if first.exists() { crate::setup::files::aside(&first) } else { first };
+            let target = if first.exists() { quorate_os::files::aside(&first) } else { first };
             std::fs::create_dir_all(root.join("retired"))?;
             std::fs::rename(self.directory(), target)?;
         }

@@ -6,25 +6,27 @@ use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use futures_util::future::join_all;
+use quorate_client::node_changes::GOOD_FOR_MS;
+use quorate_config as config;
+use quorate_config::Identity;
+use quorate_config::sources::{self, Texts};
+use quorate_config::staleness::{self, Undone};
+use quorate_model::plan::Approval;
+use quorate_model::reload::{ReloadRequest, file_names};
+use quorate_model::revision::{Revision, RevisionQuery};
+use quorate_model::topology::Cluster;
+use quorate_model::words::joined;
+use quorate_model::{Digest, NotDone, WallTime};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_setup::FileSet;
+use quorate_wire::Client;
 use serde_json::json;
 
-use super::Outcome;
-use super::identity::{IdentityArguments, approval_key, refused};
-use super::output::{self, Format, say};
-use super::reload::report::{Report, ask};
-use crate::config::sources::{self, Texts};
-use crate::config::staleness::{self, Undone};
-use crate::config::{self, Identity};
-use crate::model::plan::Approval;
-use crate::model::reload::{ReloadRequest, file_names};
-use crate::model::revision::{Revision, RevisionQuery};
-use crate::model::topology::Cluster;
-use crate::model::words::joined;
-use crate::model::{Digest, NotDone, WallTime};
-use crate::os;
-use crate::setup::FileSet;
-use crate::wire::Client;
-use crate::wire::node_changes::GOOD_FOR_MS;
+use crate::Outcome;
+use crate::identity::{IdentityArguments, approval_key, refused};
+use crate::output::{self, Format, say};
+use crate::reload::report::{Report, ask};
 
 /// The options of a command that makes a revision.
 #[derive(Debug, Args)]
@@ -96,7 +98,7 @@ impl Hosts {
     pub(super) async fn or_agents(identity: &Identity) -> Result<Self> {
         match Self::of(identity).await {
             Err(error) => {
-                Self::ask(super::reload::processes(identity)?.split_off(1)).await.map_err(|_| error)
+                Self::ask(crate::reload::processes(identity)?.split_off(1)).await.map_err(|_| error)
             }
             found => found,
         }
@@ -175,7 +177,7 @@ impl Hosts {
         let lacks =
             users.revision_workflow().is_some_and(|own| delivery.signatures.len() < own.required);
         let mut reason = delivery.reason.clone().unwrap_or_default();
-        reason.extend(lacks.then_some(crate::access::revision::WITHOUT_APPROVERS));
+        reason.extend(lacks.then_some(quorate_access::revision::WITHOUT_APPROVERS));
         new.signatures = delivery.signatures(author, &new.digest(), &reason)?;
         Ok(())
     }
@@ -186,7 +188,7 @@ impl Hosts {
         files: Texts,
         signers: Option<(&Identity, &Delivery)>,
     ) -> Result<Option<String>> {
-        let (recipients, _) = self.recipients(&super::enrol::cluster_of(&files)?);
+        let (recipients, _) = self.recipients(&crate::enrol::cluster_of(&files)?);
         let mut new = self.newest.child(files, os::wall());
         if let Some((author, delivery)) = signers {
             self.sign(&mut new, author, delivery)?;
@@ -243,7 +245,7 @@ pub(super) fn apply(directory: &Path, delivery: &Delivery) -> Result<Outcome> {
     let identity = delivery.person.identity()?;
     let identity = identity.for_cluster(identity.cluster.clone().unwrap_or(cluster.cluster_id));
     let marker = directory.join(staleness::MARKER);
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let hosts = Hosts::of(&identity).await?;
         let chain = hosts.since(hosts.newest.number.saturating_sub(COMPARED_MAX)).await;
         // A host that was added later lacks the first revisions.
@@ -277,7 +279,7 @@ fn out_of_date(directory: &Path, Undone { revision, path }: &Undone<'_>) -> Stri
 
 pub(super) fn roll_back(number: Option<u64>, delivery: &Delivery) -> Result<Outcome> {
     let identity = delivery.person.identity()?;
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let hosts = Hosts::of(&identity).await?;
         let number = number
             .or(hosts.newest.number.checked_sub(1))
@@ -348,7 +350,7 @@ pub(super) fn history(
     format: Option<Format>,
 ) -> Result<Outcome> {
     let identity = person.identity()?;
-    let chain = super::runtime()?.block_on(async {
+    let chain = crate::runtime()?.block_on(async {
         let hosts = Hosts::or_agents(&identity).await?;
         Ok::<_, color_eyre::Report>(hosts.since(hosts.newest.number.saturating_sub(limit)).await?)
     })?;
@@ -399,7 +401,7 @@ pub(super) fn export(
     number: Option<u64>,
 ) -> Result<Outcome> {
     let identity = person.identity()?;
-    let revision = super::runtime()?.block_on(async {
+    let revision = crate::runtime()?.block_on(async {
         let hosts = Hosts::or_agents(&identity).await?;
         hosts.get(number.unwrap_or(hosts.newest.number)).await
     })?;

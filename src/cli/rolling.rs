@@ -7,21 +7,22 @@ use std::time::{Duration, Instant};
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::node_changes::{self, Changed, NodeChange};
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NodeId;
+use quorate_model::avoidable_loss::LossKind;
+use quorate_model::maintenance::Maintenance;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::view::{ClusterState, ClusterView, NodeView, Phase};
+use quorate_model::words::joined;
+use quorate_os::errln;
+use quorate_wire::Client;
 
-use super::identity::{IdentityArguments, approval_key};
-use super::output::{Format, say};
-use super::submission::{Move, move_role};
-use super::{Outcome, node};
-use crate::config::Identity;
-use crate::model::NodeId;
-use crate::model::avoidable_loss::LossKind;
-use crate::model::maintenance::Maintenance;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::view::{ClusterState, ClusterView, NodeView, Phase};
-use crate::model::words::joined;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::{Changed, NodeChange};
+use crate::identity::{IdentityArguments, approval_key};
+use crate::output::{Format, say};
+use crate::submission::{Move, move_role};
+use crate::{Outcome, node};
 
 /// How long the cluster may take to become healthy after a step.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(120);
@@ -147,7 +148,7 @@ async fn ask_installed(plane: &Client, identity: &Identity) -> Result<Vec<(Strin
         Err(error) => {
             errln!(
                 "quorate: warning: the installed version of {node} may be a minute old: {}",
-                super::output::text(&error.why)
+                crate::output::text(&error.why)
             );
             None
         }
@@ -289,7 +290,13 @@ impl Walk<'_> {
     async fn restart(&self, node: &NodeId, again: bool) -> Result<Outcome> {
         let end = Instant::now() + if again { HEALTHY_WITHIN } else { Duration::ZERO };
         loop {
-            let asked = self.client.change_node(NodeChange::Restart, node, self.reason, None);
+            let asked = node_changes::change_node(
+                &self.client,
+                NodeChange::Restart,
+                node,
+                self.reason,
+                None,
+            );
             let ended = match asked.await {
                 Ok(ended) => ended,
                 Err(refused) if refused.outcome_unknown => {

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use color_eyre::Result;
+use quorate_messages::CallRequest;
+use quorate_model::NodeId;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::rollout::{Gate, Limit, RolloutKind, RolloutState, Schedule, Stage};
+use quorate_model::words::joined;
+use quorate_presentation::applications;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use super::submission::{self, Submission};
-use crate::engine::PersonOrder;
-use crate::model::NodeId;
-use crate::model::plan::Proposal;
-use crate::model::rollout::{Gate, Limit, RolloutKind, RolloutState, Schedule, Stage};
-use crate::model::words::joined;
-use crate::presentation::applications;
-use crate::wire::message::CallRequest;
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
+use crate::submission::{self, Submission};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -78,7 +78,7 @@ struct Start {
     #[arg(long, value_name = "PERCENT:DURATION", value_delimiter = ',', value_parser = stage)]
     stages: Vec<Stage>,
     /// Roll back if a probe is unknown or degraded, or the rate is too low, for this long.
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = crate::model::time::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = quorate_model::time::parse_duration)]
     grace: Duration,
     #[command(flatten)]
     submission: Submission,
@@ -116,7 +116,7 @@ fn thousandths(text: &str) -> Result<u32, String> {
 
 fn stage(text: &str) -> Result<Stage, String> {
     let stage = text.split_once(':').and_then(|(percent, lasts)| {
-        let lasts = crate::model::time::parse_duration(lasts).ok()?.into();
+        let lasts = quorate_model::time::parse_duration(lasts).ok()?.into();
         Some(Stage { percent: percent.trim().trim_end_matches('%').parse().ok()?, lasts })
     });
     stage.ok_or_else(|| "expected a percentage and a duration, such as 10:5m".into())
@@ -154,8 +154,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             &start.submission,
             Proposal { rollout: Some(start.schedule()), ..Proposal::default() },
         ),
-        What::Status(status) => super::runtime()?.block_on(show(status)),
-        What::Abort(abort) => super::runtime()?.block_on(async {
+        What::Status(status) => crate::runtime()?.block_on(show(status)),
+        What::Abort(abort) => crate::runtime()?.block_on(async {
             let client = IdentityArguments::client(&abort.person.identity()?)?;
             let order = PersonOrder::AbortRollout { reason: abort.reason.clone() };
             let reply = IdentityArguments::change(&client, CallRequest::Order(order)).await?;

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::schedule::{JobState, Work};
+use quorate_os::errln;
+use quorate_presentation::jobs;
+use quorate_wire::Client;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use crate::model::schedule::{JobState, Work};
-use crate::presentation::jobs;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
 
 /// A run that the plane has not shown for this long has an unknown result.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -47,7 +48,7 @@ enum Command {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let format = Format::or_default(arguments.output);
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         match &arguments.command {
             Command::List => list(&client, format).await,
@@ -58,7 +59,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 /// A plane with an encrypted store always has such a job.
 pub(super) fn rotate_key(person: &IdentityArguments) -> Result<Outcome> {
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&person.identity()?)?;
         let all = IdentityArguments::view(&client).await?.jobs;
         let job = all.into_iter().find(|job| job.kind == Work::KeyRotation.word());

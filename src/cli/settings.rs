@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::maintenance::parse_changes;
+use quorate_model::plan::Proposal;
+use quorate_os::errln;
+use quorate_wire::Client;
 use serde_json::json;
 
-use super::Outcome;
-use super::identity::{IdentityArguments, refused};
-use super::output::{self, Format, say};
-use super::submission::{AcceptLoss, Submission, submit};
-use crate::model::maintenance::parse_changes;
-use crate::model::plan::Proposal;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say};
+use crate::submission::{AcceptLoss, Submission, submit};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -78,7 +79,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         }
     };
     let identity = submission.person.identity()?;
-    match super::runtime()?
+    match crate::runtime()?
         .block_on(async { Client::of(&identity)?.settings_proposal(&identity, changes).await })?
     {
         Ok(proposal) => {
@@ -92,7 +93,7 @@ fn show(names: &[String], person: &IdentityArguments, format: Option<Format>) ->
     let identity = person.identity()?;
     let names = Vec::from_iter(names.iter().map(|name| name.to_lowercase()));
     let request = CallRequest::NodeSettings { names: names.clone() };
-    let replies = super::runtime()?
+    let replies = crate::runtime()?
         .block_on(async { Client::of(&identity)?.ask_servers(&identity, &request).await })?;
     let answers = Vec::from_iter(replies.into_iter().map(|(node, _, reply)| match reply {
         Ok(CallReply::NodeSettings(answer)) => (node, Some(answer.cluster), answer.running),

@@ -3,14 +3,15 @@
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::Identity;
+use quorate_model::{Digest, NotDone, Span, WallTime};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_presentation::approval;
 
-use super::approvals::{Listing, digest_prefix};
-use super::identity::{IdentityArguments, approval_key, refused};
-use super::{Outcome, output, reload};
-use crate::config::Identity;
-use crate::model::{Digest, NotDone, Span, WallTime};
-use crate::os;
-use crate::presentation::approval;
+use crate::approvals::{Listing, digest_prefix};
+use crate::identity::{IdentityArguments, approval_key, refused};
+use crate::{Outcome, output, reload};
 
 /// How long a plan's signature outlasts its deadline, so that the agents still accept it.
 const PAST_DEADLINE: Span = Span::secs(15 * 60);
@@ -41,7 +42,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let key = approval_key(&identity)?;
     let Some((signed, (digest, expires))) =
-        super::runtime()?.block_on(show(&identity, &arguments.digest))?
+        crate::runtime()?.block_on(show(&identity, &arguments.digest))?
     else {
         let why = format!(
             "{} is neither the pending plan nor a configuration change that needs a sign-off",
@@ -74,10 +75,10 @@ async fn show(identity: &Identity, prefix: &str) -> Result<Option<(Signed, (Dige
         }
         return Ok(Some((Signed::Plan, (plan.digest(), request.expires + PAST_DEADLINE))));
     }
-    if let Some(found) = super::revisions::show_proposed(identity, prefix).await {
+    if let Some(found) = crate::revisions::show_proposed(identity, prefix).await {
         return Ok(Some((Signed::Change, found)));
     }
-    if let Some(found) = super::pki::show_proposed(identity, prefix).await {
+    if let Some(found) = crate::pki::show_proposed(identity, prefix).await {
         return Ok(Some((Signed::Change, found)));
     }
     for (_, change) in reload::report::Report::of(reload::processes(identity)?, &Default::default())

@@ -7,16 +7,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_model::Span;
+use quorate_model::topology::{Cluster, Policy};
+use quorate_os::{err, errln};
+use quorate_sim as sim;
+use quorate_sim::chaos::{self, sharing, unattended};
+use quorate_sim::forecast::{self, Forecast, Sample};
+use quorate_sim::scenario::{self, requirements};
+use quorate_sim::{Conditions, Scenario, Walked};
 
-use super::Outcome;
-use super::output::{self, Format, Output, say};
-use crate::model::Span;
-use crate::model::topology::{Cluster, Policy};
-use crate::sim::chaos::{sharing, unattended};
-use crate::sim::forecast::{self, Forecast, Sample};
-use crate::sim::scenario::requirements;
-use crate::sim::{Conditions, Scenario, Walked, chaos, scenario};
-use crate::{config, sim};
+use crate::Outcome;
+use crate::output::{self, Format, Output, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -287,7 +289,7 @@ pub(super) fn dealt(
             // Whole groups of seeds that share a warmed-up cluster stay together.
             let mut own = seeds.clone().filter(move |seed| (seed / 50) % workers == w);
             let (play, played) = (&play, &played);
-            crate::os::threads::spawn_in(scope, "simulation", move || play(&mut own, played))
+            quorate_os::threads::spawn_in(scope, "simulation", move || play(&mut own, played))
         };
         let handles: Vec<_> = (0..workers).map(worker).collect();
         handles.into_iter().flat_map(|h| h.join().unwrap_or_default()).collect()
@@ -331,7 +333,7 @@ pub(super) fn print_course(outcome: &sim::Outcome) {
         );
     }
     say!("");
-    let name = |node: &Option<crate::model::NodeId>| {
+    let name = |node: &Option<quorate_model::NodeId>| {
         node.as_ref().map_or("none".to_owned(), ToString::to_string)
     };
     let state = if outcome.writable { "writable" } else { "READ-ONLY" };
@@ -451,7 +453,7 @@ fn run_seeds(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> 
             }
         };
         let handles: Vec<_> = (0..workers)
-            .map(|_| crate::os::threads::spawn_in(scope, "simulation", worker))
+            .map(|_| quorate_os::threads::spawn_in(scope, "simulation", worker))
             .collect();
         handles.into_iter().filter_map(|h| h.join().ok()).collect()
     });

@@ -3,25 +3,26 @@
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_engine::evidence::certificates;
+use quorate_health::Assessed as _;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::Span;
+use quorate_model::finding::{Answer, Code, Finding};
+use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_model::words::joined;
+use quorate_model::writes::Writes;
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_presentation::next_step::{self, User};
+use quorate_presentation::votes::votes;
+use quorate_presentation::{SIMULATED, answers, approval, headline, nodes, number};
+use quorate_wire::Client;
+use quorate_wire::tls::Credentials;
 
-use super::files::FileArguments;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use super::{Outcome, clusters};
-use crate::engine::evidence::certificates;
-use crate::model::Span;
-use crate::model::finding::Code;
-use crate::model::finding::{Answer, Finding};
-use crate::model::view::{ClusterState, ClusterView, NodeView};
-use crate::model::words::joined;
-use crate::model::writes::Writes;
-use crate::os;
-use crate::presentation::next_step::{self, User};
-use crate::presentation::votes::votes;
-use crate::presentation::{SIMULATED, answers, approval, headline, nodes, number};
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::tls::Credentials;
+use crate::files::FileArguments;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
+use crate::{Outcome, clusters};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -137,15 +138,15 @@ fn earliest_expiry(view: &ClusterView) -> Option<String> {
 
 /// A warning if the caller's own certificate expires soon, which would lock the caller out.
 fn own(operator: &IdentityArguments) -> Result<Option<String>> {
-    let identity = operator.identity_or(super::host::identity)?;
+    let identity = operator.identity_or(crate::host::identity)?;
     let held = Credentials::read(&identity.tls)?.certificates(os::wall());
     let ending = held.into_iter().filter(certificates::is_ending).min_by_key(|c| c.until);
     Ok(ending.map(|c| c.ends(&identity.name)))
 }
 
 fn fetch_view(operator: &IdentityArguments) -> Result<ClusterView> {
-    let identity = operator.identity_or(super::host::identity)?;
-    super::runtime()?.block_on(async {
+    let identity = operator.identity_or(crate::host::identity)?;
+    crate::runtime()?.block_on(async {
         let plane = IdentityArguments::client(&identity)?;
         match IdentityArguments::call(&plane, CallRequest::View).await {
             Ok(CallReply::View(view)) => Ok(*view),
@@ -237,10 +238,10 @@ fn details(view: &ClusterView, from_plane: bool) {
     if !view.planes.is_empty() {
         print("planes", &joined(&view.planes, ", "));
     }
-    if let Some((number, _)) = crate::model::revision::standing(view.revision.as_ref(), view) {
+    if let Some((number, _)) = quorate_model::revision::standing(view.revision.as_ref(), view) {
         print("revision", &number.to_string());
     }
-    for row in crate::presentation::applications::rows(view) {
+    for row in quorate_presentation::applications::rows(view) {
         print(row.what, &format!("{} {}: {}", row.name, row.state, row.details));
     }
     earliest_expiry(view).iter().for_each(|line| print("expiry", line));
@@ -249,7 +250,7 @@ fn details(view: &ClusterView, from_plane: bool) {
     }
     let last = headline::changed_without_plan(view, Span::ZERO)
         .or_else(|| headline::moved(view, Span::ZERO));
-    let is_settling = view.phase.phase == crate::model::view::Phase::Stabilising;
+    let is_settling = view.phase.phase == quorate_model::view::Phase::Stabilising;
     if let Some(run) = view.run.as_ref().filter(|_| is_settling && last.is_none()) {
         let by = run.authority.as_ref().map(|authority| format!(", {authority}"));
         print("last change", &format!("{}{}", run.body.title(), by.unwrap_or_default()));
@@ -257,8 +258,8 @@ fn details(view: &ClusterView, from_plane: bool) {
     for line in last.into_iter().chain([headline::cost(view, Span::ZERO)]) {
         print(line.label.word(), &line.said.without_offer_of(":run").to_string());
     }
-    if from_plane && view.source == crate::model::view::Maker::Plane {
-        print("failover", &crate::presentation::incident::last_failover(view));
+    if from_plane && view.source == quorate_model::view::Maker::Plane {
+        print("failover", &quorate_presentation::incident::last_failover(view));
     }
     if let Some(drill) = &view.drill {
         print("DRILL", &format!("{} is running", drill.drill));
@@ -266,7 +267,7 @@ fn details(view: &ClusterView, from_plane: bool) {
     if let Some(open) = view.incidents.open() {
         print("incident", &format!("{} is open: {}", open.id, open.title));
     }
-    super::approvals::print_warnings(&view.approvals);
+    crate::approvals::print_warnings(&view.approvals);
     if let Some(request) = view.approvals.request.as_ref().filter(|request| request.required > 0) {
         print(
             "approvals",

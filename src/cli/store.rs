@@ -7,17 +7,18 @@ use std::sync::Arc;
 use clap::{Args, Subcommand, ValueEnum};
 use color_eyre::Result;
 use color_eyre::eyre::{WrapErr as _, eyre};
+use quorate_config::plane::PlaneFiles;
+use quorate_model::ClusterId;
+use quorate_model::leader::{LeaderToken, PlaneStatus};
+use quorate_model::text::counted;
+use quorate_os as os;
+use quorate_plane::{recorder, storage};
+use quorate_store as store;
+use quorate_store::StateDir;
+use quorate_store::etcd::{self, Client, Etcd, Overview, Standby, Term};
 
-use super::Outcome;
-use super::output::{self, Format, say};
-use crate::config::plane::PlaneFiles;
-use crate::model::ClusterId;
-use crate::model::leader::{LeaderToken, PlaneStatus};
-use crate::model::text::counted;
-use crate::os;
-use crate::plane::{recorder, storage};
-use crate::store::etcd::{self, Client, Etcd, Overview, Standby, Term};
-use crate::store::{self, StateDir};
+use crate::Outcome;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -81,19 +82,19 @@ enum Command {
         #[arg(long)]
         online: bool,
         #[command(flatten)]
-        person: super::identity::IdentityArguments,
+        person: crate::identity::IdentityArguments,
     },
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if let Command::RotateKey { online: true, person } = &arguments.command {
-        return super::schedule::rotate_key(person);
+        return crate::schedule::rotate_key(person);
     } else if let Command::Member { promote } = arguments.command {
         // An error in a cluster's files must not stop etcd.
-        return super::member::run(&arguments.config, promote);
+        return crate::member::run(&arguments.config, promote);
     }
     let files = PlaneFiles::read(&arguments.config)?;
-    let runtime = super::runtime()?;
+    let runtime = crate::runtime()?;
     let client = || Ok::<_, color_eyre::Report>(runtime.block_on(storage::etcd_client(&files))?);
     let etcd =
         || client()?.ok_or_else(|| eyre!("{} has no store.etcd", arguments.config.display()));
@@ -173,7 +174,7 @@ fn with_term(
         let (_working, done) = std::sync::mpsc::channel::<()>();
         let own = &term;
         let interval = client.config().lease / 5;
-        crate::os::threads::spawn_in(scope, "etcd-lease", move || {
+        quorate_os::threads::spawn_in(scope, "etcd-lease", move || {
             let is_due =
                 || done.recv_timeout(interval) == Err(std::sync::mpsc::RecvTimeoutError::Timeout);
             while is_due() && own.renew().is_ok() {}

@@ -6,26 +6,26 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::node_changes::GOOD_FOR_MS;
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::approval::break_glass_digest;
+use quorate_model::avoidable_loss::LossKind;
+use quorate_model::cost::Warning;
+use quorate_model::plan::{Plan, Proposal};
+use quorate_model::record::RecordKind;
+use quorate_model::request::PersonOrder;
+use quorate_model::text::counted;
+use quorate_model::{Digest, NodeId, NotDone, WallTime, view};
+use quorate_os as os;
+use quorate_os::{err, errln};
+use quorate_wire::Client;
 
-use super::Outcome;
-use super::approvals::Listing;
-use super::identity::{IdentityArguments, approval_key, refused};
-use super::output::{self, Format, Output, say};
-use super::plan_output::{PlanFile, present_pending, print_new_steps, print_result, show};
-use crate::config::Identity;
-use crate::engine::PersonOrder;
-use crate::model::approval::break_glass_digest;
-use crate::model::avoidable_loss::LossKind;
-use crate::model::cost::Warning;
-use crate::model::plan::{Plan, Proposal};
-use crate::model::record::RecordKind;
-use crate::model::text::counted;
-use crate::model::view;
-use crate::model::{Digest, NodeId, NotDone, WallTime};
-use crate::os;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::GOOD_FOR_MS;
+use crate::Outcome;
+use crate::approvals::Listing;
+use crate::identity::{IdentityArguments, approval_key, refused};
+use crate::output::{self, Format, Output, say};
+use crate::plan_output::{PlanFile, present_pending, print_new_steps, print_result, show};
 
 /// How long to wait for a role change to finish before reporting its outcome as unknown.
 pub(super) const PATIENCE: Duration = Duration::from_secs(180);
@@ -65,7 +65,7 @@ pub(super) struct Submission {
 pub(super) fn submit(arguments: &Submission, proposal: Proposal) -> Result<Outcome> {
     let Submission { person: operator, confirm, reason, output } = arguments;
     let identity = operator.identity()?;
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let (plan, digest) =
             match propose(&client, Proposal { reason: reason.clone(), ..proposal }).await? {
@@ -120,7 +120,7 @@ pub(super) struct Move {
     /// See [`Proposal::accept_loss`].
     pub(super) accept_loss: Vec<LossKind>,
     /// The restarts around the switchover.
-    pub(super) maintenance: Option<Box<crate::model::maintenance::Maintenance>>,
+    pub(super) maintenance: Option<Box<quorate_model::maintenance::Maintenance>>,
 }
 
 /// Creates and prints the plan, gets confirmation, executes it and waits for the result.
@@ -400,7 +400,7 @@ async fn follow(client: &Client, digest: &Digest, format: Option<Format>) -> Res
                 "quorate: {}. Another plan has followed; check `quorate status`",
                 output::text(&ended.text)
             );
-            return Ok(exit_for(crate::audit::role_changes::outcome(ended.rule)));
+            return Ok(exit_for(quorate_audit::role_changes::outcome(ended.rule)));
         }
         if since.elapsed() > PATIENCE {
             errln!(

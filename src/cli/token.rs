@@ -3,10 +3,11 @@
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::token;
+use quorate_os::errln;
 
-use super::Outcome;
-use super::output::say;
-use crate::config::token;
+use crate::Outcome;
+use crate::output::say;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {

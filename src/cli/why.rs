@@ -3,18 +3,20 @@
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::verify;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::Span;
+use quorate_model::plan::Check;
+use quorate_model::request::PersonOrder;
+use quorate_model::view::{Explanation, PhaseView, band};
+use quorate_model::words::Part;
+use quorate_os::errln;
+use quorate_presentation::recovery_reasons;
 
-use super::Outcome;
-use super::files::FileArguments;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use crate::engine::PersonOrder;
-use crate::model::Span;
-use crate::model::plan::Check;
-use crate::model::view::{Explanation, PhaseView, band};
-use crate::model::words::Part;
-use crate::presentation::recovery_reasons;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::files::FileArguments;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct WhyArguments {
@@ -25,7 +27,7 @@ pub(super) struct WhyArguments {
     #[command(flatten)]
     files: FileArguments,
     /// Show the decisions of this recent period.
-    #[arg(long, default_value = "15m", value_parser = |text: &str| crate::model::time::parse_duration(text).map(humantime::Duration::from))]
+    #[arg(long, default_value = "15m", value_parser = |text: &str| quorate_model::time::parse_duration(text).map(humantime::Duration::from))]
     within: humantime::Duration,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
@@ -61,7 +63,7 @@ pub(super) fn why(arguments: &WhyArguments) -> Result<Outcome> {
         None => {
             let identity = arguments.person.identity()?;
             let within = Span(u64::try_from(arguments.within.as_nanos()).unwrap_or(u64::MAX));
-            let reply = super::runtime()?.block_on(async {
+            let reply = crate::runtime()?.block_on(async {
                 IdentityArguments::call(
                     &IdentityArguments::client(&identity)?,
                     CallRequest::Why { within },
@@ -92,13 +94,13 @@ fn mark(held: bool) -> &'static str {
 }
 
 fn line(check: &Check) -> String {
-    let found = crate::presentation::check::found(check);
+    let found = quorate_presentation::check::found(check);
     let found = output::text(&found.to_string()).into_owned();
     format!("{} {:<22} {found} ({})", mark(check.passed), check.name, check.source)
 }
 
 fn table(e: &Explanation, within: &str) {
-    say!("{}", output::text(&crate::presentation::outlook::answer(&e.answer).to_string()));
+    say!("{}", output::text(&quorate_presentation::outlook::answer(&e.answer).to_string()));
     say!(
         "{} {}: {}; phase {}",
         e.cluster,
@@ -196,9 +198,9 @@ pub(super) fn verify(arguments: &VerifyArguments) -> Result<Outcome> {
         return Ok(verified(&parts, confidence, arguments.output));
     }
     let identity = arguments.person.identity()?;
-    let (parts, confidence) = super::runtime()?.block_on(async {
+    let (parts, confidence) = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
-        match client.prove(&arguments.reason).await? {
+        match verify::prove(&client, &arguments.reason).await? {
             CallReply::Verified { parts, confidence } => Ok((parts, confidence)),
             other => Err(eyre!("unexpected answer: {other:?}")),
         }
@@ -213,7 +215,7 @@ fn verified(parts: &[Part], confidence: u64, format: Option<Format>) -> Outcome 
         ),
         Format::Table => {
             for part @ (name, _, found) in parts {
-                say!("{} {name:<12} {found}", crate::model::words::mark(part));
+                say!("{} {name:<12} {found}", quorate_model::words::mark(part));
             }
             say!("confidence {confidence} of 100 ({})", band(confidence));
         }
@@ -224,7 +226,7 @@ fn verified(parts: &[Part], confidence: u64, format: Option<Format>) -> Outcome 
 pub(super) fn acknowledge(arguments: &AcknowledgeArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let order = PersonOrder::Acknowledge { reason: arguments.reason.clone() };
-    let reply = super::runtime()?.block_on(async {
+    let reply = crate::runtime()?.block_on(async {
         IdentityArguments::call(&IdentityArguments::client(&identity)?, CallRequest::Order(order))
             .await
     })?;

@@ -1,16 +1,17 @@
 //! What the status says when the lease is fine and the applications' work is not.
 
-use super::agreement_tests::{Evidence, Plane, assert_agreement};
-use super::cause_tests::titles;
-use crate::model::Span;
-use crate::model::finding::{Action, Code};
-use crate::model::observation::{Blocked, LockWaits, Room};
-use crate::model::sessions::Owner;
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::vitals::{Vital, Vitals};
-use crate::model::writes::{Refusals, WriteRecord, Writes};
-use crate::presentation::next_step::{self, User};
-use crate::runbook::Variables;
+use quorate_model::Span;
+use quorate_model::finding::{Action, Code};
+use quorate_model::observation::{Blocked, LockWaits, Room};
+use quorate_model::sessions::Owner;
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::vitals::{Vital, Vitals};
+use quorate_model::writes::{Refusals, WriteRecord, Writes};
+use quorate_presentation::next_step::{self, User};
+use quorate_runbook::Variables;
+
+use crate::agreement_tests::{Evidence, Plane, assert_agreement};
+use crate::cause_tests::titles;
 
 pub(super) fn after(seconds: u64, change: impl FnOnce(&mut Evidence)) -> ClusterView {
     let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
@@ -86,8 +87,8 @@ fn an_unknown_refusal_is_quoted_and_its_outage_begins_with_the_last_write() {
     }
     let view = plane.controller.view();
     assert_eq!(view.findings[0].summary, "n1 refuses writes: out of widgets");
-    let moves = |option: &crate::model::recovery::WayOut| {
-        matches!(option.act, crate::model::recovery::Act::Propose(_))
+    let moves = |option: &quorate_model::recovery::WayOut| {
+        matches!(option.act, quorate_model::recovery::Act::Propose(_))
     };
     assert!(!view.phase.ways_out.iter().any(moves), "{:?}", view.phase.ways_out);
     let incident = plane.controller.open_incident().unwrap();
@@ -157,7 +158,7 @@ fn a_filling_disk_names_its_figure_and_the_slot_that_fills_it() {
 fn no_slot_is_offered_for_dropping_while_that_would_be_refused() {
     let view = after(10, |e| {
         e.node(1).holding = None;
-        e.node(1).resource.state = crate::model::observation::ResourceState::Unknown;
+        e.node(1).resource.state = quorate_model::observation::ResourceState::Unknown;
         let slot = serde_json::json!({"name": "feed", "logical": true, "active": false, "holds": 1_u64 << 40, "carried": false});
         e.serving(2).slots = vec![serde_json::from_value(slot).unwrap()];
     });
@@ -216,7 +217,7 @@ fn vitals_reach_conditions_and_metrics_only_while_they_are_fresh() {
     let variables = Variables::of(&view, &Default::default(), None);
     assert_eq!(variables.describe("vitals", "test_write_us"), "n1 1500");
     assert_eq!(variables.describe("vitals", "commits_per_second"), "n1 unknown");
-    let (_, metrics) = crate::plane::answers_for(&view);
+    let (_, metrics) = quorate_plane::answers_for(&view);
     assert!(
         metrics.contains("quorate_vital_test_write_seconds{cluster=\"c\",node=\"n1\"} 0.0015\n")
     );
@@ -344,7 +345,7 @@ fn a_damaged_standby_is_not_rebuilt_twice() {
     let view = after(3, |evidence| {
         let server = &mut evidence.node(2).resource;
         server.corruption = Some("a page".into());
-        server.state = crate::model::observation::ResourceState::Rebuilding;
+        server.state = quorate_model::observation::ResourceState::Rebuilding;
     });
     assert_eq!(view.finding(Code::DataCorrupt).unwrap().action, Action::Wait);
 }
@@ -353,7 +354,7 @@ fn a_damaged_standby_is_not_rebuilt_twice() {
 fn an_outage_is_sampled_although_no_plan_has_run_but_a_first_start_is_not() {
     let mut view = after(2, |_| {});
     view.run = None;
-    let mut samples = crate::model::charts::Samples::default();
+    let mut samples = quorate_model::charts::Samples::default();
     for writes in [Writes::No, Writes::Yes, Writes::No] {
         view.made = view.made + Span::secs(5);
         view.assessment.as_mut().unwrap().writes = writes;

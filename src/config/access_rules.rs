@@ -3,12 +3,12 @@
 
 use std::net::IpAddr;
 
-use crate::model::drift::{HbaRule, Settings};
+use quorate_model::drift::{HbaRule, Settings};
 
 /// The section of a process's settings that has a digest of each Redis user.
-pub(crate) const REDIS_USERS: &str = "redis_users";
+pub const REDIS_USERS: &str = "redis_users";
 /// The same by what each may do, whichever way its rules are written.
-pub(crate) const REDIS_RIGHTS: &str = "redis_rights";
+pub const REDIS_RIGHTS: &str = "redis_rights";
 /// A client that can use one of these methods can use the others.
 const PASSWORD_METHODS: [&str; 3] = ["scram-sha-256", "md5", "password"];
 
@@ -30,26 +30,22 @@ fn network(text: &str) -> Option<(u128, u32, bool)> {
     })
 }
 
-impl HbaRule {
-    /// Groups, patterns and host names are not resolved, so they cover only themselves.
-    fn covers(&self, client: Client<'_>) -> bool {
-        let lists = |names: &[String], name| names.iter().any(|own| own == name || own == "all");
-        let contains =
-            network(&self.address).zip(network(client.address)).is_some_and(|(own, theirs)| {
-                own.2 == theirs.2
-                    && own.1 <= theirs.1
-                    && (own.0 ^ theirs.0).leading_zeros() >= own.1
-            });
-        (self.kind == client.kind || self.kind == "host")
-            && lists(&self.databases, client.database)
-            && lists(&self.users, client.user)
-            && (contains || self.address == client.address || self.address == "all")
-    }
+/// Groups, patterns and host names are not resolved, so they cover only themselves.
+fn covers(rule: &HbaRule, client: Client<'_>) -> bool {
+    let lists = |names: &[String], name| names.iter().any(|own| own == name || own == "all");
+    let contains =
+        network(&rule.address).zip(network(client.address)).is_some_and(|(own, theirs)| {
+            own.2 == theirs.2 && own.1 <= theirs.1 && (own.0 ^ theirs.0).leading_zeros() >= own.1
+        });
+    (rule.kind == client.kind || rule.kind == "host")
+        && lists(&rule.databases, client.database)
+        && lists(&rule.users, client.user)
+        && (contains || rule.address == client.address || rule.address == "all")
 }
 
 /// The rule that admits a client. As in PostgreSQL, the first that matches decides.
 fn admitting<'a>(rules: &'a [HbaRule], client: Client<'_>) -> Option<&'a HbaRule> {
-    rules.iter().find(|rule| rule.covers(client)).filter(|rule| rule.method != "reject")
+    rules.iter().find(|rule| covers(rule, client)).filter(|rule| rule.method != "reject")
 }
 
 /// Whether a rule for a single host is one between the servers. Those differ by design, because no server
@@ -63,7 +59,7 @@ fn is_between_servers(rules: &[HbaRule], client: Client<'_>) -> bool {
     is_host
         && client.address != "all"
         && rules.iter().filter(replicates).any(|rule| {
-            ["all", "postgres", super::hba::ROUTE_USER].contains(&client.user)
+            ["all", "postgres", crate::hba::ROUTE_USER].contains(&client.user)
                 || rule.users.iter().any(|user| user == client.user)
         })
 }
@@ -106,7 +102,7 @@ fn rules_lacking(first: &[HbaRule], second: &[HbaRule]) -> Vec<String> {
 }
 
 /// What `second` lacks to admit every client of `first`. Nothing is said about what either has not read.
-pub(crate) fn lacking(first: &Settings, second: &Settings) -> Vec<String> {
+pub fn lacking(first: &Settings, second: &Settings) -> Vec<String> {
     let mut found = match (&first.hba, &second.hba) {
         (Some(first), Some(second)) if first != second => rules_lacking(first, second),
         _ => vec![],

@@ -5,19 +5,20 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::number::{Mebibytes, Millis, Seconds, Whole};
-use super::planes::Planes;
-use super::problem::Spanned;
-use super::redis::{RedisConfig, RedisEntry, SentinelConfig};
-use super::revisions::{self, Allowed, Archive};
-pub(crate) use super::sources::Sources;
-use super::{Allowlist, Problem, TlsFiles, real, relative_to};
-use crate::model::revision::Revision;
-use crate::model::topology::{Cluster, Node, Policy, Role};
-use crate::model::{DatabaseKind, NodeId, Span};
+use crate::number::{Mebibytes, Millis, Seconds, Whole};
+use crate::planes::Planes;
+use crate::problem::Spanned;
+use crate::redis::{RedisConfig, RedisEntry, SentinelConfig};
+use crate::revisions::{self, Allowed, Archive};
+pub(crate) use crate::sources::Sources;
+use quorate_model::revision::Revision;
+use quorate_model::topology::{Cluster, Node, Policy, Role};
+use quorate_model::{DatabaseKind, NodeId, Span};
+
+use crate::{Allowlist, Problem, TlsFiles, real, relative_to};
 
 /// The default of `postgres.busy_grace_s`.
-pub(crate) const BUSY_GRACE: Span = Span::secs(60);
+pub const BUSY_GRACE: Span = Span::secs(60);
 /// The default of `postgres.frozen_volume_s`.
 const FROZEN_VOLUME: Span = Span::secs(30);
 
@@ -25,7 +26,7 @@ const FROZEN_VOLUME: Span = Span::secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ResourceKind {
+pub enum ResourceKind {
     /// A PostgreSQL instance.
     Postgres,
     /// A Redis or Valkey server.
@@ -43,7 +44,7 @@ pub(crate) enum ResourceKind {
 
 impl ResourceKind {
     /// Whether the agent runs a real PostgreSQL.
-    pub(crate) fn has_postgres(self) -> bool {
+    pub fn has_postgres(self) -> bool {
         matches!(self, Self::Postgres | Self::PostgresRedis)
     }
 
@@ -89,11 +90,11 @@ pub(super) struct File {
     state_dir: Spanned<PathBuf>,
     /// The `host:port` on which the agent accepts TLS connections from other agents and from
     /// clients, such as `0.0.0.0:7420`. Required.
-    #[serde(deserialize_with = "super::names::listen")]
+    #[serde(deserialize_with = "crate::names::listen")]
     listen: String,
     /// The `host:port` of the HTTP endpoint for load balancers' health checks and for monitoring,
     /// such as `0.0.0.0:7421`. Default: disabled.
-    #[serde(default, deserialize_with = "super::names::may_listen")]
+    #[serde(default, deserialize_with = "crate::names::may_listen")]
     http: Option<String>,
     /// The `host:port` of the control plane, or a list of [several](../operate/planes.md). Without it the agent
     /// votes and manages its server, but reports to no plane. Default: the nodes with a `plane_port`.
@@ -115,7 +116,7 @@ pub(super) struct File {
     sentinel: Option<SentinelConfig>,
     /// Passwords from [a file, a variable or a command](../operate/keys.md#secrets). Default: each `password_file`.
     #[serde(default)]
-    passwords: super::passwords::PasswordsEntry,
+    passwords: crate::passwords::PasswordsEntry,
     /// Addresses at which this node reaches other nodes, by `node_id`, for example through NAT or a
     /// proxy. Default: the addresses in `cluster.yaml`.
     #[serde(default)]
@@ -194,7 +195,7 @@ struct PostgresEntry {
 #[derive(Clone, Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Route {
+pub struct Route {
     /// The `host:port` of the peer's agent. Required.
     pub agent: String,
     /// The `host:port` of the peer's PostgreSQL server. Default: as in `cluster.yaml`.
@@ -209,38 +210,38 @@ pub(crate) struct Route {
 #[derive(Clone, Debug, Default)]
 pub struct PostgresConfig {
     /// The directory of `postgres`, `pg_rewind` and the other programs; `None` to search for it.
-    pub(crate) bin_dir: Option<PathBuf>,
+    pub bin_dir: Option<PathBuf>,
     /// The data directory.
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// The path of `postgresql.conf`, if it is outside the data directory (Debian's layout).
-    pub(crate) config_file: Option<PathBuf>,
+    pub config_file: Option<PathBuf>,
     /// The file for the server's standard error; `None` puts it beside the data directory.
-    pub(crate) log_file: Option<PathBuf>,
+    pub log_file: Option<PathBuf>,
     /// The directory of its Unix socket.
-    pub(crate) socket_dir: PathBuf,
+    pub socket_dir: PathBuf,
     /// Its TCP port.
-    pub(crate) port: u16,
+    pub port: u16,
     /// The superuser that the agent connects as, through the Unix socket.
-    pub(crate) user: String,
+    pub user: String,
     /// The superuser for connections to other servers; `None` for `user`.
-    pub(crate) replication_user: Option<String>,
+    pub replication_user: Option<String>,
     /// The database it connects to.
-    pub(crate) database: String,
+    pub database: String,
     /// A libpq password file for replication connections.
-    pub(crate) replication_passfile: Option<PathBuf>,
+    pub replication_passfile: Option<PathBuf>,
     /// Additional libpq parameters for every connection to a peer's database, such as
     /// `sslmode=verify-full sslrootcert=/etc/ssl/ca.pem`.
-    pub(crate) replication_options: Option<String>,
+    pub replication_options: Option<String>,
     /// The agent's directory for the encryption of those connections; `None` leaves them to libpq's defaults.
-    pub(crate) tls_dir: Option<PathBuf>,
+    pub tls_dir: Option<PathBuf>,
     /// Whether the agent maintains its block in `pg_hba.conf`.
-    pub(crate) manage_pg_hba: bool,
+    pub manage_pg_hba: bool,
     /// Arguments for `initdb` when a new database is created.
-    pub(crate) initdb_args: Vec<String>,
+    pub initdb_args: Vec<String>,
     /// Disk space for saved diverged WAL before the oldest is removed, in MiB.
-    pub(crate) forks_max_mb: u64,
+    pub forks_max_mb: u64,
     /// The maximum transfer rate of a clone, in MiB per second; `None` for no limit.
-    pub(crate) clone_max_mb_s: Option<u32>,
+    pub clone_max_mb_s: Option<u32>,
 }
 
 /// One agent's configuration.
@@ -251,50 +252,50 @@ pub struct AgentConfig {
     /// Its cluster.
     pub cluster: Cluster,
     /// Its policy.
-    pub(crate) policy: Policy,
+    pub policy: Policy,
     /// Who may connect, and approve.
     pub allowlist: Allowlist,
     /// The directory for durable state.
-    pub(crate) state_dir: PathBuf,
+    pub state_dir: PathBuf,
     /// `host:port` to listen on.
-    pub(crate) listen: String,
+    pub listen: String,
     /// `host:port` of the HTTP endpoint for load balancers; `None` if it is disabled.
-    pub(crate) http: Option<String>,
+    pub http: Option<String>,
     /// `host:port` of the plane; several are separated by commas.
-    pub(crate) plane: Option<String>,
+    pub plane: Option<String>,
     /// Its certificate.
-    pub(crate) tls: TlsFiles,
+    pub tls: TlsFiles,
     /// The kind of database that it manages.
-    pub(crate) resource: ResourceKind,
+    pub resource: ResourceKind,
     /// For PostgreSQL and the simulated database.
     pub postgres: Option<PostgresConfig>,
     /// `None` if the node runs no Redis.
-    pub(crate) redis: Option<RedisConfig>,
+    pub redis: Option<RedisConfig>,
     /// `None` if the agent does not answer Sentinel clients.
-    pub(crate) sentinel: Option<SentinelConfig>,
+    pub sentinel: Option<SentinelConfig>,
     /// The passwords that come from a variable or a command.
-    pub(crate) passwords: Vec<super::passwords::Password>,
+    pub passwords: Vec<crate::passwords::Password>,
     /// The addresses of each peer.
-    pub(crate) routes: BTreeMap<NodeId, Route>,
+    pub routes: BTreeMap<NodeId, Route>,
     /// The interval between reports; `None` derives it from the lease.
-    pub(crate) heartbeat: Option<Span>,
+    pub heartbeat: Option<Span>,
     /// The files that all this was read from.
-    pub(crate) sources: Sources,
+    pub sources: Sources,
 }
 
 /// The directory in `state_dir` for the encryption of replication.
-pub(crate) const TLS_DIRECTORY: &str = "replication-tls";
+pub const TLS_DIRECTORY: &str = "replication-tls";
 
 /// Whether a path is in that directory of some node.
-pub(crate) fn is_tls_file(file: &Path) -> bool {
+pub fn is_tls_file(file: &Path) -> bool {
     file.parent().is_some_and(|directory| directory.ends_with(TLS_DIRECTORY))
 }
 
 /// Marks a directory of Debian's layout that a major upgrade has moved.
-pub(crate) const MOVED_MARKER: &str = "quorate.moved";
+pub const MOVED_MARKER: &str = "quorate.moved";
 
 /// Turns `/etc/postgresql/15/main` into the same path for another version; `None` for any other form.
-pub(crate) fn with_version(directory: &Path, major: u32) -> Option<PathBuf> {
+pub fn with_version(directory: &Path, major: u32) -> Option<PathBuf> {
     let version = directory.parent()?;
     version.file_name()?.to_str()?.parse::<u32>().ok()?;
     Some(version.with_file_name(major.to_string()).join(directory.file_name()?))
@@ -302,12 +303,12 @@ pub(crate) fn with_version(directory: &Path, major: u32) -> Option<PathBuf> {
 
 impl PostgresConfig {
     /// The path of `postgresql.conf`.
-    pub(crate) fn main_file(&self) -> PathBuf {
+    pub fn main_file(&self) -> PathBuf {
         self.current_config_file().unwrap_or_else(|| self.data_dir.join("postgresql.conf"))
     }
 
     /// `config_file`, or the place to which a major upgrade has moved it.
-    pub(crate) fn current_config_file(&self) -> Option<PathBuf> {
+    pub fn current_config_file(&self) -> Option<PathBuf> {
         let file = self.config_file.as_ref()?;
         let moved = |major| {
             let directory = with_version(file.parent()?, major)?;
@@ -318,27 +319,27 @@ impl PostgresConfig {
     }
 
     /// The role that logs in to the other nodes' servers.
-    pub(crate) fn peer_user(&self) -> &str {
+    pub fn peer_user(&self) -> &str {
         self.replication_user.as_ref().unwrap_or(&self.user)
     }
 
     /// The last `sslmode` in `replication_options`.
-    pub(crate) fn own_sslmode(&self) -> Option<&str> {
+    pub fn own_sslmode(&self) -> Option<&str> {
         let (_, rest) = self.replication_options.as_deref()?.rsplit_once("sslmode")?;
         rest.split(['=', ' ', '\'']).find(|word| !word.is_empty())
     }
 
     /// Whether `directory` is the socket directory, after resolving links such as `/var/run` to
     /// `/run`.
-    pub(crate) fn is_socket_dir(&self, directory: &str) -> bool {
+    pub fn is_socket_dir(&self, directory: &str) -> bool {
         let whole = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         whole(Path::new(directory)) == whole(&self.socket_dir)
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl PostgresConfig {
-    pub(crate) fn sample() -> Self {
+    pub fn sample() -> Self {
         Self {
             bin_dir: None,
             data_dir: "/d".into(),
@@ -405,25 +406,25 @@ impl File {
 
 impl AgentConfig {
     /// The directory of the node's database, PostgreSQL's if it has two; `None` on a witness.
-    pub(crate) fn data_dir(&self) -> Option<&Path> {
+    pub fn data_dir(&self) -> Option<&Path> {
         let redis = self.redis.as_ref().map(|redis| redis.data_dir.as_path());
         self.postgres.as_ref().map(|postgres| postgres.data_dir.as_path()).or(redis)
     }
 
     /// `allow_settings` as the file has it now.
-    pub(crate) fn allowed_settings(&self) -> Result<Vec<String>, Problem> {
-        Ok(super::read::<File>(self.sources.path("agent.yaml"))?.allow_settings)
+    pub fn allowed_settings(&self) -> Result<Vec<String>, Problem> {
+        Ok(crate::read::<File>(self.sources.path("agent.yaml"))?.allow_settings)
     }
 
     /// `postgres.busy_grace_s` as the file has it now.
-    pub(crate) fn busy_grace(&self) -> Result<Span, Problem> {
-        let postgres = super::read::<File>(self.sources.path("agent.yaml"))?.postgres;
+    pub fn busy_grace(&self) -> Result<Span, Problem> {
+        let postgres = crate::read::<File>(self.sources.path("agent.yaml"))?.postgres;
         Ok(postgres.and_then(|own| own.busy_grace_s).map_or(BUSY_GRACE, |grace| grace.span()))
     }
 
     /// `postgres.frozen_volume_s` as the file has it now.
-    pub(crate) fn frozen_volume(&self) -> Result<Span, Problem> {
-        let postgres = super::read::<File>(self.sources.path("agent.yaml"))?.postgres;
+    pub fn frozen_volume(&self) -> Result<Span, Problem> {
+        let postgres = crate::read::<File>(self.sources.path("agent.yaml"))?.postgres;
         Ok(postgres.and_then(|own| own.frozen_volume_s).map_or(FROZEN_VOLUME, |limit| limit.span()))
     }
 
@@ -436,15 +437,15 @@ impl AgentConfig {
     }
 
     /// With `proposed` in place of the newest accepted revision.
-    pub(crate) fn read_with(path: &Path, proposed: Option<&Revision>) -> Result<Self, Problem> {
-        let file: File = super::read(path)?;
+    pub fn read_with(path: &Path, proposed: Option<&Revision>) -> Result<Self, Problem> {
+        let file: File = crate::read(path)?;
         let allowlist = relative_to(path, &file.allowlist);
-        let rbac = super::rbac_file(path, file.rbac.as_deref(), &allowlist);
+        let rbac = crate::rbac_file(path, file.rbac.as_deref(), &allowlist);
         let sources = Sources::of([
-            ("agent.yaml", super::whole(path)),
+            ("agent.yaml", crate::whole(path)),
             ("cluster.yaml", relative_to(path, &file.cluster)),
             ("policy.yaml", relative_to(path, &file.policy)),
-            ("rbac.yaml", super::watched_rbac(rbac.as_deref(), &allowlist)),
+            ("rbac.yaml", crate::watched_rbac(rbac.as_deref(), &allowlist)),
             ("allowlist.yaml", allowlist.clone()),
         ]);
         let sources = sources
@@ -459,9 +460,9 @@ impl AgentConfig {
             let sources = sources.with_layers(&parsed.0).with_revision(revision, &state_dir);
             (parsed, sources)
         } else {
-            let cluster = super::cluster::read(&relative_to(path, &file.cluster))?;
+            let cluster = crate::cluster::read(&relative_to(path, &file.cluster))?;
             let sources = sources.with_layers(&cluster);
-            let policy = super::policy::read(&relative_to(path, &file.policy), &cluster)?;
+            let policy = crate::policy::read(&relative_to(path, &file.policy), &cluster)?;
             let allowlist = Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?;
             ((cluster, policy, allowlist), sources)
         };
@@ -475,7 +476,7 @@ impl AgentConfig {
             );
             return Err(Problem::at(path, &file.node_id, what).nearest(&file.node_id.value, known));
         };
-        super::cluster::check_single_writer(path, &cluster)?;
+        crate::cluster::check_single_writer(path, &cluster)?;
         if let Some(supervisor) = &cluster.supervisor {
             let what = format!("{} runs this cluster, so it has no agents", supervisor.tool.name());
             return Err(Problem::file(path, what));
@@ -585,3 +586,6 @@ impl AgentConfig {
         file.passwords.apply(path, config)
     }
 }
+
+/// The marker file in the state directory of a released node. No agent starts while it exists.
+pub const RELEASED: &str = "released";

@@ -4,20 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use quorate_model::ClusterId;
+use quorate_model::permission::Privilege;
+use quorate_model::plan::digest_of;
+use quorate_model::text::counted;
 use serde::Deserialize;
 
-use super::pins::{Pins, SecuritySettings};
-use super::problem::Spanned;
-use super::rbac::{Privilege, Rbac, Workflow};
-use super::{Problem, token};
-use crate::model::ClusterId;
-use crate::model::plan::digest_of;
-use crate::model::text::counted;
+use crate::pins::{Pins, SecuritySettings};
+use crate::problem::Spanned;
+use crate::rbac::{Rbac, Workflow};
+use crate::{Problem, token};
 
 /// The built-in roles. [`Allowlist::may`] also covers those of `rbac.yaml`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Permission {
+pub enum Permission {
     /// An agent.
     Node,
     /// The control plane.
@@ -151,7 +152,7 @@ impl Allowlist {
     ///
     /// # Errors
     /// A [`Problem`] with file, line and column.
-    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
+    pub fn read(path: &Path) -> Result<Self, Problem> {
         Self::read_with_rbac(path, None)
     }
 
@@ -160,9 +161,9 @@ impl Allowlist {
     ///
     /// # Errors
     /// As [`Allowlist::read`].
-    pub(crate) fn read_with_rbac(path: &Path, rbac: Option<&Path>) -> Result<Self, Problem> {
+    pub fn read_with_rbac(path: &Path, rbac: Option<&Path>) -> Result<Self, Problem> {
         let rbac = rbac.map(Rbac::read).transpose()?.unwrap_or_default();
-        Self::check(path, super::read(path)?, rbac, None)
+        Self::check(path, crate::read(path)?, rbac, None)
     }
 
     /// Like [`Allowlist::read_with_rbac`], with the entries that are limited to `cluster` too.
@@ -175,7 +176,7 @@ impl Allowlist {
         cluster: &ClusterId,
     ) -> Result<Self, Problem> {
         let rbac = rbac.map(Rbac::read).transpose()?.unwrap_or_default();
-        Self::parse_for(path, &super::read_text(path)?, rbac, cluster)
+        Self::parse_for(path, &crate::read_text(path)?, rbac, cluster)
     }
 
     pub(super) fn parse_for(
@@ -184,7 +185,7 @@ impl Allowlist {
         rbac: Rbac,
         cluster: &ClusterId,
     ) -> Result<Self, Problem> {
-        let mut allowlist = Self::check(path, super::parse(path, text)?, rbac, Some(cluster))?;
+        let mut allowlist = Self::check(path, crate::parse(path, text)?, rbac, Some(cluster))?;
         allowlist.pins.cluster = Some(cluster.clone());
         Ok(allowlist)
     }
@@ -193,7 +194,7 @@ impl Allowlist {
     ///
     /// # Errors
     /// As [`Allowlist::read`].
-    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
         Self::parse_with_rbac(path, text, Rbac::default())
     }
 
@@ -201,8 +202,8 @@ impl Allowlist {
     ///
     /// # Errors
     /// As [`Allowlist::read`].
-    pub(crate) fn parse_with_rbac(path: &Path, text: &str, rbac: Rbac) -> Result<Self, Problem> {
-        Self::check(path, super::parse(path, text)?, rbac, None)
+    pub fn parse_with_rbac(path: &Path, text: &str, rbac: Rbac) -> Result<Self, Problem> {
+        Self::check(path, crate::parse(path, text)?, rbac, None)
     }
 
     fn check(
@@ -257,7 +258,7 @@ impl Allowlist {
                     })?)
                 }
             };
-            if crate::model::plan::is_policy(&entry.name.value) {
+            if quorate_model::plan::is_policy(&entry.name.value) {
                 let what = format!(
                     "identity {:?} begins with \"policy \", which is reserved for the plane's \
                      automatic decisions: choose another name",
@@ -348,7 +349,7 @@ impl Allowlist {
 
     /// The workflow that signs a revision off. Without `policy_change` it is the strictest,
     /// because a revision could remove any of them.
-    pub(crate) fn revision_workflow(&self) -> Option<&Workflow> {
+    pub fn revision_workflow(&self) -> Option<&Workflow> {
         let strictness = |workflow: &&Workflow| {
             let signers = self.keys(&workflow.roles).len();
             (workflow.required, std::cmp::Reverse(signers))
@@ -371,27 +372,27 @@ impl Allowlist {
 
     /// Identifies the workflows and the keys that can satisfy them; empty if there are none. The
     /// control plane compares it with each agent's.
-    pub(crate) fn workflow_digest(&self) -> &str {
+    pub fn workflow_digest(&self) -> &str {
         &self.workflow_digest
     }
 
     /// The requirements for TLS connections.
-    pub(crate) fn pins(&self) -> &Pins {
+    pub fn pins(&self) -> &Pins {
         &self.pins
     }
 
     /// The identity that a bearer token belongs to, given the token's [`token::hash`].
-    pub(crate) fn holder_of_hash(&self, hash: &str) -> Option<&str> {
+    pub fn holder_of_hash(&self, hash: &str) -> Option<&str> {
         self.tokens.get(hash).map(String::as_str)
     }
 
     /// The roles and workflows.
-    pub(crate) fn rbac(&self) -> &Rbac {
+    pub fn rbac(&self) -> &Rbac {
         &self.rbac
     }
 
     /// Whether `name` has one of these built-in roles (an admin has all that users have).
-    pub(crate) fn allows(&self, name: &str, permissions: &[Permission]) -> bool {
+    pub fn allows(&self, name: &str, permissions: &[Permission]) -> bool {
         let has = |role: &&str| self.identities.get(name).is_some_and(|m| m.roles.contains(*role));
         permissions.iter().any(|permission| {
             let roles: &[&str] = match permission {
@@ -408,25 +409,25 @@ impl Allowlist {
     }
 
     /// Whether one of the user's roles has this permission.
-    pub(crate) fn may(&self, name: &str, privilege: Privilege) -> bool {
+    pub fn may(&self, name: &str, privilege: Privilege) -> bool {
         self.identities.get(name).is_some_and(|member| member.privileges.contains(&privilege))
     }
 
     /// Whether this is the certificate of the plane or of one of the cluster's agents.
-    pub(crate) fn is_host_of(&self, cluster: &crate::model::topology::Cluster, name: &str) -> bool {
+    pub fn is_host_of(&self, cluster: &quorate_model::topology::Cluster, name: &str) -> bool {
         self.allows(name, &[Permission::Plane])
             || self.allows(name, &[Permission::Node]) && cluster.node(&name.into()).is_some()
     }
 
     /// Whether the user may execute a plan that has its approvals. The built-in `operator` may,
     /// although it may not execute a plan alone.
-    pub(crate) fn may_execute_approved(&self, name: &str) -> bool {
+    pub fn may_execute_approved(&self, name: &str) -> bool {
         self.may(name, Privilege::TriggerManualFailover)
             || self.allows(name, &[Permission::Operator])
     }
 
     /// Whether there is any plan that the user may execute.
-    pub(crate) fn may_sign(&self, name: &str) -> bool {
+    pub fn may_sign(&self, name: &str) -> bool {
         self.may(name, Privilege::TriggerManualFailover)
             || self.rbac.workflows().next().is_some() && self.may_execute_approved(name)
             || self.has_role(name, &self.rbac.break_glass)
@@ -438,26 +439,26 @@ impl Allowlist {
     }
 
     /// Whether `name` has any role at all.
-    pub(crate) fn is_member(&self, name: &str) -> bool {
+    pub fn is_member(&self, name: &str) -> bool {
         self.identities.get(name).is_some_and(|member| !member.roles.is_empty())
     }
 
     /// Whether `name` has one of these roles.
-    pub(crate) fn has_role(&self, name: &str, roles: &BTreeSet<String>) -> bool {
+    pub fn has_role(&self, name: &str, roles: &BTreeSet<String>) -> bool {
         self.identities.get(name).is_some_and(|member| !member.roles.is_disjoint(roles))
     }
 
     /// The roles of `name`.
-    pub(crate) fn roles(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub fn roles(&self, name: &str) -> impl Iterator<Item = &str> {
         self.identities.get(name).into_iter().flat_map(|member| &member.roles).map(String::as_str)
     }
 
-    pub(crate) fn region(&self, name: &str) -> Option<String> {
+    pub fn region(&self, name: &str) -> Option<String> {
         self.identities.get(name)?.region.clone()
     }
 
     /// A description and a short fingerprint of each approval key and token.
-    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = (String, String)> {
+    pub fn fingerprints(&self) -> impl Iterator<Item = (String, String)> {
         let keys = self.users().filter_map(|name| {
             Some((format!("approval key of {name}"), hex::encode(&self.approval_key(name)?[..8])))
         });
@@ -469,25 +470,22 @@ impl Allowlist {
     }
 
     /// Every identity's name.
-    pub(crate) fn users(&self) -> impl Iterator<Item = &str> {
+    pub fn users(&self) -> impl Iterator<Item = &str> {
         self.identities.keys().map(String::as_str)
     }
 
     /// The users who have one of these roles and an approval key.
-    pub(crate) fn signers<'a>(
-        &'a self,
-        roles: &'a BTreeSet<String>,
-    ) -> impl Iterator<Item = &'a str> {
+    pub fn signers<'a>(&'a self, roles: &'a BTreeSet<String>) -> impl Iterator<Item = &'a str> {
         self.users().filter(|name| self.has_role(name, roles) && self.approval_key(name).is_some())
     }
 
     /// Whether two names are one user, or share an approval key.
-    pub(crate) fn is_same_signer(&self, one: &str, other: &str) -> bool {
+    pub fn is_same_signer(&self, one: &str, other: &str) -> bool {
         one == other || self.approval_key(one).is_some_and(|k| self.approval_key(other) == Some(k))
     }
 
     /// The key with which `name` approves.
-    pub(crate) fn approval_key(&self, name: &str) -> Option<[u8; 32]> {
+    pub fn approval_key(&self, name: &str) -> Option<[u8; 32]> {
         self.identities.get(name)?.key
     }
 }

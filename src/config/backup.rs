@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_model::Span;
+use quorate_model::backup::BackupSettings;
+use quorate_model::topology::Cluster;
 use serde::Deserialize;
 
-use super::number::SecondsUpTo;
-use super::problem::Spanned;
-use super::routes::within;
-use super::{Problem, names, relative_to};
-use crate::model::Span;
-use crate::model::backup::BackupSettings;
-use crate::model::topology::Cluster;
+use crate::number::SecondsUpTo;
+use crate::problem::Spanned;
+use crate::routes::within;
+use crate::{Problem, names, relative_to};
 
 const AGE_S_MAX: u64 = 366 * 86_400;
 
@@ -78,7 +78,7 @@ impl BackupEntry {
             verify_query: self
                 .verify_query
                 .clone()
-                .unwrap_or_else(|| crate::model::backup::VERIFY_QUERY.into()),
+                .unwrap_or_else(|| quorate_model::backup::VERIFY_QUERY.into()),
             verify_database: self.verify_database.clone(),
             scratch_dir: self.scratch_dir.as_ref().map(|directory| relative_to(path, directory)),
         })

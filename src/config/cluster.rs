@@ -2,22 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_model::estimate::LagLimits;
+use quorate_model::logical::SlotPolicy;
+use quorate_model::protection::{Domain, Fallback, Protection};
+use quorate_model::service::Service;
+use quorate_model::share::{ConflictPolicy, Pattern};
+use quorate_model::supervised::{Supervisor, Tool};
+use quorate_model::topology::{Cluster, DeclaredStatus, Node, Role};
+use quorate_model::{ClusterId, DatabaseKind, NodeId, Span};
 use serde::Deserialize;
 
-use super::backup::BackupEntry;
-use super::links::LinkEntry;
-use super::number::Millis;
-use super::problem::Spanned;
-use super::routes::RouteEntry;
-use super::{Problem, names};
-use crate::model::estimate::LagLimits;
-use crate::model::logical::SlotPolicy;
-use crate::model::protection::{Domain, Fallback, Protection};
-use crate::model::service::Service;
-use crate::model::share::{ConflictPolicy, Pattern};
-use crate::model::supervised::{Supervisor, Tool};
-use crate::model::topology::{Cluster, DeclaredStatus, Node, Role};
-use crate::model::{ClusterId, DatabaseKind, NodeId, Span};
+use crate::backup::BackupEntry;
+use crate::links::LinkEntry;
+use crate::number::Millis;
+use crate::problem::Spanned;
+use crate::routes::RouteEntry;
+use crate::{Problem, names};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -114,9 +114,9 @@ pub(super) struct File {
 #[serde(deny_unknown_fields)]
 struct LagEntry {
     /// The largest estimated lag in seconds, at most 3600. Required.
-    max_lag: super::number::SecondsUpTo<3_600>,
+    max_lag: crate::number::SecondsUpTo<3_600>,
     /// The largest estimated lag in bytes of WAL. Default: 16 MiB.
-    max_lag_bytes: Option<super::number::Bytes>,
+    max_lag_bytes: Option<crate::number::Bytes>,
 }
 
 impl LagEntry {
@@ -244,7 +244,7 @@ const LEASE_MS_MAX: u64 = 300_000;
 /// # Errors
 /// A [`Problem`] with file, line, column and the nearest valid word.
 pub fn read(path: &Path) -> Result<Cluster, Problem> {
-    check(path, super::read(path)?)
+    check(path, crate::read(path)?)
 }
 
 /// Parses the text of `cluster.yaml`; `path` is for messages.
@@ -252,7 +252,7 @@ pub fn read(path: &Path) -> Result<Cluster, Problem> {
 /// # Errors
 /// As [`read`].
 pub fn parse(path: &Path, text: &str) -> Result<Cluster, Problem> {
-    check(path, super::parse(path, text)?)
+    check(path, crate::parse(path, text)?)
 }
 
 fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
@@ -340,7 +340,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         ));
     }
     let checked = |section: &Spanned<Supervisor>| {
-        super::supervisor::check(path, section.value.clone())
+        crate::supervisor::check(path, section.value.clone())
             .map_err(|what| Problem::at(path, section, what))
     };
     let supervisor = file.supervisor.as_ref().map(checked).transpose()?;
@@ -399,18 +399,18 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         accept_estimated_loss: file.accept_estimated_loss.as_ref().map(|key| key.value.limits()),
     };
     for (entry, node) in nodes.iter().zip(&cluster.nodes) {
-        super::layout::check_non_voting(&cluster, node)
+        crate::layout::check_non_voting(&cluster, node)
             .map_err(|what| Problem::at(path, &entry.node_id, what))?;
     }
     if let Some(key) = &file.synchronous_across {
-        super::layout::check_across(&cluster).map_err(|what| Problem::at(path, key, what))?;
+        crate::layout::check_across(&cluster).map_err(|what| Problem::at(path, key, what))?;
     }
     if let Some(key) = &file.accept_estimated_loss {
-        super::layout::check_estimated_loss(&cluster)
+        crate::layout::check_estimated_loss(&cluster)
             .map_err(|what| Problem::at(path, key, what))?;
     }
     if let Some(key) = &file.synchronous_fallback {
-        super::layout::check_fallback(&cluster).map_err(|what| Problem::at(path, key, what))?;
+        crate::layout::check_fallback(&cluster).map_err(|what| Problem::at(path, key, what))?;
     }
     if let Some(key) = file.logical_slots.as_ref().filter(|_| !cluster.has_managed_postgres()) {
         return Err(Problem::at(path, key, "logical_slots needs PostgreSQL nodes with agents"));
@@ -419,16 +419,16 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     if let Some(key) = discards.filter(|_| cluster.links.iter().any(|link| link.publishes)) {
         return Err(Problem::at(path, key, "a cluster that publishes a link must keep its slots"));
     }
-    let links = super::links::check(path, &file.links, &cluster)?;
+    let links = crate::links::check(path, &file.links, &cluster)?;
     let backup = file.backup.map(|entry| entry.check(path, &cluster)).transpose()?;
     let cluster = Cluster {
-        routes: super::routes::check(path, &file.routes, &cluster)?,
-        pg_hba: super::hba::check(path, &file.pg_hba, &cluster)?,
+        routes: crate::routes::check(path, &file.routes, &cluster)?,
+        pg_hba: crate::hba::check(path, &file.pg_hba, &cluster)?,
         backup,
         links,
         ..cluster
     };
-    super::links::warn_of_routes(path, &file.links, &cluster);
+    crate::links::warn_of_routes(path, &file.links, &cluster);
     Ok(cluster)
 }
 
@@ -455,7 +455,7 @@ fn service(path: &Path, file: &File) -> Result<Option<Service>, Problem> {
     }
     Ok(Some(Service {
         health_path: Some(health_path.value.clone()),
-        ca: ca.as_ref().map(|ca| super::relative_to(path, ca)),
+        ca: ca.as_ref().map(|ca| crate::relative_to(path, ca)),
     }))
 }
 

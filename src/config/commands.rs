@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_model::permission::Privilege;
+use quorate_model::text::{TEXT_MAX, visible};
+use quorate_model::{ClusterId, Span};
 use serde::Deserialize;
 
-use super::number::Seconds;
-use super::problem::Spanned;
-use super::rbac::{Privilege, Rbac, Workflow};
-use super::{Problem, names, routes};
-use crate::model::text::{TEXT_MAX, visible};
-use crate::model::{ClusterId, Span};
+use crate::number::Seconds;
+use crate::problem::Spanned;
+use crate::rbac::{Rbac, Workflow};
+use crate::{Problem, names, routes};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -63,14 +64,14 @@ enum WorkflowName {
 
 /// The commands that one cluster's runbooks may run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Commands(BTreeMap<String, Command>);
+pub struct Commands(BTreeMap<String, Command>);
 
 #[derive(Clone, Debug)]
-pub(crate) struct Command {
+pub struct Command {
     words: Vec<String>,
     params: BTreeMap<String, Param>,
-    pub(crate) permission: Privilege,
-    pub(crate) timeout: Span,
+    pub permission: Privilege,
+    pub timeout: Span,
     workflow: Option<WorkflowName>,
 }
 
@@ -88,7 +89,7 @@ impl CommandEntry {
         else {
             return refused("a command begins with a program, which cannot be a parameter".into());
         };
-        *program = super::secret::program(path, program);
+        *program = crate::secret::program(path, program);
         let used = Vec::from_iter(words.iter().filter_map(|word| placeholder(word)));
         if let Some(name) = used.iter().find(|name| !self.params.contains_key(**name)) {
             return refused(format!("{{{name}}} is not in params"));
@@ -151,18 +152,14 @@ impl Commands {
         Ok(Self(commands))
     }
 
-    #[cfg(test)]
-    pub(crate) fn parse(entry: &str) -> Result<Self, Problem> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn parse(entry: &str) -> Result<Self, Problem> {
         let path = Path::new("plane.yaml");
-        Self::check(path, &[super::parse(path, entry)?], &ClusterId::new("own"))
+        Self::check(path, &[crate::parse(path, entry)?], &ClusterId::new("own"))
     }
 
     /// The command of that name, if it has exactly these parameters.
-    pub(crate) fn find<T>(
-        &self,
-        name: &str,
-        given: &BTreeMap<String, T>,
-    ) -> Result<&Command, String> {
+    pub fn find<T>(&self, name: &str, given: &BTreeMap<String, T>) -> Result<&Command, String> {
         let command = self.0.get(name).ok_or_else(|| {
             format!("plane.yaml declares no command {name} for this cluster. Hint: add it, and restart the plane")
         })?;
@@ -202,7 +199,7 @@ impl Param {
 
 impl Command {
     /// The program and its arguments, with the parameters' values in place.
-    pub(crate) fn words(&self, values: &BTreeMap<String, String>) -> Result<Vec<String>, String> {
+    pub fn words(&self, values: &BTreeMap<String, String>) -> Result<Vec<String>, String> {
         let one = |word: &String| {
             let Some((name, param)) =
                 placeholder(word).and_then(|name| self.params.get_key_value(name))
@@ -219,7 +216,7 @@ impl Command {
     }
 
     /// Removing the workflow from `rbac.yaml` does not lift the need for it.
-    pub(crate) fn workflow<'a>(&self, rbac: &'a Rbac) -> Result<Option<&'a Workflow>, String> {
+    pub fn workflow<'a>(&self, rbac: &'a Rbac) -> Result<Option<&'a Workflow>, String> {
         let defined = self.workflow.map(|name| match name {
             WorkflowName::ManualFailover => rbac.manual_failover.as_ref(),
             WorkflowName::EmergencyOverride => rbac.emergency_override.as_ref(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{driver_urls, read_text};
+use crate::{driver_urls, read_text};
 
 /// An option, its environment variable, and the values that can be honoured; `None` for any.
 type Known = (&'static str, &'static str, Option<&'static [&'static str]>);
@@ -57,19 +57,19 @@ const OPTIONS: &[Known] = &[
 const DEFAULT_PORT: u16 = 5432;
 
 /// Looks up an environment variable.
-pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Connection options. There is no `Debug`, because one may be a password.
 #[derive(Clone, Default)]
-pub(crate) struct Conninfo {
+pub struct Conninfo {
     options: BTreeMap<String, String>,
     /// The options of another driver that have no effect here.
-    pub(crate) ignored: Vec<String>,
+    pub ignored: Vec<String>,
 }
 
 impl Conninfo {
     /// Reads a URL, `keyword=value` pairs, or the name of a database.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let mut ignored = vec![];
         let first = text.split('=').next().unwrap_or_default();
         let pairs = match driver_urls::without_scheme(text) {
@@ -88,21 +88,21 @@ impl Conninfo {
         Ok(Self { options: pairs.into_iter().collect(), ignored })
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         self.options.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    pub(crate) fn set(&mut self, key: &str, value: impl Into<String>) {
+    pub fn set(&mut self, key: &str, value: impl Into<String>) {
         self.options.insert(key.into(), value.into());
     }
 
     /// Sets an option unless it was given.
-    pub(crate) fn default_to(&mut self, key: &str, value: impl Into<String>) {
+    pub fn default_to(&mut self, key: &str, value: impl Into<String>) {
         self.options.entry(key.into()).or_insert_with(|| value.into());
     }
 
     /// Adds the options of its service and of the environment.
-    pub(crate) fn complete(&mut self, environment: Environment<'_>) -> Result<(), String> {
+    pub fn complete(&mut self, environment: Environment<'_>) -> Result<(), String> {
         let service = self.options.get("service").cloned().or_else(|| environment("PGSERVICE"));
         if let Some(name) = service.filter(|name| !name.is_empty()) {
             for (key, value) in of_service(&name, environment)? {
@@ -121,7 +121,7 @@ impl Conninfo {
     }
 
     /// The options for each of its hosts.
-    pub(crate) fn each_host(&self) -> Result<Vec<Self>, String> {
+    pub fn each_host(&self) -> Result<Vec<Self>, String> {
         let list = |key| self.get(key).map_or(vec![], |list| list.split(',').collect::<Vec<_>>());
         let [hosts, addresses, ports] = ["host", "hostaddr", "port"].map(list);
         let count = hosts.len().max(addresses.len()).max(1);
@@ -143,18 +143,18 @@ impl Conninfo {
     }
 
     /// Of a single host: its name, its address or its socket's directory.
-    pub(crate) fn host(&self) -> &str {
+    pub fn host(&self) -> &str {
         const PACKAGED: &str = "/var/run/postgresql";
         let default = || if Path::new(PACKAGED).is_dir() { PACKAGED } else { "/tmp" };
         self.get("host").or(self.get("hostaddr")).unwrap_or_else(default)
     }
 
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         self.get("port").and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT)
     }
 
     /// The options with these keys, as `keyword=value` pairs.
-    pub(crate) fn written(&self, is_wanted: impl Fn(&str) -> bool) -> String {
+    pub fn written(&self, is_wanted: impl Fn(&str) -> bool) -> String {
         let pair = |(key, value): (&String, &String)| match value
             .contains(|c: char| c.is_whitespace() || c == '\'' || c == '\\')
         {

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use serde::Deserialize;
-
-use super::Problem;
-use super::number::{Mebibytes, Millis, Percent, Seconds};
-use super::problem::Spanned;
-use super::residency::{self, ResidencyEntry};
-use crate::model::constraints::{
+use quorate_model::constraints::{
     AutomationOff, Constraints, DecisionClasses, Failback, HealthLimits, Promotion, PromotionRule,
     Window,
 };
-use crate::model::topology::Cluster;
-use crate::model::{NodeId, WallTime};
+use quorate_model::topology::Cluster;
+use quorate_model::{NodeId, WallTime};
+use serde::Deserialize;
+
+use crate::Problem;
+use crate::number::{Mebibytes, Millis, Percent, Seconds};
+use crate::problem::Spanned;
+use crate::residency::{self, ResidencyEntry};
 
 /// The `constraints` section as written in the file. Every key is optional.
 #[derive(Default, Deserialize)]

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_model::ClusterId;
+use quorate_model::drift::{Drift, Setting, Settings};
+use quorate_model::link::Link;
+use quorate_model::notification::Severity;
+use quorate_model::text::counted;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::sources::Texts;
-use crate::model::ClusterId;
-use crate::model::drift::{Drift, Setting, Settings};
-use crate::model::link::Link;
-use crate::model::notification::Severity;
-use crate::model::text::counted;
+use crate::sources::Texts;
 
 /// The files that are compared, as `SECTION.yaml`.
 const FILES: [&str; 5] = ["cluster", "policy", "allowlist", "rbac", "agent"];
@@ -60,7 +60,7 @@ const WARNING: [&str; 10] = [
 ];
 
 /// A value as it may leave its process. `may_hold_secret` is what the caller knows beyond the key.
-pub(crate) fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
+pub fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting {
     if !may_hold_secret && !SECRET.iter().any(|word| key.contains(word)) {
         return Setting::Text(value.to_owned());
     }
@@ -69,11 +69,11 @@ pub(crate) fn setting(key: &str, value: &str, may_hold_secret: bool) -> Setting 
 }
 
 /// The settings in a process's files. An absent file is an empty section, except for `agent.yaml`.
-pub(crate) fn settings(texts: &Texts) -> Settings {
+pub fn settings(texts: &Texts) -> Settings {
     let section = |name: &str| {
         let text = texts.get(&format!("{name}.yaml"));
         let mut keys = BTreeMap::new();
-        let tree = text.and_then(|text| super::parse("".as_ref(), text).ok());
+        let tree = text.and_then(|text| crate::parse("".as_ref(), text).ok());
         tree.inspect(|tree| flatten(String::new(), tree, &mut keys));
         // A node may reach the planes by addresses of its own.
         if let Some(Setting::Text(planes)) = keys.get_mut("plane") {
@@ -107,7 +107,7 @@ fn flatten(key: String, value: &Value, into: &mut BTreeMap<String, Setting>) {
 
 /// One process of a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Process {
+pub struct Process {
     /// A node's name, or `plane`.
     pub name: String,
     /// Its region; empty for the plane.
@@ -127,7 +127,7 @@ fn severity(key: &str, is_missing: bool) -> Severity {
 }
 
 /// Only the settings whose differences are critical.
-pub(crate) fn critical(mut settings: Settings) -> Settings {
+pub fn critical(mut settings: Settings) -> Settings {
     for (name, section) in &mut settings.sections {
         section.retain(|key, _| severity(&format!("{name}.{key}"), false) == Severity::Critical);
     }
@@ -135,7 +135,7 @@ pub(crate) fn critical(mut settings: Settings) -> Settings {
 }
 
 /// What a server's linked peers are compared with.
-pub(crate) fn for_peers(settings: &Settings) -> Settings {
+pub fn for_peers(settings: &Settings) -> Settings {
     let server = settings.sections.get_key_value("postgresql");
     let sections =
         server.map(|(name, values)| (name.clone(), values.clone())).into_iter().collect();
@@ -144,12 +144,7 @@ pub(crate) fn for_peers(settings: &Settings) -> Settings {
 
 /// How the primary at this end of a link differs from that of its peer. Both are the results of `for_peers`.
 /// The rules of `link_users` name the other end's hosts, and so differ by design.
-pub(crate) fn of_link(
-    link: &Link,
-    link_users: &[&str],
-    own: &Settings,
-    peer: &Settings,
-) -> Vec<String> {
+pub fn of_link(link: &Link, link_users: &[&str], own: &Settings, peer: &Settings) -> Vec<String> {
     let of_clients = |settings: &Settings| {
         let mut hba = settings.hba.clone();
         for rule in hba.iter_mut().flatten() {
@@ -158,7 +153,7 @@ pub(crate) fn of_link(
         }
         Settings { hba, ..Settings::default() }
     };
-    let lacking = super::access_rules::lacking(&of_clients(peer), &of_clients(own));
+    let lacking = crate::access_rules::lacking(&of_clients(peer), &of_clients(own));
     let lacking = lacking.iter().map(|rule| format!("{} lacks {rule} of {}", link.own, link.peer));
     let mut found = Vec::from_iter(lacking);
     for (own, peer) in own.sections.values().zip(peer.sections.values()) {
@@ -174,7 +169,7 @@ pub(crate) fn of_link(
 }
 
 /// Compares each process with the first that has the same section. The most severe come first.
-pub(crate) fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
+pub fn compare(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
     let shown = |value: Option<&Setting>| {
         value.map(|value| match value {
             Setting::Text(text) => text.clone(),
@@ -235,7 +230,7 @@ fn compare_hba(cluster: &ClusterId, processes: &[Process]) -> Vec<Drift> {
             severity: Severity::Warning,
         };
         Vec::from_iter(
-            super::access_rules::lacking(&only_rules(a), &only_rules(b)).into_iter().map(drift),
+            crate::access_rules::lacking(&only_rules(a), &only_rules(b)).into_iter().map(drift),
         )
     };
     servers.flat_map(|other| [(first, other), (other, first)]).flat_map(of_pair).collect()

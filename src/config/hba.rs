@@ -11,20 +11,20 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use bstr::{BString, ByteSlice as _, ByteVec as _};
+use quorate_model::route::{AccessRules, Route};
+use quorate_model::topology::{Cluster, Node, Role};
+use quorate_model::words::joined;
 
-use super::agent::PostgresConfig;
-use super::problem::Spanned;
-use super::{Problem, owners_rules};
-use crate::model::route::{AccessRules, Route};
-use crate::model::topology::{Cluster, Node, Role};
-use crate::model::words::joined;
+use crate::agent::PostgresConfig;
+use crate::problem::Spanned;
+use crate::{Problem, owners_rules};
 
 /// The role for connections between the servers.
-pub(crate) const PEER_USER: &str = "quorate_replication";
+pub const PEER_USER: &str = "quorate_replication";
 /// The role that `quorate install` creates for the test writes of routes.
-pub(crate) const ROUTE_USER: &str = "quorate_route";
+pub const ROUTE_USER: &str = "quorate_route";
 /// The role with which a PgBouncer from `quorate init` looks up its clients' passwords.
-pub(crate) const POOLER_USER: &str = "quorate_pooler";
+pub const POOLER_USER: &str = "quorate_pooler";
 const BEGIN: &str = "# BEGIN quorate";
 const END: &str = "# END quorate";
 const METHODS: [&str; 4] = ["scram-sha-256", "md5", "cert", "reject"];
@@ -34,7 +34,7 @@ const RULES_MAX: usize = 500;
 const TOKEN_BYTES_MAX: usize = 255;
 
 /// Splits at each separator that is outside double quotes.
-pub(crate) fn split(text: &str, separators: &[char]) -> Vec<String> {
+pub fn split(text: &str, separators: &[char]) -> Vec<String> {
     let mut is_quoted = false;
     let parts = text.split(|letter| {
         is_quoted ^= letter == '"';
@@ -44,7 +44,7 @@ pub(crate) fn split(text: &str, separators: &[char]) -> Vec<String> {
 }
 
 /// The type, databases, users, address, method and options of a rule.
-pub(crate) fn fields(rule: &str) -> Vec<String> {
+pub fn fields(rule: &str) -> Vec<String> {
     split(rule, &[' ', '\t']).into_iter().filter(|field| !field.is_empty()).collect()
 }
 
@@ -157,13 +157,13 @@ pub(super) fn check(
 
 /// The agent's lines, before and after the owner's.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Blocks {
-    pub(crate) first: Vec<String>,
-    pub(crate) last: Vec<String>,
+pub struct Blocks {
+    pub first: Vec<String>,
+    pub last: Vec<String>,
 }
 
 /// The lines of the blocks. A node whose `addresses` are not known keeps those that it has in `file`.
-pub(crate) fn lines(
+pub fn lines(
     cluster: &Cluster,
     (postgres, requires_tls): (&PostgresConfig, bool),
     file: &str,
@@ -246,7 +246,7 @@ pub(crate) fn lines(
 }
 
 /// The file with nodes' lines that admit connections without TLS too.
-pub(crate) fn without_required_tls(file: &[u8]) -> Vec<u8> {
+pub fn without_required_tls(file: &[u8]) -> Vec<u8> {
     let relaxed = |line: &[u8]| match line.split_once_str(" ") {
         Some((kind, rest))
             if rest.starts_with_str(PEER_DATABASES) && rest.contains_str(" # node ") =>
@@ -263,19 +263,19 @@ fn setting<'a>(settings: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// The name on the server of a pooler's database with these settings.
-pub(crate) fn on_server<'a>(name: &'a str, settings: &'a str) -> &'a str {
+pub fn on_server<'a>(name: &'a str, settings: &'a str) -> &'a str {
     setting(settings, "dbname").map_or(name, |own| own.trim_matches('\''))
 }
 
 /// The databases in which a route's PgBouncer looks up passwords as [`POOLER_USER`].
-pub(crate) fn looked_up_databases(route: &Route) -> Vec<&str> {
+pub fn looked_up_databases(route: &Route) -> Vec<&str> {
     let all = route.pooler().into_iter().flat_map(|pooler| &pooler.databases);
     let own = all.filter(|(_, settings)| setting(settings, "auth_user") == Some(POOLER_USER));
     own.map(|(name, settings)| on_server(name, settings)).collect()
 }
 
 /// The file without the agent's blocks.
-pub(crate) fn owners_part(file: impl AsRef<[u8]>) -> Result<BString, String> {
+pub fn owners_part(file: impl AsRef<[u8]>) -> Result<BString, String> {
     let mut text = BString::default();
     let mut open = None;
     for (number, line) in (1..).zip(file.as_ref().lines_with_terminator()) {
@@ -291,7 +291,7 @@ pub(crate) fn owners_part(file: impl AsRef<[u8]>) -> Result<BString, String> {
 }
 
 /// A file that [`with_blocks`] wrote, with another part of the owner's between its blocks.
-pub(crate) fn with_owners_part(file: &[u8], owners: &[u8]) -> BString {
+pub fn with_owners_part(file: &[u8], owners: &[u8]) -> BString {
     let mut blocks = file.split_str(BEGIN).skip(1).map(|rest| {
         let lines = rest.split_str(END).next().unwrap_or_default();
         [BEGIN.as_bytes(), lines, END.as_bytes(), b"\n"].concat()
@@ -306,7 +306,7 @@ pub(crate) fn with_owners_part(file: &[u8], owners: &[u8]) -> BString {
 }
 
 /// The file with these blocks. Everything else is kept byte for byte.
-pub(crate) fn with_blocks(
+pub fn with_blocks(
     file: impl AsRef<[u8]>,
     Blocks { first, last }: &Blocks,
 ) -> Result<BString, String> {

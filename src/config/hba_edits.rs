@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bstr::{BString, ByteSlice as _, ByteVec as _};
 
-use super::hba::{fields, split};
+use crate::hba::{fields, split};
 
 const REMOVED: &str = "# removed on the primary: ";
 const ADDED: &str = " # added on the primary\n";
@@ -39,7 +39,7 @@ fn lines(file: &[u8]) -> Vec<Line> {
 }
 
 /// The rules of a file, in their order.
-pub(crate) fn rules(file: &[u8]) -> Vec<String> {
+pub fn rules(file: &[u8]) -> Vec<String> {
     lines(file).into_iter().map(|line| line.rule).filter(|rule| !rule.is_empty()).collect()
 }
 
@@ -48,7 +48,7 @@ fn rejects(rule: &str) -> bool {
 }
 
 /// A map of `pg_ident.conf` that only the `edited` file uses. That file is not repeated, so the rule may admit no one.
-pub(crate) fn new_map(own: &[u8], edited: &[u8]) -> Option<String> {
+pub fn new_map(own: &[u8], edited: &[u8]) -> Option<String> {
     let maps = |file| {
         let rules = rules(file).join(" ");
         BTreeSet::from_iter(
@@ -65,7 +65,7 @@ fn order<'a>(rules: &'a [String], other: &[String]) -> Vec<&'a String> {
 }
 
 /// The file `own` after the edit from `before` to `after`; `None` if that shuts no one out, or changes nothing.
-pub(crate) fn repeat(own: &[u8], before: &[String], after: &[String]) -> Option<BString> {
+pub fn repeat(own: &[u8], before: &[String], after: &[String]) -> Option<BString> {
     let removed = Vec::from_iter(before.iter().filter(|rule| !after.contains(rule)));
     let is_added = |rule: &String| !before.contains(rule);
     // A rule that comes before another one that admits may also be stricter than that.

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_model::{ClusterId, NodeId};
 use serde::Deserialize;
 
-use super::planes::Planes;
-use super::problem::Spanned;
-use super::{Problem, TlsFiles};
-use crate::model::{ClusterId, NodeId};
+use crate::planes::Planes;
+use crate::problem::Spanned;
+use crate::{Problem, TlsFiles};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -66,9 +66,9 @@ pub struct Identity {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     /// The label; empty for none.
-    pub(crate) word: String,
+    pub word: String,
     /// The label's background as RGB; `None` uses the colour of environment labels.
-    pub(crate) colour: Option<(u8, u8, u8)>,
+    pub colour: Option<(u8, u8, u8)>,
 }
 
 impl Identity {
@@ -79,7 +79,7 @@ impl Identity {
     /// A [`Problem`] with file, line and column.
     pub fn read(directory: &Path) -> Result<Self, Problem> {
         let path = directory.join("identity.yaml");
-        let file: File = super::read(&path)?;
+        let file: File = crate::read(&path)?;
         let colour = file.colour.as_ref().map(|colour| {
             rgb(&colour.value).ok_or_else(|| {
                 let what = format!("colour {:?} is invalid: expected \"#rrggbb\"", colour.value);

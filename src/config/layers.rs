@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_model::topology::{Cluster, Role};
 use serde_json::{Map, Value};
 
-use super::erased::Erased;
-use super::{Problem, yaml};
-use crate::model::topology::{Cluster, Role};
+use crate::erased::Erased;
+use crate::{Problem, yaml};
 
 /// One source of values.
 struct Layer {
@@ -88,7 +88,7 @@ impl Merged {
         cluster: &Cluster,
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, Problem> {
-        let text = super::read_text(path)?.replace("\r\n", "\n");
+        let text = crate::read_text(path)?.replace("\r\n", "\n");
         // The policy's own parser reports a file that cannot be parsed.
         let global =
             text.contains("layers").then(|| Layer::parse(path, text.clone()).ok()).flatten();
@@ -101,7 +101,7 @@ impl Merged {
         };
         let directory = global.tree["layers"]
             .as_str()
-            .map(|named| super::relative_to(&super::real(path), Path::new(named)));
+            .map(|named| crate::relative_to(&crate::real(path), Path::new(named)));
         let directory = directory.filter(|directory| directory.is_dir());
         let directory = directory.ok_or_else(|| {
             wrong(&global, "layers", "layers must name an existing directory".into())
@@ -113,14 +113,14 @@ impl Merged {
             let file = |extension| directory.join(kind).join(format!("{name}.{extension}"));
             let short = Some(file("yml"))
                 .filter(|short| short.symlink_metadata().is_ok() && !file("yaml").exists());
-            let Some(file) = short.or_else(|| super::named_or_present(path, None, file("yaml")))
+            let Some(file) = short.or_else(|| crate::named_or_present(path, None, file("yaml")))
             else {
                 if !directory.join(kind).exists() {
-                    super::warn_of_misnamed(&directory.join(kind));
+                    crate::warn_of_misnamed(&directory.join(kind));
                 }
                 continue;
             };
-            let mut layer = Layer::parse(&file, super::read_text(&file)?)?;
+            let mut layer = Layer::parse(&file, crate::read_text(&file)?)?;
             if layer.has(&["layers".into()]) {
                 return Err(wrong(&layer, "layers", "only policy.yaml may have layers".into()));
             }
@@ -231,14 +231,14 @@ fn flow(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Span;
-    use crate::model::topology::Policy;
+    use quorate_model::Span;
+    use quorate_model::topology::Policy;
 
     #[test]
     fn later_layers_win_and_an_error_names_its_own_layer() {
         let top = tempfile::tempdir().unwrap();
-        let examples = Path::new("packaging/examples");
-        let mut cluster = crate::config::cluster::read(&examples.join("cluster.yaml")).unwrap();
+        let examples = Path::new("../../packaging/examples");
+        let mut cluster = crate::cluster::read(&examples.join("cluster.yaml")).unwrap();
         cluster.nodes.iter_mut().for_each(|node| node.region = "eu-west-1".into());
         cluster.environment = "PROD".into();
         let write = |name: &str, text: &str| {
@@ -261,7 +261,7 @@ mod tests {
             let variables = variables.map(|(name, value)| ((*name).into(), (*value).into()));
             let merged =
                 Merged::with_variables(&path, &cluster, variables).map_err(|p| p.to_string())?;
-            let policy = crate::config::policy::parse(&path, &merged.text, &cluster);
+            let policy = crate::policy::parse(&path, &merged.text, &cluster);
             policy.map_err(|problem| merged.locate(problem).to_string())
         };
         let own =

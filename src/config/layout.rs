@@ -1,9 +1,9 @@
 //! Checks that the nodes' placement can give what the configuration asks for. Each refusal names a
 //! layout that would.
 
-use crate::model::protection::{Domain, Fallback};
-use crate::model::text::counted;
-use crate::model::topology::{Cluster, Node, Role, Strategy};
+use quorate_model::protection::{Domain, Fallback};
+use quorate_model::text::counted;
+use quorate_model::topology::{Cluster, Node, Role, Strategy};
 
 fn check_synchronous(cluster: &Cluster, key: &str) -> Result<(), String> {
     if cluster.supervisor.is_some() {

@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_model::link::{Link, Versioning};
+use quorate_model::topology::Cluster;
+use quorate_model::{ClusterId, Span};
 use serde::Deserialize;
 
-use super::number::{Mebibytes, Seconds};
-use super::problem::Spanned;
-use super::routes::within;
-use super::{Problem, names, relative_to};
-use crate::model::link::{Link, Versioning};
-use crate::model::topology::Cluster;
-use crate::model::{ClusterId, Span};
+use crate::number::{Mebibytes, Seconds};
+use crate::problem::Spanned;
+use crate::routes::within;
+use crate::{Problem, names, relative_to};
 
 const LINKS_MAX: usize = 8;
 const TABLES_MAX: usize = 500;
@@ -302,7 +302,7 @@ mod tests {
    database: d, tables: [t], hosts: ['h:1']}}
 routes: [{{name: p, nodes: [n1], client: {{address: 'h:2'}}, {method}}}]"
             );
-            let read = || crate::config::cluster::parse("f".as_ref(), &file).unwrap();
+            let read = || crate::cluster::parse("f".as_ref(), &file).unwrap();
             String::from_iter(super::Problem::warnings_of(read).1.iter().map(ToString::to_string))
         };
         assert_eq!(why("pgbouncer: {file: f, databases: {app: dbname=d}}"), "");
@@ -319,7 +319,7 @@ routes: [{{name: p, nodes: [n1], client: {{address: 'h:2'}}, {method}}}]"
 - {node_id: n2, hostname: h2, role: secondary, region: r}\nlinks:
 - {name: x, direction: both, conflicts: last_write_wins, database: d, tables: [t],
    peers: [{peer: b, hosts: ['h:1']}, {peer: c, hosts: ['h:2']}]}";
-        let parse = |text: &str| crate::config::cluster::parse("f".as_ref(), text);
+        let parse = |text: &str| crate::cluster::parse("f".as_ref(), text);
         let links = parse(file).unwrap().links;
         let names = Vec::from_iter(links.iter().map(|link| link.object_name(&link.peer)));
         assert_eq!(names, ["quorate_x_b_to_a", "quorate_x_c_to_a"]);
@@ -350,7 +350,7 @@ routes: [{{name: p, nodes: [n1], client: {{address: 'h:2'}}, {method}}}]"
 - {node_id: n2, hostname: h2, role: secondary, region: r}\nlinks:
 - {name: x, peer: b, direction: both, conflicts: none, database: d, tables: [t], hosts: ['h:1']}
 - {name: z, peer: c, direction: subscribe, database: d, tables: [u], hosts: ['h:2']}";
-        let parse = |text: &str| crate::config::cluster::parse("f".as_ref(), text);
+        let parse = |text: &str| crate::cluster::parse("f".as_ref(), text);
         assert_eq!(parse(file).unwrap().links[1].tables, ["public.u"]);
         for (from, to, expected) in [
             ("[u]", "[public.t]", "f:9:10: link z: another link already replicates"),

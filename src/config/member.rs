@@ -3,28 +3,28 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{Problem, TlsFiles};
+use crate::{Problem, TlsFiles};
 
-pub(crate) const FILE: &str = "etcd.yaml";
+pub const FILE: &str = "etcd.yaml";
 const MEMBERS: &str = "initial-cluster";
 const STATE: &str = "initial-cluster-state";
 
 /// A major and minor version of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Version(u32, u32);
+pub struct Version(u32, u32);
 
 impl Version {
     /// The first with learners.
-    pub(crate) const OLDEST: Self = Self(3, 4);
+    pub const OLDEST: Self = Self(3, 4);
 
     /// From `3.4.23`, or the output of `etcd --version`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.lines().next()?.rsplit(' ').next()?.split('.');
         Some(Self(parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
     }
 
     /// A cluster admits the version of its oldest member, and the next.
-    pub(crate) fn can_join(self, oldest: Self) -> bool {
+    pub fn can_join(self, oldest: Self) -> bool {
         (oldest..=Self(oldest.0, oldest.1 + 1)).contains(&self)
     }
 }
@@ -35,20 +35,20 @@ impl std::fmt::Display for Version {
     }
 }
 
-pub(crate) struct MemberFlags {
+pub struct MemberFlags {
     all: BTreeMap<String, String>,
-    pub(crate) name: String,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) peer_url: String,
+    pub name: String,
+    pub data_dir: PathBuf,
+    pub peer_url: String,
     /// `host:port` at which each other member serves clients: the port below its peer port.
-    pub(crate) others: Vec<String>,
+    pub others: Vec<String>,
     /// Whether it may form a new cluster with them.
-    pub(crate) is_founder: bool,
+    pub is_founder: bool,
 }
 
 impl MemberFlags {
-    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
-        let spanned: BTreeMap<String, super::problem::Spanned<String>> = super::read(path)?;
+    pub fn read(path: &Path) -> Result<Self, Problem> {
+        let spanned: BTreeMap<String, crate::problem::Spanned<String>> = crate::read(path)?;
         let flag = |key: &str| {
             spanned
                 .get(key)
@@ -66,7 +66,7 @@ impl MemberFlags {
             others: others.ok_or_else(|| {
                 Problem::at(path, members, "expected NAME=https://HOST:PORT, separated by commas")
             })?,
-            data_dir: super::relative_to(path, flag("data-dir")?.value.as_ref()),
+            data_dir: crate::relative_to(path, flag("data-dir")?.value.as_ref()),
             peer_url: flag("initial-advertise-peer-urls")?.value.clone(),
             is_founder: flag(STATE)?.value == "new",
             name,
@@ -75,7 +75,7 @@ impl MemberFlags {
     }
 
     /// Has it join these members, each given as `NAME=URL`; without any, it forms a cluster alone.
-    pub(crate) fn join(&mut self, others: &[String]) {
+    pub fn join(&mut self, others: &[String]) {
         self.all.insert(
             MEMBERS.into(),
             [others, &[format!("{}={}", self.name, self.peer_url)]].concat().join(","),
@@ -85,7 +85,7 @@ impl MemberFlags {
 
     /// A host may connect from another address than its certificate names, as behind NAT. Only members
     /// have certificates of etcd's authority, so the address proves nothing more.
-    pub(crate) fn admit_any_source_address(&mut self, version: Version) {
+    pub fn admit_any_source_address(&mut self, version: Version) {
         const FLAG: &str = "peer-skip-client-san-verification";
         if !self.all.keys().any(|key| key.ends_with(FLAG)) {
             let prefix = if version < Version(3, 6) { "experimental-" } else { "" };
@@ -94,9 +94,9 @@ impl MemberFlags {
     }
 
     /// Replaces the certificates that `in_use` has others for. `path` is that of the flags.
-    pub(crate) fn use_renewed(&mut self, path: &Path, in_use: impl Fn(&TlsFiles) -> TlsFiles) {
+    pub fn use_renewed(&mut self, path: &Path, in_use: impl Fn(&TlsFiles) -> TlsFiles) {
         for flags in [["cert-file", "key-file"], ["peer-cert-file", "peer-key-file"]] {
-            let file = |flag| Some(super::relative_to(path, self.all.get(flag)?.as_ref()));
+            let file = |flag| Some(crate::relative_to(path, self.all.get(flag)?.as_ref()));
             let [Some(cert), Some(key)] = flags.map(file) else { continue };
             let TlsFiles { cert, key, .. } = in_use(&TlsFiles { ca: PathBuf::new(), cert, key });
             let files = [cert, key].map(|file| file.display().to_string());
@@ -104,7 +104,7 @@ impl MemberFlags {
         }
     }
 
-    pub(crate) fn arguments(&self) -> impl Iterator<Item = String> {
+    pub fn arguments(&self) -> impl Iterator<Item = String> {
         self.all.iter().map(|(key, value)| format!("--{key}={value}"))
     }
 }

@@ -7,8 +7,8 @@ use serde::de::{Error as _, Unexpected};
 use serde::{Deserialize, Deserializer};
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::Problem;
-use super::problem::Spanned;
+use crate::Problem;
+use crate::problem::Spanned;
 
 /// Checks the form of a `cluster_id` or `node_id`.
 pub(super) fn id(path: &Path, value: &Spanned<String>, key: &str) -> Result<(), Problem> {

@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use lettre::message::Mailbox;
-use reqwest::Url;
+use quorate_model::Span;
+use quorate_model::notification::{EventKind, Severity};
 use serde::Deserialize;
+use url::Url;
 
-use super::number::{Days, Decimal, Facility, Seconds};
-use super::problem::Spanned;
-use super::secret::{Secret, SecretEntry};
-use super::{Problem, names, relative_to};
-use crate::model::Span;
-use crate::model::notification::{EventKind, Severity};
+use crate::number::{Days, Decimal, Facility, Seconds};
+use crate::problem::Spanned;
+use crate::secret::{Secret, SecretEntry};
+use crate::{Problem, names, relative_to};
 
 /// The most channels.
 const CHANNELS_MAX: usize = 32;
 const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
 /// The name under which the heartbeat is listed with the channels.
-pub(crate) const HEARTBEAT: &str = "heartbeat";
+pub const HEARTBEAT: &str = "heartbeat";
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -167,7 +167,7 @@ struct BudgetEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum MailTls {
+pub enum MailTls {
     /// With STARTTLS, which the server has to offer.
     Starttls,
     /// From the start, as on port 465.
@@ -180,7 +180,7 @@ pub(crate) enum MailTls {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum SyslogTransport {
+pub enum SyslogTransport {
     /// TCP with octet counting (RFC 6587).
     Tcp,
     /// The same over TLS (RFC 5425).
@@ -191,7 +191,7 @@ pub(crate) enum SyslogTransport {
 
 /// An HTTP or HTTPS URL.
 #[derive(Clone, Debug)]
-pub(crate) enum Endpoint {
+pub enum Endpoint {
     /// Written in the file.
     Plain(Url),
     /// Kept secret.
@@ -200,7 +200,7 @@ pub(crate) enum Endpoint {
 
 /// A host and a port.
 #[derive(Clone, Debug)]
-pub(crate) struct Server {
+pub struct Server {
     /// A name or an IP address, without brackets.
     pub host: String,
     /// The TCP or UDP port.
@@ -209,7 +209,7 @@ pub(crate) struct Server {
 
 /// An SMTP server and the addresses.
 #[derive(Clone, Debug)]
-pub(crate) struct Mail {
+pub struct Mail {
     /// The server.
     pub server: Server,
     /// How the connection is encrypted.
@@ -224,7 +224,7 @@ pub(crate) struct Mail {
 
 /// Where a channel delivers.
 #[derive(Clone, Debug)]
-pub(crate) enum Target {
+pub enum Target {
     /// A receiver of quorate's own JSON.
     Webhook {
         /// Where to post.
@@ -250,7 +250,7 @@ pub(crate) enum Target {
 
 impl Target {
     /// The kind of channel.
-    pub(crate) fn word(&self) -> &'static str {
+    pub fn word(&self) -> &'static str {
         match self {
             Self::Webhook { .. } => "webhook",
             Self::Slack(_) => "slack",
@@ -263,7 +263,7 @@ impl Target {
     }
 
     /// Every secret that it uses.
-    pub(crate) fn secrets(&self) -> Vec<&Secret> {
+    pub fn secrets(&self) -> Vec<&Secret> {
         let (url, others) = match self {
             Self::Webhook { url, signing_key, authorization } => {
                 (Some(url), signing_key.iter().chain(authorization).collect())
@@ -285,13 +285,13 @@ impl Target {
 #[derive(Clone, Debug)]
 pub struct Channel {
     /// Identifies it and its cursor.
-    pub(crate) name: String,
+    pub name: String,
     /// Where it delivers.
-    pub(crate) target: Target,
+    pub target: Target,
     /// The CA certificates to trust; `None` for the system's.
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// The paths of a client certificate and its key.
-    pub(crate) certificate: Option<(PathBuf, PathBuf)>,
+    pub certificate: Option<(PathBuf, PathBuf)>,
     events: Option<BTreeSet<EventKind>>,
     min_severity: Severity,
     pub(super) clusters: Option<Vec<Spanned<String>>>,
@@ -299,12 +299,12 @@ pub struct Channel {
 
 impl Channel {
     /// Whether it forwards the whole audit log.
-    pub(crate) fn forwards_audit(&self) -> bool {
+    pub fn forwards_audit(&self) -> bool {
         self.events.as_ref().is_some_and(|events| events.contains(&EventKind::Audit))
     }
 
     /// Whether its route includes such an event.
-    pub(crate) fn wants(&self, cluster: &str, kind: EventKind, severity: Severity) -> bool {
+    pub fn wants(&self, cluster: &str, kind: EventKind, severity: Severity) -> bool {
         use EventKind::*;
         let listed = match (&self.events, &self.target, kind) {
             (_, Target::Otlp(..), kind) => kind == FailoverFinished,
@@ -326,7 +326,7 @@ impl Channel {
 
 /// How much downtime is acceptable.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct ErrorBudget {
+pub struct ErrorBudget {
     /// The objective, in percent.
     pub availability: f64,
     /// The length of the sliding window, in days.
@@ -339,7 +339,7 @@ pub struct Notifications {
     /// The channels, followed by the heartbeat if there is one.
     pub channels: Vec<Channel>,
     /// The availability objective.
-    pub(crate) error_budget: Option<ErrorBudget>,
+    pub error_budget: Option<ErrorBudget>,
 }
 
 impl Notifications {
@@ -347,16 +347,16 @@ impl Notifications {
     ///
     /// # Errors
     /// A [`Problem`] with file, line and column.
-    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
-        Self::parse(path, &super::read_text(path)?)
+    pub fn read(path: &Path) -> Result<Self, Problem> {
+        Self::parse(path, &crate::read_text(path)?)
     }
 
     /// Parses the text of `notifications.yaml`; relative paths start at the directory of `path`.
     ///
     /// # Errors
     /// As [`Notifications::read`].
-    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
-        let file: File = super::yaml::parse_list(path, text, "channels")?;
+    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+        let file: File = crate::yaml::parse_list(path, text, "channels")?;
         let mut channels: Vec<Channel> = vec![];
         for entry in &file.channels {
             names::id(path, &entry.name, "name")?;
@@ -519,7 +519,7 @@ fn endpoint<T>(
 }
 
 /// Parses an HTTP or HTTPS URL.
-pub(crate) fn http_url(text: &str) -> Option<Url> {
+pub fn http_url(text: &str) -> Option<Url> {
     Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
 }
 
@@ -538,7 +538,7 @@ fn server(path: &Path, text: &Spanned<String>) -> Result<Server, Problem> {
 }
 
 /// Whether a host name or address means this machine.
-pub(crate) fn is_loopback(host: &str) -> bool {
+pub fn is_loopback(host: &str) -> bool {
     let address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }

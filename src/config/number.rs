@@ -1,9 +1,9 @@
 //! Whole numbers with a limit. They may be quoted, and durations and sizes may carry a unit: for a
 //! key in seconds, `90`, `"90"` and `1m30s` are the same.
 
+use quorate_model::Span;
+use quorate_model::size::Size;
 use serde::de::{self, Deserialize, Deserializer, Visitor};
-
-use crate::model::{Span, size::Size};
 
 /// The unit of a number that is written without one.
 const COUNT: u8 = 0;
@@ -77,7 +77,7 @@ impl<const MAX: u64, const UNIT: u8> Limited<MAX, UNIT> {
 
     /// `None` unless the text is an exact multiple of this key's unit.
     fn with_unit(text: &str) -> Option<u64> {
-        let nanos = || Some(crate::model::time::parse_duration(text).ok()?.as_nanos());
+        let nanos = || Some(quorate_model::time::parse_duration(text).ok()?.as_nanos());
         let (amount, unit) = match UNIT {
             SECONDS => (nanos()?, 1_000_000_000),
             MILLISECONDS => (nanos()?, 1_000_000),

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::hba::{fields, split};
-use crate::model::pooler_access::BY_PASSWORD;
+use quorate_model::pooler_access::BY_PASSWORD;
 
-pub(crate) struct Rule {
+use crate::hba::{fields, split};
+
+pub struct Rule {
     /// As in the file, without its comment.
-    pub(crate) text: String,
+    pub text: String,
     kind: String,
     databases: Vec<String>,
     users: Vec<String>,
@@ -26,7 +27,7 @@ impl Rule {
         let address = if kind == "local" { String::new() } else { fields.next()? };
         fields.next_if(|mask| mask.parse::<IpAddr>().is_ok());
         Some(Self {
-            text: super::hba::fields(text).join(" "),
+            text: crate::hba::fields(text).join(" "),
             kind,
             databases: split(&databases, &[',']),
             users: split(&users, &[',']),
@@ -41,23 +42,23 @@ impl Rule {
     }
 
     /// Whether it matches other clients once the server offers TLS.
-    pub(crate) fn depends_on_tls(&self) -> bool {
+    pub fn depends_on_tls(&self) -> bool {
         self.kind == "hostssl" || self.kind == "hostnossl" && self.method == "reject"
     }
 
-    pub(crate) fn admits_other_hosts(&self) -> bool {
+    pub fn admits_other_hosts(&self) -> bool {
         let host = self.address.split('/').next().unwrap_or_default();
         let is_local = ["", "localhost", "samehost"].contains(&host)
             || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         !is_local && self.method != "reject"
     }
 
-    pub(crate) fn is_trust(&self) -> bool {
+    pub fn is_trust(&self) -> bool {
         self.method == "trust" && !self.needs_certificate
     }
 
     /// Whether it admits clients of this database over TCP whom PgBouncer cannot.
-    pub(crate) fn is_beyond_pooler(&self, database: &str) -> bool {
+    pub fn is_beyond_pooler(&self, database: &str) -> bool {
         self.kind != "local"
             && self.may_cover(database)
             && self.method != "reject"
@@ -75,7 +76,7 @@ impl Rule {
 }
 
 /// The rules in a text, and whether it has nothing else, such as an `include`.
-pub(crate) fn parse(text: &str) -> (Vec<Rule>, bool) {
+pub fn parse(text: &str) -> (Vec<Rule>, bool) {
     let text = text.replace("\r\n", "\n").replace("\\\n", "");
     let lines = text.lines().map(|line| split(line, &['#']).swap_remove(0));
     let all = Vec::from_iter(lines.filter(|it| !it.trim().is_empty()).map(|it| Rule::parse(&it)));
@@ -121,7 +122,7 @@ pub(super) fn pooled_users(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::words::joined;
+    use quorate_model::words::joined;
 
     #[test]
     fn the_servers_admit_the_pooler_only_for_users_who_have_a_rule() {

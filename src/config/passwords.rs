@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_model::route::Method;
 use serde::Deserialize;
 
-use super::problem::Spanned;
-use super::secret::{Secret, SecretEntry};
-use super::{AgentConfig, Problem, names};
-use crate::model::route::Method;
+use crate::problem::Spanned;
+use crate::secret::{Secret, SecretEntry};
+use crate::{AgentConfig, Problem, names};
 
 #[derive(Default, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -51,20 +51,20 @@ struct LinkPassword {
 
 /// A password of which the agent keeps a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Password {
+pub struct Password {
     /// Such as `redis` or `routes.pooler.client`.
-    pub(crate) name: String,
-    pub(crate) source: Secret,
-    pub(crate) copy: PathBuf,
+    pub name: String,
+    pub source: Secret,
+    pub copy: PathBuf,
     /// Whether a new value needs a restart of the agent.
-    pub(crate) is_read_at_start: bool,
+    pub is_read_at_start: bool,
     /// Whether libpq reads the copy.
     is_passfile: bool,
 }
 
 impl Password {
     /// The contents of the copy.
-    pub(crate) fn written(&self, value: &str) -> String {
+    pub fn written(&self, value: &str) -> String {
         match self.is_passfile {
             true => format!("*:*:*:*:{}\n", value.replace('\\', "\\\\").replace(':', "\\:")),
             false => value.to_owned(),

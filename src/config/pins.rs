@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use quorate_model::ClusterId;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-use super::Problem;
-use super::problem::Spanned;
-use crate::model::ClusterId;
+use crate::Problem;
+use crate::problem::Spanned;
 
 /// The TLS 1.3 cipher suites. quorate's own processes always agree on the first.
 const SUITES: [&str; 3] =
@@ -36,7 +36,7 @@ pub(super) struct SecuritySettings {
 
 /// The pins and cipher suites that planes and agents enforce.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pins {
+pub struct Pins {
     /// The SHA-256 digests of the certificates that each pinned name may use.
     digests: BTreeMap<String, Vec<[u8; 32]>>,
     /// Empty if every suite is permitted.
@@ -49,22 +49,22 @@ pub(crate) struct Pins {
 }
 
 /// The organizational unit of a certificate that is limited to one cluster begins with this.
-pub(crate) const CLUSTER_UNIT: &str = "quorate-cluster:";
+pub const CLUSTER_UNIT: &str = "quorate-cluster:";
 
 /// The cluster that a DER certificate is limited to.
-pub(crate) fn cluster_of(der: &[u8]) -> Option<ClusterId> {
+pub fn cluster_of(der: &[u8]) -> Option<ClusterId> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let mut units = certificate.subject().iter_organizational_unit();
     units.find_map(|unit| unit.as_str().ok()?.strip_prefix(CLUSTER_UNIT)).map(ClusterId::new)
 }
 
 /// A DER certificate's distinguished name.
-pub(crate) fn subject_of(der: &[u8]) -> Option<String> {
+pub fn subject_of(der: &[u8]) -> Option<String> {
     Some(x509_parser::parse_x509_certificate(der).ok()?.1.subject().to_string())
 }
 
 /// A DER certificate's fingerprint, as `allowlist.yaml` has it.
-pub(crate) fn fingerprint(der: &[u8]) -> String {
+pub fn fingerprint(der: &[u8]) -> String {
     format!("sha256:{}", hex::encode(Sha256::digest(der)))
 }
 
@@ -129,7 +129,7 @@ impl Pins {
     }
 
     /// Why `name` may not use this DER certificate; `None` if it may.
-    pub(crate) fn refuses_certificate(&self, name: &str, der: &[u8]) -> Option<String> {
+    pub fn refuses_certificate(&self, name: &str, der: &[u8]) -> Option<String> {
         if let Some((own, other)) =
             self.cluster.as_ref().and_then(|own| Some((own, cluster_of(der)?)))
             && *own != other
@@ -145,7 +145,7 @@ impl Pins {
 
     /// A warning if `subject` is not the `certificate_dn` of `name`. Tools differ in the order, the
     /// separators and the spaces that they print.
-    pub(crate) fn other_subject(&self, name: &str, subject: &str) -> Option<String> {
+    pub fn other_subject(&self, name: &str, subject: &str) -> Option<String> {
         let parts = |name: &str| -> BTreeSet<String> {
             let parts = name
                 .trim_start_matches("subject=")
@@ -161,21 +161,21 @@ impl Pins {
 
     /// Only the cipher suites, for a handshake whose cluster is not known yet.
     #[must_use]
-    pub(crate) fn suites_only(&self) -> Self {
+    pub fn suites_only(&self) -> Self {
         Self { suites: self.suites.clone(), ..Self::default() }
     }
 
     /// Whether `name` is tied to particular certificates.
-    pub(crate) fn is_pinned(&self, name: &str) -> bool {
+    pub fn is_pinned(&self, name: &str) -> bool {
         self.digests.contains_key(name)
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+    pub fn names(&self) -> impl Iterator<Item = &String> {
         self.digests.keys()
     }
 
     /// Why a connection may not use this cipher suite; `None` if it may.
-    pub(crate) fn refuses_suite(&self, suite: &str) -> Option<String> {
+    pub fn refuses_suite(&self, suite: &str) -> Option<String> {
         let permitted = self.suites.is_empty() || self.suites.iter().any(|own| own == suite);
         (!permitted).then(|| format!("{suite} is not among the cipher_suites in allowlist.yaml"))
     }

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_model::ClusterId;
+use quorate_model::resilience::{Place, Places};
+use quorate_model::topology::{Cluster, Policy};
 use serde::Deserialize;
 
-use super::commands::{CommandEntry, Commands};
-use super::notifications::{Notifications, is_loopback};
-use super::number::Whole;
-use super::probes::Probe;
-use super::problem::Spanned;
-use super::rbac::Rbac;
-use super::schedules::FILE as SCHEDULES;
-use super::sources::{Sources, Texts};
-use super::store::{StoreConfig, StoreEntry};
-use super::{Allowlist, Problem, TlsFiles, relative_to};
-use crate::model::ClusterId;
-use crate::model::resilience::{Place, Places};
-use crate::model::topology::{Cluster, Policy};
+use crate::commands::{CommandEntry, Commands};
+use crate::notifications::{Notifications, is_loopback};
+use crate::number::Whole;
+use crate::probes::Probe;
+use crate::problem::Spanned;
+use crate::rbac::Rbac;
+use crate::schedules::FILE as SCHEDULES;
+use crate::sources::{Sources, Texts};
+use crate::store::{StoreConfig, StoreEntry};
+use crate::{Allowlist, Problem, TlsFiles, relative_to};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -64,7 +64,7 @@ pub(super) struct File {
     store: Option<StoreEntry>,
     /// The `host:port` on which the plane accepts TLS connections from agents and users, such as
     /// `0.0.0.0:7430`. Required.
-    #[serde(deserialize_with = "super::names::listen")]
+    #[serde(deserialize_with = "crate::names::listen")]
     listen: String,
     /// The plane's HTTP endpoints. Default: disabled.
     #[serde(default)]
@@ -84,15 +84,15 @@ pub(super) struct File {
 pub struct Http {
     /// The `host:port` for `/metrics` and `/health/live`, `/health/ready` and `/health/deep`, which
     /// need no authentication, such as `0.0.0.0:7431`. Default: disabled.
-    #[serde(default, deserialize_with = "super::names::may_listen")]
+    #[serde(default, deserialize_with = "crate::names::may_listen")]
     pub monitoring: Option<String>,
     /// The `host:port` of the [HTTP API](api.md) over TLS, such as `0.0.0.0:7432`. Default: disabled.
-    #[serde(default, deserialize_with = "super::names::may_listen")]
-    pub(crate) api: Option<String>,
+    #[serde(default, deserialize_with = "crate::names::may_listen")]
+    pub api: Option<String>,
     /// The same API without TLS, which is allowed on loopback only, such as `127.0.0.1:7433`.
     /// Default: disabled.
-    #[serde(default, deserialize_with = "super::names::may_listen")]
-    pub(crate) api_plain: Option<String>,
+    #[serde(default, deserialize_with = "crate::names::may_listen")]
+    pub api_plain: Option<String>,
 }
 
 /// A plane's configuration.
@@ -101,25 +101,25 @@ pub struct PlaneConfig {
     /// The cluster it watches.
     pub cluster: Cluster,
     /// The failover policy.
-    pub(crate) policy: Policy,
+    pub policy: Policy,
     /// Who may connect.
-    pub(crate) allowlist: Allowlist,
+    pub allowlist: Allowlist,
     /// The directory of the user's own runbooks, if there is one.
-    pub(crate) runbooks: Option<PathBuf>,
+    pub runbooks: Option<PathBuf>,
     /// What those runbooks may run.
-    pub(crate) commands: Commands,
+    pub commands: Commands,
     /// Its channels.
     pub notifications: Notifications,
     /// Its probes.
     pub probes: Vec<Probe>,
     /// Where records, journal and plans are kept.
-    pub(crate) state_dir: PathBuf,
+    pub state_dir: PathBuf,
     /// How they are stored.
-    pub(crate) store: StoreConfig,
+    pub store: StoreConfig,
     /// The region that it runs in; `None` if that is unknown.
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
     /// The host that it shares with a node; `None` if it has its own.
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
     /// `host:port` to listen on.
     pub listen: String,
     /// Its HTTP endpoints.
@@ -127,11 +127,11 @@ pub struct PlaneConfig {
     /// Its certificate.
     pub tls: TlsFiles,
     /// Whether the databases are simulated, which every screen shows.
-    pub(crate) simulated: bool,
+    pub simulated: bool,
     /// The files that all this was read from.
-    pub(crate) sources: Sources,
+    pub sources: Sources,
     /// Whether it is one of a directory of clusters.
-    pub(crate) in_directory: bool,
+    pub in_directory: bool,
 }
 
 fn check_http(path: &Path, http: Option<&Spanned<Http>>) -> Result<Http, Problem> {
@@ -151,7 +151,7 @@ const CLUSTERS_MAX: usize = 1_000;
 
 /// What concerns a directory of clusters as a whole.
 #[derive(Clone, Debug)]
-pub(crate) struct Directory {
+pub struct Directory {
     /// The path of `plane.yaml`.
     pub file: PathBuf,
     /// The identities that are not limited to clusters.
@@ -164,21 +164,21 @@ pub(crate) struct Directory {
 #[derive(Clone, Debug)]
 pub struct PlaneFiles {
     /// The path of `plane.yaml`.
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// The state directory of all clusters.
-    pub(crate) state_dir: PathBuf,
+    pub state_dir: PathBuf,
     /// How the state is stored.
-    pub(crate) store: StoreConfig,
+    pub store: StoreConfig,
     /// `host:port` to listen on.
-    pub(crate) listen: String,
+    pub listen: String,
     /// The HTTP endpoints.
     pub http: Http,
     /// The plane's certificate.
-    pub(crate) tls: TlsFiles,
+    pub tls: TlsFiles,
     /// `None` if the file names a single cluster.
-    pub(crate) directory: Option<Directory>,
+    pub directory: Option<Directory>,
     /// Each cluster. In a directory, one with an error does not stop the others.
-    pub(crate) clusters: BTreeMap<ClusterId, Result<PlaneConfig, Problem>>,
+    pub clusters: BTreeMap<ClusterId, Result<PlaneConfig, Problem>>,
 }
 
 impl From<PlaneConfig> for PlaneFiles {
@@ -197,7 +197,7 @@ impl PlaneFiles {
     /// # Errors
     /// A [`Problem`] in a file that concerns all clusters.
     pub fn read(path: &Path) -> Result<Self, Problem> {
-        let file: File = super::read(path)?;
+        let file: File = crate::read(path)?;
         let Some(directory) = file.directory(path)? else {
             return file.config(path, None).map(Self::from);
         };
@@ -212,16 +212,16 @@ impl PlaneFiles {
             limit => limit.as_ref().and_then(|limit| limit.value.0.try_into().ok()).unwrap_or(8),
         };
         let allowlist = relative_to(path, &file.allowlist);
-        let rbac = super::rbac_file(path, file.rbac.as_deref(), &allowlist);
+        let rbac = crate::rbac_file(path, file.rbac.as_deref(), &allowlist);
         let allowlist = Allowlist::read_with_rbac(&allowlist, rbac.as_deref())?;
         let read = |id: ClusterId| (id.clone(), file.config(path, Some((&id, &directory))));
         Ok(Self {
-            file: super::whole(path),
+            file: crate::whole(path),
             state_dir: relative_to(path, &file.state_dir),
             store: StoreConfig::check(path, file.store.as_ref(), [&file.region, &file.host])?,
             clusters: subdirectories(&directory)?.into_iter().map(read).collect(),
             directory: Some(Directory {
-                file: super::whole(path),
+                file: crate::whole(path),
                 allowlist,
                 max_concurrent_failovers,
             }),
@@ -233,24 +233,24 @@ impl PlaneFiles {
 }
 
 /// Validates the `store` section of a `plane.yaml` that is not written yet.
-pub(crate) fn check_store(text: &str) -> Result<(), Problem> {
+pub fn check_store(text: &str) -> Result<(), Problem> {
     let path = Path::new("plane.yaml");
-    StoreConfig::check(path, super::parse::<File>(path, text)?.store.as_ref(), [&None; 2]).map(drop)
+    StoreConfig::check(path, crate::parse::<File>(path, text)?.store.as_ref(), [&None; 2]).map(drop)
 }
 
 /// The `store` section as it is now.
-pub(crate) fn read_store(path: &Path) -> Result<StoreConfig, Problem> {
-    StoreConfig::check(path, super::read::<File>(path)?.store.as_ref(), [&None; 2])
+pub fn read_store(path: &Path) -> Result<StoreConfig, Problem> {
+    StoreConfig::check(path, crate::read::<File>(path)?.store.as_ref(), [&None; 2])
 }
 
 /// The `state_dir` of a `plane.yaml`.
-pub(crate) fn read_state_dir(path: &Path) -> Result<PathBuf, Problem> {
-    Ok(relative_to(path, &super::read::<File>(path)?.state_dir))
+pub fn read_state_dir(path: &Path) -> Result<PathBuf, Problem> {
+    Ok(relative_to(path, &crate::read::<File>(path)?.state_dir))
 }
 
 /// The clusters in the directory that a `plane.yaml` names; `None` if that is unknown.
-pub(crate) fn listed_clusters(path: &Path) -> Option<Vec<ClusterId>> {
-    subdirectories(&super::read::<File>(path).ok()?.directory(path).ok()??).ok()
+pub fn listed_clusters(path: &Path) -> Option<Vec<ClusterId>> {
+    subdirectories(&crate::read::<File>(path).ok()?.directory(path).ok()??).ok()
 }
 
 /// The names of the subdirectories, without hidden ones. A dangling link counts, so that a missing
@@ -293,12 +293,12 @@ impl File {
             return Err(Problem::file(home, what));
         }
         let own = |name: &str| {
-            home.as_ref().and_then(|home| super::named_or_present(path, None, home.join(name)))
+            home.as_ref().and_then(|home| crate::named_or_present(path, None, home.join(name)))
         };
         let named = |named: &Option<PathBuf>| named.as_ref().map(|named| relative_to(path, named));
         let optional = |name: &str, named: &Option<PathBuf>| {
             own(name).or_else(|| {
-                super::named_or_present(path, named.as_deref(), relative_to(path, Path::new(name)))
+                crate::named_or_present(path, named.as_deref(), relative_to(path, Path::new(name)))
             })
         };
         let in_home = |name: &str| home.as_ref().map(|home| home.join(name));
@@ -309,27 +309,27 @@ impl File {
         let policy = policy.ok_or_else(|| missing("policy"))?;
         let shared = relative_to(path, &self.allowlist);
         let rbac =
-            own("rbac.yaml").or_else(|| super::rbac_file(path, self.rbac.as_deref(), &shared));
+            own("rbac.yaml").or_else(|| crate::rbac_file(path, self.rbac.as_deref(), &shared));
         let allowlist = own("allowlist.yaml").unwrap_or(shared);
         let channels = optional("notifications.yaml", &self.notifications);
         let usual = relative_to(path, Path::new("notifications.yaml"));
         let probes = optional("probes.yaml", &self.probes);
         let schedules = optional(SCHEDULES, &self.schedules);
-        schedules.as_deref().map(super::read_text).transpose()?;
+        schedules.as_deref().map(crate::read_text).transpose()?;
         let sources = Sources::of([
             (SCHEDULES, schedules.unwrap_or(usual.with_file_name(SCHEDULES))),
             ("probes.yaml", probes.clone().unwrap_or(usual.with_file_name("probes.yaml"))),
             ("notifications.yaml", channels.clone().unwrap_or(usual)),
-            ("plane.yaml", super::whole(path)),
+            ("plane.yaml", crate::whole(path)),
             ("cluster.yaml", cluster_file.clone()),
             ("policy.yaml", policy.clone()),
-            ("rbac.yaml", super::watched_rbac(rbac.as_deref(), &allowlist)),
+            ("rbac.yaml", crate::watched_rbac(rbac.as_deref(), &allowlist)),
             ("allowlist.yaml", allowlist.clone()),
         ]);
-        let cluster = super::cluster::read(&cluster_file)?;
-        super::cluster::check_single_writer(path, &cluster)?;
+        let cluster = crate::cluster::read(&cluster_file)?;
+        crate::cluster::check_single_writer(path, &cluster)?;
         let sources = sources.with_layers(&cluster).accepting(
-            self.accept_revisions.then(|| super::revisions::Allowed::default().resolve(path)),
+            self.accept_revisions.then(|| crate::revisions::Allowed::default().resolve(path)),
         );
         let mut state_dir = relative_to(path, &self.state_dir);
         if let Some((id, _)) = of {
@@ -344,10 +344,10 @@ impl File {
         }
         // A file that several clusters share may name the regions of the others.
         let is_own = of.is_none() || own("probes.yaml").is_some();
-        let probes = probes.map(|file| super::probes::read(&file, is_own.then_some(&cluster)));
+        let probes = probes.map(|file| crate::probes::read(&file, is_own.then_some(&cluster)));
         let config = PlaneConfig {
             probes: in_regions(&cluster, probes.transpose()?.unwrap_or_default()),
-            policy: super::policy::read(&policy, &cluster)?,
+            policy: crate::policy::read(&policy, &cluster)?,
             allowlist: Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?,
             commands: Commands::check(path, &self.commands, &cluster.cluster_id)?,
             runbooks: optional("runbooks", &self.runbooks),
@@ -386,18 +386,18 @@ impl PlaneConfig {
     /// # Errors
     /// A [`Problem`] with file, line, column and the nearest valid word.
     pub fn read(path: &Path) -> Result<Self, Problem> {
-        let file: File = super::read(path)?;
+        let file: File = crate::read(path)?;
         file.directory(path)?;
         file.config(path, None)
     }
 
     /// Where this plane and its etcd run.
-    pub(crate) fn places(&self) -> Places {
+    pub fn places(&self) -> Places {
         let own = Place { region: self.region.clone(), host: self.host.clone(), is_down: false };
         let mut places = Places { planes: vec![own], ..Places::default() };
         if let Some(etcd) = &self.store.etcd {
             let host = |url: &str| {
-                Some(url.parse::<hyper::Uri>().ok()?.host()?.trim_matches(['[', ']']).to_owned())
+                Some(url.parse::<http::Uri>().ok()?.host()?.trim_matches(['[', ']']).to_owned())
             };
             places.etcd.extend(etcd.endpoints.iter().enumerate().map(|(member, url)| Place {
                 region: etcd.regions.get(member).or(etcd.regions.first()).cloned(),
@@ -405,7 +405,7 @@ impl PlaneConfig {
                 is_down: false,
             }));
             // etcd may have to elect a leader too, which restarts the lease.
-            places.takeover = crate::model::Span::secs(etcd.lease.as_secs() + 3);
+            places.takeover = quorate_model::Span::secs(etcd.lease.as_secs() + 3);
         }
         places
     }
@@ -443,12 +443,12 @@ impl PlaneConfig {
     }
 
     /// With a revision in place of the shared files.
-    pub(crate) fn with_revision(
+    pub fn with_revision(
         self,
-        revision: Option<crate::model::revision::Revision>,
+        revision: Option<quorate_model::revision::Revision>,
     ) -> Result<Self, Problem> {
         let Some(revision) = revision else { return Ok(self) };
-        let (cluster, policy, allowlist) = super::revisions::parse(&revision, &self.sources)?;
+        let (cluster, policy, allowlist) = crate::revisions::parse(&revision, &self.sources)?;
         Ok(Self {
             cluster,
             policy,
@@ -459,11 +459,11 @@ impl PlaneConfig {
     }
 
     /// With the routes, policy, access rules, channels and probes of these texts instead of its own.
-    pub(crate) fn with_texts(&self, texts: &Texts) -> Result<Self, Problem> {
+    pub fn with_texts(&self, texts: &Texts) -> Result<Self, Problem> {
         let mut texts = self.sources.overlaid(texts.clone());
         let file = |name| Some((self.sources.path(name), &**texts.get(name)?));
         let reloaded =
-            file("cluster.yaml").and_then(|(path, text)| super::cluster::parse(path, text).ok());
+            file("cluster.yaml").and_then(|(path, text)| crate::cluster::parse(path, text).ok());
         let reloaded = reloaded.filter(|new| self.cluster.restart_keys(new).is_empty());
         let cluster = reloaded.as_ref().unwrap_or(&self.cluster);
         let rbac = file("rbac.yaml").map(|(path, text)| Rbac::parse(path, text)).transpose()?;
@@ -473,10 +473,10 @@ impl PlaneConfig {
         let notifications =
             file("notifications.yaml").map(|(path, text)| Notifications::parse(path, text));
         let notifications = notifications.transpose()?.unwrap_or_default();
-        let probes = file("probes.yaml").map(|(path, text)| super::probes::parse(path, text, None));
+        let probes = file("probes.yaml").map(|(path, text)| crate::probes::parse(path, text, None));
         let probes = in_regions(cluster, probes.transpose()?.unwrap_or_default());
         let policy = match file("policy.yaml")
-            .map(|(path, text)| super::policy::parse(path, text, cluster))
+            .map(|(path, text)| crate::policy::parse(path, text, cluster))
         {
             Some(Ok(policy)) => policy,
             // It no longer fits `cluster.yaml`, which is no reason to drop the access rules too.
@@ -506,8 +506,8 @@ impl PlaneConfig {
     ///
     /// # Errors
     /// As [`PlaneConfig::read`].
-    pub(crate) fn read_cluster(path: &Path, id: &ClusterId) -> Result<Self, Problem> {
-        let file: File = super::read(path)?;
+    pub fn read_cluster(path: &Path, id: &ClusterId) -> Result<Self, Problem> {
+        let file: File = crate::read(path)?;
         let directory =
             file.directory(path)?.ok_or_else(|| Problem::file(path, "no longer has clusters"))?;
         file.config(path, Some((id, &directory)))

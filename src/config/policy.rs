@@ -2,17 +2,17 @@
 
 use std::path::Path;
 
+use quorate_model::Span;
+use quorate_model::protection::Domain;
+use quorate_model::topology::{Cluster, Detection, Policy, RedisPolicy, Strategy, Unsynchronised};
+use quorate_model::warming::WarmingPolicy;
 use serde::Deserialize;
 
-use super::Problem;
-use super::constraints::Sections;
-use super::number::{Bytes, Millis, Percent, Seconds, SecondsUpTo, Whole};
-use super::problem::Spanned;
-use super::routes::within;
-use crate::model::Span;
-use crate::model::protection::Domain;
-use crate::model::topology::{Cluster, Detection, Policy, RedisPolicy, Strategy, Unsynchronised};
-use crate::model::warming::WarmingPolicy;
+use crate::Problem;
+use crate::constraints::Sections;
+use crate::number::{Bytes, Millis, Percent, Seconds, SecondsUpTo, Whole};
+use crate::problem::Spanned;
+use crate::routes::within;
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -99,18 +99,18 @@ pub(super) struct File {
     /// environment. Default: none.
     layers: Option<Spanned<String>>,
     /// After how many days [keys and certificates](../operate/keys.md) should be replaced, from 1 to 366. Default: 90.
-    key_rotation_days: Option<Spanned<super::number::Days>>,
+    key_rotation_days: Option<Spanned<crate::number::Days>>,
     /// The [findings](findings.md#silencing-a-finding) that neither degrade the cluster nor raise an
     /// alert. They stay listed. Default: none.
     #[serde(default)]
-    silence: Vec<super::silence::Entry>,
+    silence: Vec<crate::silence::Entry>,
     /// How a successor's cache is [warmed](../operate/operations.md#a-warm-successor). It applies only to PostgreSQL.
     #[serde(default)]
     warming: WarmingEntry,
     /// `keep` moves [unlogged tables](postgresql.md#unlogged-tables) in a switchover, and refuses a planned change that would empty them.
     /// `disposable` lets any change empty them. Default: `keep`.
     #[serde(default)]
-    unlogged_tables: crate::model::avoidable_loss::UnloggedPolicy,
+    unlogged_tables: quorate_model::avoidable_loss::UnloggedPolicy,
 }
 
 #[derive(Default, Deserialize)]
@@ -236,8 +236,8 @@ fn without_location<T>(value: T) -> Spanned<T> {
 ///
 /// # Errors
 /// A [`Problem`] with file, line, column and the nearest valid word.
-pub(crate) fn read(path: &Path, cluster: &Cluster) -> Result<Policy, Problem> {
-    let merged = super::layers::Merged::read(path, cluster)?;
+pub fn read(path: &Path, cluster: &Cluster) -> Result<Policy, Problem> {
+    let merged = crate::layers::Merged::read(path, cluster)?;
     parse(path, &merged.text, cluster).map_err(|problem| merged.locate(problem))
 }
 
@@ -246,11 +246,11 @@ pub(crate) fn read(path: &Path, cluster: &Cluster) -> Result<Policy, Problem> {
 /// # Errors
 /// As [`read`].
 pub fn parse(path: &Path, text: &str, cluster: &Cluster) -> Result<Policy, Problem> {
-    check(path, super::parse(path, text)?, cluster)
+    check(path, crate::parse(path, text)?, cluster)
 }
 
 /// The policy for a cluster that is only observed.
-pub(crate) fn of_observer(cluster: &Cluster) -> Result<Policy, Problem> {
+pub fn of_observer(cluster: &Cluster) -> Result<Policy, Problem> {
     let text = "{policy_id: observer, name: Observer, strategy: manual, max_failover_time_s: 60, \
                 require_quorum: true, min_healthy_nodes: 0, stabilise_s: 1}";
     parse(Path::new("policy.yaml"), text, cluster)
@@ -294,7 +294,7 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         return Err(Problem::at(path, &file.min_healthy_nodes, what));
     }
     if let Some(key) = &file.survive {
-        super::layout::check_survive(cluster, key.value, file.strategy)
+        crate::layout::check_survive(cluster, key.value, file.strategy)
             .map_err(|what| Problem::at(path, key, what))?;
     }
     let place = file.detection.unwrap_or_else(|| without_location(DetectionEntry::default()));

@@ -2,20 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
-use reqwest::Url;
+use quorate_model::Span;
+use quorate_model::latency::{CHECKS_MIN, LatencyBudget};
+use quorate_model::probe::Limits;
+use quorate_model::route::Login;
+use quorate_model::topology::Cluster;
 use serde::Deserialize;
+use url::Url;
 
-use super::notifications::http_url;
-use super::number::{Decimal, Millis, Whole};
-use super::problem::Spanned;
-use super::routes::{LoginEntry, within};
-use super::secret::{Secret, SecretEntry};
-use super::{Problem, names, relative_to};
-use crate::model::Span;
-use crate::model::latency::{CHECKS_MIN, LatencyBudget};
-use crate::model::probe::Limits;
-use crate::model::route::Login;
-use crate::model::topology::Cluster;
+use crate::notifications::http_url;
+use crate::number::{Decimal, Millis, Whole};
+use crate::problem::Spanned;
+use crate::routes::{LoginEntry, within};
+use crate::secret::{Secret, SecretEntry};
+use crate::{Problem, names, relative_to};
 
 const PROBES_MAX: usize = 64;
 const INTERVAL_MIN: Span = Span::millis(100);
@@ -76,7 +76,7 @@ struct BudgetEntry {
     /// The same for 99%. Give exactly one of the two.
     p99_ms: Option<Millis>,
     /// The period that is judged, in seconds. It must hold 20 to 10,000 checks. Default: 300.
-    window_s: Option<super::number::Seconds>,
+    window_s: Option<crate::number::Seconds>,
 }
 
 #[derive(Deserialize)]
@@ -121,7 +121,7 @@ struct PrometheusEntry {
 
 /// A GET request.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Request {
+pub struct Request {
     /// The URL, without credentials.
     pub url: Url,
     /// The `Authorization` header.
@@ -132,7 +132,7 @@ pub(crate) struct Request {
 
 /// What a probe asks.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Check {
+pub enum Check {
     /// A request, and the JSON pointer to the value, if any.
     Http(Request, Option<String>),
     /// A host and a port.
@@ -145,7 +145,7 @@ pub(crate) enum Check {
 
 impl Check {
     /// Its kind, as in the file.
-    pub(crate) fn word(&self) -> &'static str {
+    pub fn word(&self) -> &'static str {
         match self {
             Self::Http(..) => "http",
             Self::Tcp(..) => "tcp",
@@ -159,31 +159,31 @@ impl Check {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Probe {
     /// Unique in its file.
-    pub(crate) name: String,
+    pub name: String,
     /// The region whose health it counts in, if any.
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
     /// What it asks.
-    pub(crate) check: Check,
+    pub check: Check,
     /// The password of an SQL check, unless it is in the file of its login.
-    pub(crate) password: Option<Secret>,
+    pub password: Option<Secret>,
     /// The limits for its value.
-    pub(crate) limits: Limits,
+    pub limits: Limits,
     /// The time between checks.
-    pub(crate) interval: Span,
+    pub interval: Span,
     /// The limit for one check.
-    pub(crate) timeout: Span,
+    pub timeout: Span,
     /// How many consecutive results make its state worse, and how many make it better.
-    pub(crate) thresholds: (u64, u64),
+    pub thresholds: (u64, u64),
     /// How slow its checks may be.
-    pub(crate) budget: Option<LatencyBudget>,
+    pub budget: Option<LatencyBudget>,
 }
 
 /// Reads `probes.yaml`. With `cluster`, every region must be one of that cluster's.
 ///
 /// # Errors
 /// A [`Problem`] with file, line and column.
-pub(crate) fn read(path: &Path, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Problem> {
-    parse(path, &super::read_text(path)?, cluster)
+pub fn read(path: &Path, cluster: Option<&Cluster>) -> Result<Vec<Probe>, Problem> {
+    parse(path, &crate::read_text(path)?, cluster)
 }
 
 /// Parses the text of `probes.yaml`; relative paths start at the directory of `path`.
@@ -196,7 +196,7 @@ pub(crate) fn parse(
     cluster: Option<&Cluster>,
 ) -> Result<Vec<Probe>, Problem> {
     let (file, mut probes): (File, Vec<Probe>) =
-        (super::yaml::parse_list(path, text, "probes")?, vec![]);
+        (crate::yaml::parse_list(path, text, "probes")?, vec![]);
     for entry in &file.probes {
         names::id(path, &entry.name, "name")?;
         if probes.iter().any(|other| other.name == entry.name.value) {
@@ -360,7 +360,9 @@ mod tests {
 
     #[test]
     fn the_example_loads_and_a_query_stays_one_parameter() {
-        assert!(read("packaging/examples/probes.yaml.example".as_ref(), None).unwrap().len() > 3);
+        assert!(
+            read("../../packaging/examples/probes.yaml.example".as_ref(), None).unwrap().len() > 3
+        );
         let text =
             "probes: [{name: a, prometheus: {url: 'http://p/x/', query: 'a&b=1'}, fail_above: 1}]";
         let Check::Prometheus(request) = &parse("p.yaml".as_ref(), text, None).unwrap()[0].check

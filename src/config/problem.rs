@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -17,19 +18,19 @@ thread_local! {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// The file's path.
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// Line and column, from 1; `None` if the error concerns the whole file.
-    pub(crate) place: Option<(u64, u64)>,
+    pub place: Option<(u64, u64)>,
     /// What is wrong and what was expected.
-    pub(crate) what: String,
+    pub what: String,
     /// A suggested correction; empty if no valid word is close.
-    pub(crate) hint: String,
+    pub hint: String,
 }
 
 /// A value and its place in a file. Unlike the YAML library's type, it can have a JSON Schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Spanned<T> {
-    pub(crate) value: T,
+pub struct Spanned<T> {
+    pub value: T,
     /// Where the value is used.
     pub(crate) referenced: Location,
     /// Where it is written, which differs for an alias.
@@ -44,27 +45,27 @@ impl<T> Spanned<T> {
 
 impl<'de, T: serde::de::DeserializeOwned> Deserialize<'de> for Spanned<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let found = serde_saphyr::Spanned::<super::erased::Erased<T>>::deserialize(from)?;
+        let found = serde_saphyr::Spanned::<crate::erased::Erased<T>>::deserialize(from)?;
         Ok(Self::new(found.value.0, found.referenced, found.defined))
     }
 }
 
 impl Problem {
     /// An error that concerns the whole file.
-    pub(crate) fn file(file: &Path, what: impl Into<String>) -> Self {
+    pub fn file(file: &Path, what: impl Into<String>) -> Self {
         Self { file: file.to_owned(), place: None, what: what.into(), hint: String::new() }
     }
     /// An error at the position of `value`.
-    pub(crate) fn at<T>(file: &Path, value: &Spanned<T>, what: impl Into<String>) -> Self {
+    pub fn at<T>(file: &Path, value: &Spanned<T>, what: impl Into<String>) -> Self {
         Self { place: place(value.referenced), ..Self::file(file, what) }
     }
     /// An error at a line and column, both from 1.
-    pub(crate) fn line(file: &Path, line: u64, column: u64, what: impl Into<String>) -> Self {
+    pub fn line(file: &Path, line: u64, column: u64, what: impl Into<String>) -> Self {
         Self { place: Some((line, column)), ..Self::file(file, what) }
     }
     /// Reports a problem that does not keep the file from loading: to [`Problem::warnings_of`], or else
     /// once for each process, to its log or its standard error.
-    pub(crate) fn warn(self) {
+    pub fn warn(self) {
         static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
         WARNINGS.with_borrow_mut(|collected| match collected {
             Some(collected) if collected.contains(&self) => {}
@@ -72,10 +73,13 @@ impl Problem {
             None if LOGGED.lock().is_ok_and(|mut logged| logged.insert(self.to_string())) => {
                 match tracing::dispatcher::has_been_set() {
                     true => tracing::warn!("{self}"),
-                    false => errln!(
-                        "quorate: warning: {}",
-                        crate::model::text::visible(&self.to_string())
-                    ),
+                    false => {
+                        _ = writeln!(
+                            std::io::stderr(),
+                            "quorate: warning: {}",
+                            quorate_model::text::visible(&self.to_string())
+                        )
+                    }
                 }
             }
             None => {}
@@ -83,17 +87,13 @@ impl Problem {
     }
 
     /// Reads files with `read`, and returns their warnings too.
-    pub(crate) fn warnings_of<T>(read: impl FnOnce() -> T) -> (T, Vec<Self>) {
+    pub fn warnings_of<T>(read: impl FnOnce() -> T) -> (T, Vec<Self>) {
         let outer = WARNINGS.replace(Some(vec![]));
         (read(), WARNINGS.replace(outer).unwrap_or_default())
     }
 
     /// Adds the valid word nearest to `wrong` as a hint.
-    pub(crate) fn nearest<'a>(
-        mut self,
-        wrong: &str,
-        valid: impl IntoIterator<Item = &'a str>,
-    ) -> Self {
+    pub fn nearest<'a>(mut self, wrong: &str, valid: impl IntoIterator<Item = &'a str>) -> Self {
         if let Some(word) = nearest(wrong, valid) {
             self.hint = format!("did you mean {word:?}?");
         }
@@ -101,7 +101,7 @@ impl Problem {
     }
     /// Translates the position of an error in an embedded block to the enclosing `file`, whose
     /// `text` has that block under `key`.
-    pub(crate) fn inside(self, file: &Path, text: &str, key: &str) -> Self {
+    pub fn inside(self, file: &Path, text: &str, key: &str) -> Self {
         let Some(at) = text
             .lines()
             .position(|line| line.strip_prefix(key).is_some_and(|rest| rest.starts_with(':')))
@@ -186,10 +186,7 @@ fn place(location: Location) -> Option<(u64, u64)> {
 }
 
 /// The valid word nearest to `wrong`, if one is near.
-pub(crate) fn nearest<'a>(
-    wrong: &str,
-    valid: impl IntoIterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn nearest<'a>(wrong: &str, valid: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wrong = wrong.to_lowercase();
     let distance = |word: &str| strsim::damerau_levenshtein(&wrong, &word.to_lowercase());
     let scored = valid.into_iter().map(|word| (distance(word), word));

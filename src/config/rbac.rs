@@ -1,66 +1,22 @@
 //! `rbac.yaml`: roles with their permissions, approval workflows and break-glass.
 //!
 //! The allowlist assigns these roles to identities, so the two files are checked together
-//! ([`super::Allowlist::read_with_rbac`]).
+//! ([`crate::Allowlist::read_with_rbac`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use quorate_model::Span;
+use quorate_model::permission::Privilege;
+use quorate_model::text::counted;
 use serde::Deserialize;
 
-use super::Problem;
-use super::number::{SecondsUpTo, Whole};
-use super::problem::Spanned;
-use crate::model::Span;
-use crate::model::text::counted;
+use crate::Problem;
+use crate::number::{SecondsUpTo, Whole};
+use crate::problem::Spanned;
 
 /// The largest `rbac.yaml`, in bytes.
 pub(crate) const FILE_MAX: u64 = 256 * 1024;
-
-macro_rules! privileges {
-    ($($(#[$doc:meta])* $name:ident $word:literal,)*) => {
-        /// One of the `permissions` of a role.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Privilege { $($(#[$doc])* $name,)* }
-
-        impl Privilege {
-            /// All of them: `continuity:*`.
-            pub(crate) const ALL: &[Privilege] = &[$(Self::$name),*];
-
-            /// Its name in `rbac.yaml`.
-            pub(crate) fn word(self) -> &'static str {
-                match self { $(Self::$name => concat!("continuity:", $word),)* }
-            }
-        }
-    };
-}
-
-privileges! {
-    /// See the cluster's status, explanations and runbooks.
-    ReadStatus "read_status",
-    /// Read and export the audit log.
-    ViewAudit "view_audit",
-    /// See the pending plan and its approvals.
-    ListPlans "list_plans",
-    /// Ask for a dry run of the pending plan.
-    Simulate "simulate",
-    /// Request and withdraw plans.
-    GeneratePlan "generate_plan",
-    /// Hold, drain, restart, verify and reset the failover limits; take and verify backups.
-    Operate "operate",
-    /// Execute plans.
-    TriggerManualFailover "trigger_manual_failover",
-    /// Request a restore, or a plan that accepts unknown data loss.
-    OverrideConstraints "override_constraints",
-    /// Add, remove and readmit voters.
-    ManageCluster "manage_cluster",
-    /// Sign voter overrides and history declarations.
-    EmergencyOverride "emergency_override",
-    /// Reload the configuration files.
-    ConfigurePolicy "configure_policy",
-    /// Read query text and the logs of servers and agents.
-    ViewActivity "view_activity",
-}
 
 const EVERYTHING: &str = "continuity:*";
 
@@ -186,7 +142,7 @@ struct BreakGlassEntry {
 
 /// Who has to approve a plan, and how soon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Workflow {
+pub struct Workflow {
     /// `manual_failover`, `emergency_override` or `policy_change`.
     pub name: &'static str,
     /// How many approvers have to sign, besides the executor. At least 1.
@@ -201,11 +157,11 @@ pub(crate) struct Workflow {
 
 /// The contents of `rbac.yaml`. The default has only the built-in roles and needs no approvals.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rbac {
+pub struct Rbac {
     pub(super) file: PathBuf,
     roles: BTreeMap<String, BTreeSet<Privilege>>,
     /// The workflow for every plan that an operator executes.
-    pub manual_failover: Option<Workflow>,
+    pub(crate) manual_failover: Option<Workflow>,
     /// The workflow that replaces it for restores, and for plans that accept unknown data loss.
     pub emergency_override: Option<Workflow>,
     /// The workflow for reloads of the policy, the allowlist and the roles.
@@ -221,16 +177,16 @@ impl Rbac {
     ///
     /// # Errors
     /// A [`Problem`] with file, line, column and the nearest valid word.
-    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
-        Self::parse(path, &super::read_limited(path, FILE_MAX)?)
+    pub fn read(path: &Path) -> Result<Self, Problem> {
+        Self::parse(path, &crate::read_limited(path, FILE_MAX)?)
     }
 
     /// Parses the text of `rbac.yaml`; `path` is for messages.
     ///
     /// # Errors
     /// As [`Rbac::read`].
-    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
-        let File { rbac: section } = super::parse(path, text)?;
+    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+        let File { rbac: section } = crate::parse(path, text)?;
         refuse_empty(path, &section)?;
         let file = section.value;
         let mut rbac = Self { file: path.to_owned(), ..Self::default() };
@@ -335,12 +291,12 @@ impl Rbac {
     }
 
     /// The workflows that are configured for plans.
-    pub(crate) fn workflows(&self) -> impl Iterator<Item = &Workflow> {
+    pub fn workflows(&self) -> impl Iterator<Item = &Workflow> {
         self.manual_failover.iter().chain(&self.emergency_override)
     }
 
     /// The workflow for a plan; `None` if it needs no approval.
-    pub(crate) fn workflow_for(&self, accepts_unknown_loss: bool) -> Option<&Workflow> {
+    pub fn workflow_for(&self, accepts_unknown_loss: bool) -> Option<&Workflow> {
         let emergency = self.emergency_override.as_ref().filter(|_| accepts_unknown_loss);
         emergency.or(self.manual_failover.as_ref())
     }

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
-use super::Allowlist;
-use super::rbac::{Privilege, Rbac};
+use quorate_model::permission::Privilege;
+
+use crate::Allowlist;
+use crate::rbac::Rbac;
 
 const CONTINUITY: &str = include_str!("../../tests/inputs/rbac.yaml");
 
@@ -33,7 +35,7 @@ fn roles_get_exactly_their_permissions() {
     let list = load(CONTINUITY, &TEAM).unwrap();
     let of =
         |name| Privilege::ALL.iter().filter(|p| list.may(name, **p)).copied().collect::<Vec<_>>();
-    use Privilege::*;
+    use quorate_model::permission::Privilege::*;
     assert_eq!(of("vic"), [ReadStatus, ViewAudit, ListPlans]);
     assert_eq!(
         of("ann"),

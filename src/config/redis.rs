@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::{TlsFiles, relative_to};
+use crate::{TlsFiles, relative_to};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -32,7 +32,7 @@ pub(super) struct RedisEntry {
 
 /// A Redis or Valkey server.
 #[derive(Clone, Debug)]
-pub(crate) struct RedisConfig {
+pub struct RedisConfig {
     /// The directory of its RDB and AOF files.
     pub data_dir: PathBuf,
     /// The user's `redis.conf`, if any.
@@ -71,9 +71,9 @@ impl RedisEntry {
 #[derive(Clone, Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SentinelConfig {
+pub struct SentinelConfig {
     /// The `host:port` to listen on, such as `0.0.0.0:26379`. Required.
-    #[serde(deserialize_with = "super::names::listen")]
+    #[serde(deserialize_with = "crate::names::listen")]
     pub listen: String,
     /// The master name that clients ask for. Default: the `cluster_id`.
     pub name: Option<String>,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// Redis's versions differ in whether they print these defaults.
-pub(crate) const DEFAULTS: [&str; 2] = ["sanitize-payload", "resetchannels"];
+pub const DEFAULTS: [&str; 2] = ["sanitize-payload", "resetchannels"];
 
 /// Reads a line of `ACL LIST`, such as `user web on #5e88… ~* +@all`.
 fn name(line: &str) -> Option<&str> {
@@ -22,7 +22,7 @@ fn is_same(one: &str, other: &str) -> bool {
 
 /// The edits that this node has repeated. Each list of users begins with its server's run ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Edits {
+pub struct Edits {
     /// The run ID of the local server that has them.
     server: String,
     /// What takes the place of each of this node's users; `None` removes it.
@@ -32,7 +32,7 @@ pub(crate) struct Edits {
 impl Edits {
     /// The commands for the local server, which has the users `own`. Each edit is a primary's users before and
     /// after it. The agent's own user is left alone, because the agent would shut itself out.
-    pub(crate) fn commands<'a>(
+    pub fn commands<'a>(
         &mut self,
         own: &[String],
         edits: impl IntoIterator<Item = (&'a [String], &'a [String])>,

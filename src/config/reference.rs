@@ -10,9 +10,9 @@ use schemars::transform::RecursiveTransform;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
-use super::number::{Decimal, Whole};
-use super::planes::Planes;
-use super::problem::Spanned;
+use crate::number::{Decimal, Whole};
+use crate::planes::Planes;
+use crate::problem::Spanned;
 
 type Generate = fn() -> Value;
 
@@ -20,44 +20,44 @@ type Generate = fn() -> Value;
 const FILES: [(&str, Generate, &str); 10] = [
     (
         "cluster.yaml",
-        schema_of::<super::cluster::File>,
+        schema_of::<crate::cluster::File>,
         "The nodes of one cluster. It must be the same on every host.",
     ),
     (
         "policy.yaml",
-        schema_of::<super::policy::File>,
+        schema_of::<crate::policy::File>,
         "When and where to fail over. Planes and agents read it.",
     ),
-    ("agent.yaml", schema_of::<super::agent::File>, "One node's agent and its database."),
-    ("plane.yaml", schema_of::<super::plane::File>, "The control plane."),
+    ("agent.yaml", schema_of::<crate::agent::File>, "One node's agent and its database."),
+    ("plane.yaml", schema_of::<crate::plane::File>, "The control plane."),
     (
         "allowlist.yaml",
-        schema_of::<super::allowlist::File>,
+        schema_of::<crate::allowlist::File>,
         "Who may connect, and with which permission.",
     ),
     (
         "rbac.yaml",
-        schema_of::<super::rbac::File>,
+        schema_of::<crate::rbac::File>,
         "Roles and approval workflows. See [access](../operate/access.md).",
     ),
     (
         "notifications.yaml",
-        schema_of::<super::notifications::File>,
+        schema_of::<crate::notifications::File>,
         "The plane's [channels](notifications.md). A key that ends in `_from` takes a [secret](notifications.md#secrets).",
     ),
     (
         "probes.yaml",
-        schema_of::<super::probes::File>,
+        schema_of::<crate::probes::File>,
         "The plane's [probes](../start/applications.md#probes).",
     ),
     (
         "schedules.yaml",
-        schema_of::<super::schedules::File>,
+        schema_of::<crate::schedules::File>,
         "The plane's [jobs](../operate/schedules.md).",
     ),
     (
         "identity.yaml",
-        schema_of::<super::identity::File>,
+        schema_of::<crate::identity::File>,
         "An operator's connection and credentials.",
     ),
 ];
@@ -162,8 +162,8 @@ fn assert_stored(path: &str, text: &str) {
 #[test]
 fn the_configuration_reference_is_generated_from_the_code() {
     let mut page = String::from(
-        "# Configuration reference\n\nGenerated from the code: `UPDATE_GOLDEN=1 cargo test --lib \
-         config::reference`. An unknown key is an error.\n[Files](../operate/files.md) has the syntax, units and \
+        "# Configuration reference\n\nGenerated from the code: `UPDATE_GOLDEN=1 tests/run --crate \
+         config reference`. An unknown key is an error.\n[Files](../operate/files.md) has the syntax, units and \
          limits. Below, `a.b` is the key `b` in the section `a`, and\n`a[].b` is a key of each \
          entry of the list `a`. Required keys come first.\n",
     );
@@ -172,7 +172,7 @@ fn the_configuration_reference_is_generated_from_the_code() {
         rows(&schema(), "", &mut page);
     }
     assert!(page.contains("`constraints.") && page.contains("`tls.ca`"), "sections are expanded");
-    assert_stored("docs/reference/configuration.md", &page);
+    assert_stored("../../docs/reference/configuration.md", &page);
 }
 
 /// Whether a real validator accepts the YAML.
@@ -181,7 +181,7 @@ fn is_valid(module: &str, yaml: &str) -> bool {
     serde_json::to_writer(&instance, &serde_saphyr::from_str::<Value>(yaml).unwrap()).unwrap();
     let mut validator = Command::new("/usr/bin/python3");
     validator.args(["-W", "ignore", "-m", "jsonschema", "--instance"]).arg(instance.path());
-    validator.arg(format!("assets/schemas/{module}.json")).status().unwrap().success()
+    validator.arg(format!("../../assets/schemas/{module}.json")).status().unwrap().success()
 }
 
 #[test]
@@ -190,9 +190,9 @@ fn the_schemas_are_generated_from_the_code_and_accept_the_examples() {
         let module = file.trim_end_matches(".yaml");
         let mut schema = schema();
         schema["title"] = format!("quorate {file}").into();
-        assert_stored(&format!("assets/schemas/{module}.json"), &format!("{schema:#}\n"));
+        assert_stored(&format!("../../assets/schemas/{module}.json"), &format!("{schema:#}\n"));
         let example =
-            |suffix| std::fs::read_to_string(format!("packaging/examples/{file}{suffix}"));
+            |suffix| std::fs::read_to_string(format!("../../packaging/examples/{file}{suffix}"));
         let example = example("").or_else(|_| example(".example")).unwrap();
         assert!(is_valid(module, &example), "{file}");
         assert!(!is_valid(module, &format!("{example}\nmisspelt: 1\n")), "{file}");

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_model::constraints::{Country, Residency, TransferBasis, TransferException};
+use quorate_model::topology::Cluster;
 use serde::{Deserialize, de};
 
-use super::Problem;
-use super::constraints::parse_time;
-use super::number::Whole;
-use super::problem::Spanned;
-use crate::model::constraints::{Country, Residency, TransferBasis, TransferException};
-use crate::model::topology::Cluster;
+use crate::Problem;
+use crate::constraints::parse_time;
+use crate::number::Whole;
+use crate::problem::Spanned;
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

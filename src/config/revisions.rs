@@ -2,13 +2,13 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use quorate_model::revision::{FILES, Revision, VERSION};
+use quorate_model::topology::{Cluster, Policy};
 use serde::Deserialize;
 
-use super::rbac::Rbac;
-use super::sources::{Sources, Texts};
-use super::{Allowlist, Problem, real, relative_to};
-use crate::model::revision::{FILES, Revision, VERSION};
-use crate::model::topology::{Cluster, Policy};
+use crate::rbac::Rbac;
+use crate::sources::{Sources, Texts};
+use crate::{Allowlist, Problem, real, relative_to};
 
 /// The largest revision. A plane stores it as one value in etcd.
 pub(crate) const REVISION_BYTES_MAX: usize = 128 << 10;
@@ -17,7 +17,7 @@ pub(crate) const REVISION_BYTES_MAX: usize = 128 << 10;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Allowed {
+pub struct Allowed {
     /// Files and directories that a revision may newly name. `DIR/*.EXT` stands for the files in `DIR`
     /// with that extension. Default: none.
     paths: Vec<PathBuf>,
@@ -25,18 +25,18 @@ pub(crate) struct Allowed {
     commands: Vec<String>,
     /// The addresses that a revision may make [virtual IPs](../start/applications.md#virtual-ip) with
     /// `run_with: [sudo, -n]`. Default: none.
-    pub(crate) virtual_ips: Vec<std::net::Ipv4Addr>,
+    pub virtual_ips: Vec<std::net::Ipv4Addr>,
     /// Whether a revision may change `verify_query`, or a query in PgBouncer's settings. Default: `false`.
-    pub(crate) sql: bool,
+    pub sql: bool,
     /// The digests in the file `signed-off`, by which the host's administrator stands in for the approvers.
     #[serde(skip)]
-    pub(crate) signed_off: Vec<String>,
+    pub signed_off: Vec<String>,
 }
 
 impl Allowed {
-    pub(crate) fn resolve(self, file: &Path) -> Self {
+    pub fn resolve(self, file: &Path) -> Self {
         let digests =
-            super::read_text(&relative_to(file, "signed-off".as_ref())).unwrap_or_default();
+            crate::read_text(&relative_to(file, "signed-off".as_ref())).unwrap_or_default();
         Self {
             signed_off: digests
                 .lines()
@@ -47,13 +47,13 @@ impl Allowed {
             commands: self
                 .commands
                 .iter()
-                .map(|program| super::secret::program(file, program))
+                .map(|program| crate::secret::program(file, program))
                 .collect(),
             ..self
         }
     }
 
-    pub(crate) fn has_path(&self, path: &Path) -> bool {
+    pub fn has_path(&self, path: &Path) -> bool {
         let path = real(path);
         let covers = |allowed: PathBuf| match allowed.file_stem().is_some_and(|stem| stem == "*") {
             true => path.parent() == allowed.parent() && path.extension() == allowed.extension(),
@@ -63,27 +63,27 @@ impl Allowed {
             && self.paths.iter().map(|allowed| real(allowed)).any(covers)
     }
 
-    pub(crate) fn has_command(&self, program: &str) -> bool {
+    pub fn has_command(&self, program: &str) -> bool {
         self.commands.iter().any(|allowed| allowed == program)
     }
 }
 
 /// The accepted revisions, as `STATE_DIR/revisions/NUMBER.json`. `store` writes them.
-pub(crate) struct Archive(pub(crate) PathBuf);
+pub struct Archive(pub PathBuf);
 
 impl Archive {
-    pub(crate) fn in_directory(state_dir: &Path) -> Self {
+    pub fn in_directory(state_dir: &Path) -> Self {
         Self(state_dir.join("revisions"))
     }
 
     /// The directory with copies of the host's own shared files.
-    pub(crate) fn replaced(&self) -> PathBuf {
+    pub fn replaced(&self) -> PathBuf {
         self.0.with_extension("replaced")
     }
 
-    pub(crate) fn get(&self, number: u64) -> Result<Revision, Problem> {
+    pub fn get(&self, number: u64) -> Result<Revision, Problem> {
         let path = self.0.join(format!("{number}.json"));
-        let revision: Revision = super::read_json(&path)?;
+        let revision: Revision = crate::read_json(&path)?;
         if revision.number != number
             || revision.signatures.first().is_none_or(|author| author.plan != revision.digest())
         {
@@ -95,7 +95,7 @@ impl Archive {
         Ok(revision)
     }
 
-    pub(crate) fn newest(&self) -> Result<Option<Revision>, Problem> {
+    pub fn newest(&self) -> Result<Option<Revision>, Problem> {
         if !self.0.exists() {
             return Ok(None);
         }
@@ -111,7 +111,7 @@ impl Archive {
 }
 
 /// The users and roles of a revision.
-pub(crate) fn allowlist_of(revision: &Revision) -> Result<Allowlist, Problem> {
+pub fn allowlist_of(revision: &Revision) -> Result<Allowlist, Problem> {
     let rbac = revision
         .files
         .get("rbac.yaml")
@@ -140,7 +140,7 @@ pub(super) fn parse(
             format!("revision {number} has format version {version}; upgrade quorate"),
         ));
     }
-    let cluster = super::cluster::parse(path, text("cluster.yaml"))?;
+    let cluster = crate::cluster::parse(path, text("cluster.yaml"))?;
     if cluster.cluster_id != revision.cluster {
         return Err(Problem::file(
             path,
@@ -150,21 +150,21 @@ pub(super) fn parse(
             ),
         ));
     }
-    super::cluster::check_single_writer(path, &cluster)?;
-    let policy = super::policy::parse(sources.path("policy.yaml"), text("policy.yaml"), &cluster)?;
+    crate::cluster::check_single_writer(path, &cluster)?;
+    let policy = crate::policy::parse(sources.path("policy.yaml"), text("policy.yaml"), &cluster)?;
     Ok((cluster, policy, allowlist_of(revision)?))
 }
 
 /// Reads and validates the shared files in an author's directory. The policy's layers are applied.
-pub(crate) fn read_directory(directory: &Path) -> Result<(Cluster, Texts), Problem> {
-    let cluster = super::cluster::read(&directory.join("cluster.yaml"))?;
+pub fn read_directory(directory: &Path) -> Result<(Cluster, Texts), Problem> {
+    let cluster = crate::cluster::read(&directory.join("cluster.yaml"))?;
     let path = directory.join("policy.yaml");
-    let policy = super::policy::read(&path, &cluster)?;
-    super::check_intent(&cluster, (&path, &policy), &directory.join("rbac.yaml"))?;
+    let policy = crate::policy::read(&path, &cluster)?;
+    crate::check_intent(&cluster, (&path, &policy), &directory.join("rbac.yaml"))?;
     let allowlist = directory.join("allowlist.yaml");
     Allowlist::read_for(
         &allowlist,
-        super::rbac_file(directory, None, &allowlist).as_deref(),
+        crate::rbac_file(directory, None, &allowlist).as_deref(),
         &cluster.cluster_id,
     )?;
     let texts = Sources::of(FILES.map(|name| (name, directory.join(name))))
@@ -175,7 +175,7 @@ pub(crate) fn read_directory(directory: &Path) -> Result<(Cluster, Texts), Probl
     Ok((cluster, texts))
 }
 
-pub(crate) fn check_deliverable(cluster: &Cluster, files: &Texts) -> Result<(), String> {
+pub fn check_deliverable(cluster: &Cluster, files: &Texts) -> Result<(), String> {
     let mut settings = cluster
         .routes
         .iter()

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use quorate_model::route::{Backend, DnsName, Login, Method, Pooler, Route, VirtualIp};
+use quorate_model::topology::Cluster;
+use quorate_model::{DatabaseKind, NodeId, Span};
 use serde::Deserialize;
 
-use super::number::{Millis, Seconds};
-use super::problem::Spanned;
-use super::{Problem, names, relative_to};
-use crate::model::route::{Backend, DnsName, Login, Method, Pooler, Route, VirtualIp};
-use crate::model::topology::Cluster;
-use crate::model::{DatabaseKind, NodeId, Span};
+use crate::number::{Millis, Seconds};
+use crate::problem::Spanned;
+use crate::{Problem, names, relative_to};
 
 const ROUTES_MAX: usize = 16;
 /// The most agents of one route. A switchover waits for each of them.
@@ -78,7 +78,7 @@ struct PoolerEntry {
     read_only: Vec<String>,
     /// `pg_hba` says that PgBouncer [applies the server's rules](../start/applications.md#the-poolers-access-rules), so
     /// the servers admit it ahead of them. `own` accepts that it admits clients in its own way. Default: neither.
-    access_rules: Option<crate::model::route::AccessRules>,
+    access_rules: Option<quorate_model::route::AccessRules>,
     /// Whether PgBouncer [resets a server connection](../start/applications.md#session-state) after each transaction.
     /// `false` lets a client inherit another's session. Default: neither, and a finding asks you to choose.
     reset_sessions: Option<bool>,
@@ -172,7 +172,7 @@ impl LoginEntry {
 /// A duration from 1 to `most` of its key's unit.
 pub(super) fn within<const MAX: u64, const UNIT: u8>(
     path: &Path,
-    (key, value): (&str, &Option<Spanned<super::number::Whole<MAX, UNIT>>>),
+    (key, value): (&str, &Option<Spanned<crate::number::Whole<MAX, UNIT>>>),
     (usual, most): (u64, u64),
 ) -> Result<u64, Problem> {
     match value {
@@ -249,7 +249,7 @@ fn route(path: &Path, entry: &RouteEntry, cluster: &Cluster) -> Result<Route, Pr
             (None, None, None, Some(entry), None) => Method::VirtualIp(entry.check(path)?),
             (None, None, None, None, Some(command)) => match command.value.split_first() {
                 Some((program, arguments)) => {
-                    Method::Command([&[super::secret::program(path, program)], arguments].concat())
+                    Method::Command([&[crate::secret::program(path, program)], arguments].concat())
                 }
                 None => return Err(Problem::at(path, command, "command is empty")),
             },
@@ -318,7 +318,7 @@ fn pooler(path: &Path, entry: &PoolerEntry, client: &Login) -> Result<Pooler, Pr
                 "the settings of {name} must be one line, without host and port"
             ));
         } else if entry.reset_sessions == Some(true) && settings.contains("connect_query") {
-            return refused(format!("{name} {}", crate::model::route::CONNECT_QUERY_IS_RESET));
+            return refused(format!("{name} {}", quorate_model::route::CONNECT_QUERY_IS_RESET));
         }
     }
     let own_password = entry.admin_password_file.as_ref().map(|file| relative_to(path, file));
@@ -377,7 +377,7 @@ mod tests {
             "cluster_id: c\nname: C\nregions: [r]\nnodes: [{{node_id: db1, hostname: h, role: primary, region: r}}]\n\
              routes:\n  - {{name: a, client: {{address: 'h:6432', password_file: p}}, {route}}}\n"
         );
-        let cluster = crate::config::cluster::parse("/etc/cluster.yaml".as_ref(), &text);
+        let cluster = crate::cluster::parse("/etc/cluster.yaml".as_ref(), &text);
         cluster.map(|mut cluster| cluster.routes.remove(0)).map_err(|problem| problem.to_string())
     }
 

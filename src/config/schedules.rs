@@ -5,16 +5,16 @@ use std::path::Path;
 
 use croner::errors::CronError;
 use croner::parser::{CronParser, FixedTimeRule, Year};
+use quorate_model::backup::BackupTask;
+use quorate_model::schedule::{Job, Timetable, Work};
+use quorate_model::{ClusterId, Span, WallTime};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-use super::number::{Seconds, SecondsUpTo};
-use super::problem::Spanned;
-use super::routes::within;
-use super::{PlaneConfig, Problem, names};
-use crate::model::backup::BackupTask;
-use crate::model::schedule::{Job, Timetable, Work};
-use crate::model::{ClusterId, Span, WallTime};
+use crate::number::{Seconds, SecondsUpTo};
+use crate::problem::Spanned;
+use crate::routes::within;
+use crate::{PlaneConfig, Problem, names};
 
 pub(crate) const FILE: &str = "schedules.yaml";
 const JOBS_MAX: usize = 32;
@@ -127,13 +127,13 @@ fn zone(path: &Path, name: &Spanned<String>) -> Result<chrono_tz::Tz, Problem> {
 }
 
 /// The jobs of `cluster`, in a file that other clusters may share.
-pub(crate) fn parse(
+pub fn parse(
     path: &Path,
     text: &str,
     cluster: &ClusterId,
     is_shared: bool,
 ) -> Result<Vec<Job>, Problem> {
-    let (file, mut jobs): (File, Vec<Job>) = (super::yaml::parse_list(path, text, "jobs")?, vec![]);
+    let (file, mut jobs): (File, Vec<Job>) = (crate::yaml::parse_list(path, text, "jobs")?, vec![]);
     let usual = file.time_zone.as_ref().map_or(Ok(chrono_tz::UTC), |name| zone(path, name))?;
     let spread = file.spread_s.map_or(if is_shared { 1_800 } else { 0 }, |spread| spread.0);
     let hash = Sha256::digest(cluster.as_str());
@@ -203,7 +203,7 @@ pub(crate) fn parse(
 impl PlaneConfig {
     /// This cluster's jobs. A shared file's backups and restore tests apply to the clusters that have
     /// backups. `check` judges a runbook's id and parameters.
-    pub(crate) fn jobs(
+    pub fn jobs(
         &self,
         check: impl Fn(&str, &BTreeMap<String, String>) -> Result<(), String>,
     ) -> Result<Vec<Job>, Problem> {

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::problem::Spanned;
-use super::{Problem, relative_to};
+use crate::problem::Spanned;
+use crate::{Problem, relative_to};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -22,7 +22,7 @@ pub(super) struct SecretEntry {
 
 /// The source of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Secret {
+pub enum Secret {
     /// The contents of a file.
     File(PathBuf),
     /// An environment variable.

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use quorate_model::finding::{Code, Silence};
+use quorate_model::text::TEXT_MAX;
+use quorate_model::topology::Cluster;
 use serde::Deserialize;
 
-use super::Problem;
-use super::problem::Spanned;
-use crate::model::finding::{Code, Silence};
-use crate::model::text::TEXT_MAX;
-use crate::model::topology::Cluster;
+use crate::Problem;
+use crate::problem::Spanned;
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SilenceEntry"))]
@@ -63,11 +63,11 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{cluster, policy};
+    use crate::{cluster, policy};
 
     #[test]
     fn only_a_known_finding_that_risks_neither_writes_nor_commits_is_silenced_with_a_reason() {
-        let cluster = cluster::read("packaging/examples/cluster.yaml".as_ref()).unwrap();
+        let cluster = cluster::read("../../packaging/examples/cluster.yaml".as_ref()).unwrap();
         let parse = |entry: &str| {
             let text =
                 format!("policy_id: p\nname: P\nstrategy: manual\nsilence:\n  - {{{entry}}}\n");

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::layers::Merged;
-use super::revisions::{Allowed, Archive};
-use crate::model::ClusterId;
-use crate::model::reload::FileChange;
-use crate::model::revision::{FILES, Revision, RevisionQuery, RevisionState};
-use crate::model::topology::Cluster;
+use quorate_model::ClusterId;
+use quorate_model::reload::FileChange;
+use quorate_model::revision::{FILES, Revision, RevisionQuery, RevisionState};
+use quorate_model::topology::Cluster;
+
+use crate::layers::Merged;
+use crate::revisions::{Allowed, Archive};
 
 const CLUSTER: &str = "cluster.yaml";
 const POLICY: &str = "policy.yaml";
@@ -22,11 +23,11 @@ const DIFF_TIME_MAX: Duration = Duration::from_millis(200);
 const READ_AT_START: [&str; 3] = ["agent.yaml", "plane.yaml", "cluster.yaml"];
 
 /// File contents by standard name, such as `policy.yaml`. An absent file has no entry.
-pub(crate) type Texts = BTreeMap<String, Arc<str>>;
+pub type Texts = BTreeMap<String, Arc<str>>;
 
 /// Configuration files, each with its contents when it was read.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sources {
+pub struct Sources {
     paths: BTreeMap<&'static str, PathBuf>,
     texts: Texts,
     /// The cluster that selects the layers of `policy.yaml`.
@@ -58,7 +59,7 @@ impl Sources {
         Self { allowed, ..self }
     }
 
-    pub(crate) fn allowed(&self) -> Option<&Allowed> {
+    pub fn allowed(&self) -> Option<&Allowed> {
         self.allowed.as_ref()
     }
 
@@ -70,7 +71,7 @@ impl Sources {
     }
 
     /// These texts, with the revision's in place of the shared ones.
-    pub(crate) fn overlaid(&self, mut texts: Texts) -> Texts {
+    pub fn overlaid(&self, mut texts: Texts) -> Texts {
         for name in FILES.into_iter().filter(|_| self.revision.is_some()) {
             texts.remove(name);
             texts.extend(self.read(name).map(|text| (name.into(), text)));
@@ -78,18 +79,18 @@ impl Sources {
         texts
     }
 
-    pub(crate) fn revision(&self) -> Option<&Revision> {
+    pub fn revision(&self) -> Option<&Revision> {
         self.revision.as_deref().map(|(revision, _)| revision)
     }
 
-    pub(crate) fn running_revision(&self, cluster: &ClusterId) -> Revision {
+    pub fn running_revision(&self, cluster: &ClusterId) -> Revision {
         self.revision()
             .cloned()
             .unwrap_or_else(|| Revision::base(cluster.clone(), self.texts.clone()))
     }
 
     /// May wait for the disk.
-    pub(crate) fn find_revision(
+    pub fn find_revision(
         &self,
         cluster: &ClusterId,
         state_dir: &Path,
@@ -109,7 +110,7 @@ impl Sources {
         }
     }
 
-    pub(crate) fn revision_state(&self) -> Option<RevisionState> {
+    pub fn revision_state(&self) -> Option<RevisionState> {
         let (number, digest) = self
             .revision
             .as_deref()
@@ -126,19 +127,19 @@ impl Sources {
     }
 
     /// The revision's cluster, if it waits for a restart only because of its nodes.
-    pub(crate) fn with_new_nodes(&self, running: &Cluster) -> Option<Cluster> {
+    pub fn with_new_nodes(&self, running: &Cluster) -> Option<Cluster> {
         let text = self
             .revision()?
             .files
             .get(CLUSTER)
             .filter(|text| Some(*text) != self.texts.get(CLUSTER))?;
-        super::cluster::parse(self.path(CLUSTER), text)
+        crate::cluster::parse(self.path(CLUSTER), text)
             .ok()
             .filter(|new| running.differs_in_nodes(new))
     }
 
     /// The host's own files that were edited although a revision had taken their place.
-    pub(crate) fn overridden(&self) -> impl Iterator<Item = &Path> {
+    pub fn overridden(&self) -> impl Iterator<Item = &Path> {
         let is_edited = |name: &&str| {
             self.revision().is_some_and(|revision| {
                 let made =
@@ -161,7 +162,7 @@ impl Sources {
         }
     }
 
-    pub(crate) fn read_own(&self, name: &str) -> Option<Arc<str>> {
+    pub fn read_own(&self, name: &str) -> Option<Arc<str>> {
         match self.cluster.as_ref().filter(|_| name == POLICY) {
             Some(cluster) => Some(Merged::read(self.path(name), cluster).ok()?.text.into()),
             None => read(self.path(name)),
@@ -169,22 +170,22 @@ impl Sources {
     }
 
     /// Adds a text that was read elsewhere, such as a runbook.
-    pub(crate) fn add(&mut self, name: String, text: &str) {
+    pub fn add(&mut self, name: String, text: &str) {
         self.texts.insert(name, text.into());
     }
 
     /// The path of the file with this standard name; empty if the process reads no such file.
-    pub(crate) fn path(&self, name: &str) -> &Path {
+    pub fn path(&self, name: &str) -> &Path {
         self.paths.get(name).map_or(Path::new(""), PathBuf::as_path)
     }
 
     /// The contents as they were read.
-    pub(crate) fn texts(&self) -> &Texts {
+    pub fn texts(&self) -> &Texts {
         &self.texts
     }
 
     /// The paths of the files that have changed since they were read.
-    pub(crate) fn changed(&self) -> Vec<String> {
+    pub fn changed(&self) -> Vec<String> {
         let changed = self
             .paths
             .iter()
@@ -198,7 +199,7 @@ impl Sources {
     }
 
     /// Like [`Sources::after_reload`], and with the new `cluster.yaml` if that needs no restart.
-    pub(crate) fn reloaded(&self, new: Self, applies_cluster: bool) -> Self {
+    pub fn reloaded(&self, new: Self, applies_cluster: bool) -> Self {
         let cluster = new.texts.get(CLUSTER).filter(|_| applies_cluster).cloned();
         let mut after = self.after_reload(new);
         after.texts.extend(cluster.map(|text| (CLUSTER.into(), text)));
@@ -216,14 +217,14 @@ impl Sources {
 
 /// Line endings are normalised, so that copies which differ only in them have the same digest.
 fn read(path: &Path) -> Option<Arc<str>> {
-    super::read_text(path).ok().map(|text| text.replace("\r\n", "\n").into())
+    crate::read_text(path).ok().map(|text| text.replace("\r\n", "\n").into())
 }
 
 /// Whether two versions of a file differ at most in the opt-ins, which an agent reads when it needs them.
-pub(crate) fn is_same(name: &str, one: Option<&Arc<str>>, other: Option<&Arc<str>>) -> bool {
+pub fn is_same(name: &str, one: Option<&Arc<str>>, other: Option<&Arc<str>>) -> bool {
     let split = |text: Option<&Arc<str>>| {
         let mut keys: BTreeMap<String, serde_json::Value> =
-            super::parse(name.as_ref(), text?).ok()?;
+            crate::parse(name.as_ref(), text?).ok()?;
         Some((["revisions_may_use", "allow_settings"].map(|key| keys.remove(key)), keys))
     };
     one == other
@@ -234,12 +235,12 @@ pub(crate) fn is_same(name: &str, one: Option<&Arc<str>>, other: Option<&Arc<str
 }
 
 /// Whether a change of this file may need a restart.
-pub(crate) fn is_read_at_start(name: &str) -> bool {
+pub fn is_read_at_start(name: &str) -> bool {
     READ_AT_START.contains(&name)
 }
 
 /// A unified diff of each file that differs.
-pub(crate) fn diff(old: &Texts, new: &Texts) -> Vec<FileChange> {
+pub fn diff(old: &Texts, new: &Texts) -> Vec<FileChange> {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let changed = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
     let one = |name: &String| {

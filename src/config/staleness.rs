@@ -6,19 +6,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_model::revision::Revision;
 use serde_json::Value;
 
-use super::sources::Texts;
-use crate::model::revision::Revision;
+use crate::sources::Texts;
 
-pub(crate) const MARKER: &str = ".revision";
+pub const MARKER: &str = ".revision";
 /// The marker of a directory that may lack every revision.
-pub(crate) const FIRST: &str = "0\n";
+pub const FIRST: &str = "0\n";
 /// Begins the path of a value that says which of two access rules comes first.
 const ORDER: &str = "the order of ";
 
 /// The text of the marker for a directory that has this revision.
-pub(crate) fn marker_of(revision: &Revision) -> String {
+pub fn marker_of(revision: &Revision) -> String {
     format!("{} {}\n", revision.number, revision.digest().as_str())
 }
 
@@ -42,7 +42,7 @@ fn values(files: &Texts) -> BTreeMap<String, Value> {
     }
     let mut all = BTreeMap::new();
     for (name, text) in files {
-        let tree = super::parse(Path::new(name), text).unwrap_or_default();
+        let tree = crate::parse(Path::new(name), text).unwrap_or_default();
         add(format!("{name}:"), &tree, &mut all);
         let rules = tree["pg_hba"].as_array().map_or(&[][..], Vec::as_slice);
         for (at, first) in rules.iter().map(Value::to_string).enumerate() {
@@ -56,15 +56,15 @@ fn values(files: &Texts) -> BTreeMap<String, Value> {
 }
 
 /// A change that a directory would take back.
-pub(crate) struct Undone<'a> {
-    pub(crate) revision: &'a Revision,
+pub struct Undone<'a> {
+    pub revision: &'a Revision,
     /// The file and the keys of one value.
-    pub(crate) path: String,
+    pub path: String,
 }
 
 /// The newest change that is still in force, and that `files` would take back without ever having had it.
 /// `chain` ends with the revision in force.
-pub(crate) fn undone<'a>(files: &Texts, marker: &str, chain: &'a [Revision]) -> Option<Undone<'a>> {
+pub fn undone<'a>(files: &Texts, marker: &str, chain: &'a [Revision]) -> Option<Undone<'a>> {
     let base = chain.iter().rposition(|revision| marker_of(revision).trim() == marker.trim());
     let (given, newest) = (values(files), values(&chain.last()?.files));
     for pair in chain[base.unwrap_or(0)..].windows(2).rev() {
@@ -92,7 +92,7 @@ pub(crate) fn undone<'a>(files: &Texts, marker: &str, chain: &'a [Revision]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::WallTime;
+    use quorate_model::WallTime;
 
     fn files((users, limit): (&str, u32)) -> Texts {
         let users = Vec::from_iter(users.split(' ').map(|name| format!("{{name: {name}}}")));

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::notifications::is_loopback;
-use super::number::SecondsUpTo;
-use super::problem::Spanned;
-use super::secret::{Secret, SecretEntry};
-use super::{Problem, relative_to};
+use crate::notifications::is_loopback;
+use crate::number::SecondsUpTo;
+use crate::problem::Spanned;
+use crate::secret::{Secret, SecretEntry};
+use crate::{Problem, TlsFiles, relative_to};
 
 const PREFIX: &str = "/quorate";
 
@@ -83,7 +83,7 @@ enum Regions {
 
 /// How a plane stores its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StoreConfig {
+pub struct StoreConfig {
     /// `None` for the embedded store alone.
     pub etcd: Option<EtcdConfig>,
     /// The key for new data; `None` stores it unencrypted.
@@ -96,7 +96,7 @@ pub(crate) struct StoreConfig {
 
 /// How a plane reaches etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct EtcdConfig {
+pub struct EtcdConfig {
     /// The members' URLs; at least one.
     pub endpoints: Vec<String>,
     /// The region of each endpoint, or one for all; empty if unknown.
@@ -125,7 +125,7 @@ pub(crate) struct EtcdConfig {
 
 impl EtcdConfig {
     /// For a command that reaches the planes' own members from another host, with the certificate in `keys`.
-    pub(crate) fn of_members(addresses: impl Iterator<Item = String>, keys: &Path) -> Self {
+    pub fn of_members(addresses: impl Iterator<Item = String>, keys: &Path) -> Self {
         Self {
             endpoints: addresses.map(|address| format!("https://{address}")).collect(),
             regions: vec![],
@@ -157,7 +157,7 @@ impl StoreConfig {
         rotate_command
             .iter_mut()
             .take(1)
-            .for_each(|program| *program = super::secret::program(path, program));
+            .for_each(|program| *program = crate::secret::program(path, program));
         let key = encryption
             .as_ref()
             .filter(|entry| entry.previous_keys.is_empty())
@@ -180,7 +180,7 @@ impl StoreConfig {
 }
 
 fn check_endpoint(path: &Path, url: &Spanned<String>, has_ca: bool) -> Result<String, Problem> {
-    let parsed = url.value.parse::<hyper::Uri>().ok().filter(|uri| uri.path() == "/");
+    let parsed = url.value.parse::<http::Uri>().ok().filter(|uri| uri.path() == "/");
     let why = match parsed.as_ref().and_then(|uri| uri.scheme_str().zip(uri.host())) {
         Some(("https", _)) if !has_ca => "an https endpoint needs ca",
         Some(("http", host)) if !is_loopback(host) => "http is allowed on loopback only; use https",
@@ -242,4 +242,12 @@ fn check_etcd(
         login: entry.username.clone().zip(password),
         compact: entry.compact.unwrap_or(true),
     })
+}
+
+impl EtcdConfig {
+    /// The files that a plane shares with its own member.
+    pub fn member_files(&self) -> Option<TlsFiles> {
+        let (cert, key) = self.member.as_ref().and(self.certificate.clone())?;
+        Some(TlsFiles { ca: self.ca.clone()?, cert, key })
+    }
 }

@@ -2,22 +2,22 @@
 
 use std::path::Path;
 
-use super::conninfo::Conninfo;
-use super::relative_to;
-use crate::model::supervised::{Supervisor, Tool};
+use quorate_model::supervised::{Supervisor, Tool};
+
+use crate::conninfo::Conninfo;
+use crate::relative_to;
 
 /// Checks the section, and makes its paths relative to `file`.
 ///
 /// # Errors
 /// What is wrong with it.
-pub(crate) fn check(file: &Path, mut section: Supervisor) -> Result<Supervisor, String> {
+pub fn check(file: &Path, mut section: Supervisor) -> Result<Supervisor, String> {
     let is_sentinel = section.tool == Tool::Sentinel;
     let is_redis = is_sentinel || section.tool == Tool::RedisCluster;
     let is_postgres = section.tool == Tool::Postgres;
     for endpoint in &section.endpoints {
-        let url = reqwest::Url::parse(endpoint)
-            .ok()
-            .filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url =
+            url::Url::parse(endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let port = endpoint.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
         if is_postgres {
             let options = Conninfo::parse(endpoint)?;

@@ -174,7 +174,7 @@ fn agents_do_not_start_on_an_unsupported_cluster_pattern() {
     assert!(why.contains("planned and simulated"), "{why}");
 }
 
-fn policy_with(lines: &str) -> Result<crate::model::topology::Policy, String> {
+fn policy_with(lines: &str) -> Result<quorate_model::topology::Policy, String> {
     let good = cluster::parse(Path::new("cluster.yaml"), CLUSTER).unwrap();
     let text = POLICY.replacen("max_failover_time_s: 60\n", "", 1) + lines;
     policy::parse(Path::new("policy.yaml"), &text, &good).map_err(|e| e.to_string())
@@ -243,8 +243,8 @@ fn what_the_first_release_ran_with_loads_with_a_warning() {
                  - {node: node-2, rule: must_not, until: 2020-01-01T00:00:00Z}\n";
     let (policy, warnings) = Problem::warnings_of(|| policy_with(rules).unwrap());
     let rule_at =
-        |now| policy.constraints.promotion[&"node-2".into()].at(crate::model::WallTime(now)).rule;
-    use crate::model::constraints::Promotion::{MustNot, Prefer};
+        |now| policy.constraints.promotion[&"node-2".into()].at(quorate_model::WallTime(now)).rule;
+    use quorate_model::constraints::Promotion::{MustNot, Prefer};
     assert_eq!(([0, i64::MAX].map(rule_at), warnings.len()), ([MustNot, Prefer], 1));
 
     let nodes = format!(
@@ -305,7 +305,7 @@ fn clusters_and_files_have_size_limits() {
 /// The packaged examples must be valid, because new clusters are configured from them.
 #[test]
 fn the_packaged_examples_load() {
-    let directory = Path::new("packaging/examples");
+    let directory = Path::new("../../packaging/examples");
     let agent = super::AgentConfig::read(&directory.join("agent.yaml")).unwrap();
     let plane = super::PlaneConfig::read(&directory.join("plane.yaml")).unwrap();
     assert_eq!(agent.plane.as_deref(), Some("10.0.0.9:7430"));

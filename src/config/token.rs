@@ -6,14 +6,14 @@ use sha2::{Digest as _, Sha256};
 ///
 /// # Errors
 /// If the system has no randomness.
-pub(crate) fn generate() -> Result<String, String> {
+pub fn generate() -> Result<String, String> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| error.to_string())?;
     Ok(format!("qt_{}", hex::encode(bytes)))
 }
 
 /// A token's hash, as `allowlist.yaml` has it.
-pub(crate) fn hash(token: &str) -> String {
+pub fn hash(token: &str) -> String {
     format!("sha256:{}", hex::encode(Sha256::digest(token)))
 }
 

@@ -11,8 +11,8 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use serde_saphyr::{Error, Options};
 
-use super::Problem;
-use super::erased::Erased;
+use crate::Problem;
+use crate::erased::Erased;
 
 /// The most text that is parsed for one file, over all attempts, in bytes.
 const WORK_MAX: usize = 8 << 20;
@@ -39,7 +39,7 @@ pub(super) fn without_last_marker(text: &str) -> &str {
     text
 }
 
-pub(crate) fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, Problem> {
+pub fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T, Problem> {
     let mut file = File { path, text: without_last_marker(text).into(), empty: vec![], work: 0 };
     loop {
         match serde_saphyr::from_str_with_options(&file.text, options()) {
@@ -154,11 +154,13 @@ fn describe(key: &str, value: Option<&String>, error: &str) -> String {
     let is_secret = expected.contains("key: value")
         || expected.contains("a list")
         || key.ends_with("_from")
-        || super::drift::SECRET.iter().any(|word| format!("_{key}").contains(word));
+        || crate::drift::SECRET.iter().any(|word| format!("_{key}").contains(word));
     match value {
         None => format!("{key} is empty; {expected}"),
         Some(value) if is_secret || value.contains(['@', '=', '/']) => format!("{key}: {expected}"),
-        Some(value) => format!("{key} is {}; {expected}", crate::model::text::shortened(value, 40)),
+        Some(value) => {
+            format!("{key} is {}; {expected}", quorate_model::text::shortened(value, 40))
+        }
     }
 }
 
@@ -231,11 +233,16 @@ impl File<'_> {
     }
 }
 
+/// A YAML scalar that is always read back as this text.
+pub fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::number::Seconds;
-    use crate::model::topology::Role;
+    use crate::number::Seconds;
+    use quorate_model::topology::Role;
 
     #[derive(Debug, PartialEq, serde::Deserialize)]
     #[serde(deny_unknown_fields)]

@@ -1,27 +1,27 @@
 //! The inputs (`Event`) and outputs (`Command`) of the console's `update` function.
 
 use crossterm::event::KeyEvent;
+use quorate_access::Verdict;
+use quorate_client::node_changes::{Changed, NodeChange};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::backup::Backup;
+use quorate_model::drill::{DrillInput, DrillProgress};
+use quorate_model::history::History;
+use quorate_model::incident::{Incident, IncidentRequest};
+use quorate_model::inspection::{Inquiry, Inspection};
+use quorate_model::plan::Proposal;
+use quorate_model::record::ChainedRecord;
+use quorate_model::reload::FileChange;
+use quorate_model::revision::Revision;
+use quorate_model::runbook::RunbookRequest;
+use quorate_model::seal::Filter;
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Digest, NodeId, Span, Timestamp, WallTime};
+use quorate_sim::recording::{Failure, Recording};
 
-use super::input::confirm::TypedProof;
-use super::model::Access;
-use super::settings::Settings;
-use crate::access::Verdict;
-use crate::model::backup::Backup;
-use crate::model::drill::{DrillInput, DrillProgress};
-use crate::model::history::History;
-use crate::model::incident::{Incident, IncidentRequest};
-use crate::model::inspection::{Inquiry, Inspection};
-use crate::model::plan::Proposal;
-use crate::model::record::ChainedRecord;
-use crate::model::reload::FileChange;
-use crate::model::revision::Revision;
-use crate::model::runbook::RunbookRequest;
-use crate::model::seal::Filter;
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Digest, NodeId, Span, Timestamp, WallTime};
-use crate::sim::recording::{Failure, Recording};
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::{Changed, NodeChange};
+use crate::input::confirm::TypedProof;
+use crate::model::Access;
+use crate::settings::Settings;
 
 /// An input to `update`, which receives the current time with it. A `usize` field is an index into
 /// `Model::doors`.
@@ -100,9 +100,9 @@ pub enum Reading {
 pub enum Found {
     Summary(History),
     Incident(Incident, Vec<ChainedRecord>),
-    Replay(Incident, Vec<ChainedRecord>, crate::engine::journal::Views),
+    Replay(Incident, Vec<ChainedRecord>, quorate_engine::journal::Views),
     Node(Inspection),
-    Settings(Vec<(NodeId, Result<crate::model::drift::Settings, String>)>),
+    Settings(Vec<(NodeId, Result<quorate_model::drift::Settings, String>)>),
     Simulation(Box<Recording>),
     Backups(Vec<Backup>),
     Revisions(Vec<(Revision, Vec<FileChange>)>),
@@ -229,11 +229,11 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq)]
 pub enum EvacuationChange {
     /// Sign each cluster's plan, and hand them to the plane.
-    Start(Box<crate::engine::evacuation::FleetPlan>),
+    Start(Box<quorate_engine::evacuation::FleetPlan>),
     /// Approve these plans, with a reason.
-    Approve(Vec<crate::wire::evacuation::Unapproved>, String),
+    Approve(Vec<quorate_client::evacuation::Unapproved>, String),
     /// Cancel the parts that have not begun, with a reason.
-    Stop(Vec<crate::model::evacuation::EvacuationPart>, String),
+    Stop(Vec<quorate_model::evacuation::EvacuationPart>, String),
 }
 
 /// A side effect that `update` asks the runner to perform.

@@ -4,24 +4,24 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use quorate_access::permissions::Permissions;
+use quorate_config::Identity;
+use quorate_config::identity::Context;
+use quorate_model::view::{ClusterView, Maker, RunView};
+use quorate_model::words::Part;
+use quorate_model::{ClusterId, Digest, NodeId, NotDone, Span, Timestamp, WallTime};
+use quorate_presentation::number;
 use tui_input::Input;
 
-use super::event::{Link, Moment};
-use super::input::command::Action;
-use super::input::confirm::{Confirm, STALE};
-use super::input::confirm_removal::Sure;
-use super::input::keymap::{Key, Keymap};
-use super::settings::Settings;
-use super::state::history::Trace;
-use super::theme::Theme;
-use super::view::Glyphs;
-use crate::access::permissions::Permissions;
-use crate::config::Identity;
-use crate::config::identity::Context;
-use crate::model::view::{ClusterView, Maker, RunView};
-use crate::model::words::Part;
-use crate::model::{ClusterId, Digest, NodeId, NotDone, Span, Timestamp, WallTime};
-use crate::presentation::number;
+use crate::event::{Link, Moment};
+use crate::input::command::Action;
+use crate::input::confirm::{Confirm, STALE};
+use crate::input::confirm_removal::Sure;
+use crate::input::keymap::{Key, Keymap};
+use crate::settings::Settings;
+use crate::state::history::Trace;
+use crate::theme::Theme;
+use crate::view::Glyphs;
 
 /// A page of the console; one is shown at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -159,7 +159,7 @@ pub(crate) enum Overlay {
         scroll: usize,
     },
     /// The confirmation of an evacuation, or of its approval.
-    Evacuation(Box<super::input::evacuation::EvacuationDialog>),
+    Evacuation(Box<crate::input::evacuation::EvacuationDialog>),
     /// A request was refused.
     Refused(NotDone),
     /// The outcome of a request is unknown, for the given reason.
@@ -171,16 +171,16 @@ pub(crate) enum Overlay {
     /// The confirmation dialog for removing a voter.
     Sure(Box<Sure>),
     /// A list of actions or answers.
-    Menu(Box<super::input::menu::Menu>),
+    Menu(Box<crate::input::menu::Menu>),
     /// The arguments of a command.
-    Form(Box<super::input::form::Form>),
+    Form(Box<crate::input::form::Form>),
     /// The result of an export, or of a check of the audit log.
-    Proved(super::event::Proved),
+    Proved(crate::event::Proved),
 }
 
 /// The result of `:verify`.
 #[derive(Clone, Debug)]
-pub struct Verified {
+pub(crate) struct Verified {
     /// When the result arrived, formatted for display.
     pub(crate) at: String,
     /// Each check's name, whether it passed, and its finding.
@@ -202,14 +202,14 @@ impl Verified {
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     /// The cluster view.
-    pub view: Arc<ClusterView>,
+    pub(crate) view: Arc<ClusterView>,
     /// When it was received, by the console's clock.
-    pub at: Timestamp,
+    pub(crate) at: Timestamp,
     /// Its age at that time. A view saved by an earlier session may predate the clock, which starts
     /// at boot.
-    pub older: Span,
+    pub(crate) older: Span,
     /// The index in `Model::doors` of the connection that delivered it.
-    pub door: usize,
+    pub(crate) door: usize,
 }
 
 impl Seen {
@@ -223,21 +223,21 @@ impl Seen {
 #[derive(Clone, Debug)]
 pub(crate) struct Door {
     /// The user's name.
-    pub who: String,
+    pub(crate) who: String,
     /// The plane's address.
-    pub plane: String,
+    pub(crate) plane: String,
     /// The name and colour that distinguish this plane from others.
-    pub context: Context,
+    pub(crate) context: Context,
     /// The access level of the identity itself.
-    pub own_access: Access,
+    pub(crate) own_access: Access,
     /// The effective access level: `own_access`, limited by what the plane grants.
-    pub access: Access,
+    pub(crate) access: Access,
     /// What the plane allows this user.
     pub(super) permissions: Permissions,
     /// The state of the connection.
-    pub link: Link,
+    pub(crate) link: Link,
     /// Recent connection attempts, newest last.
-    pub tries: VecDeque<(WallTime, String)>,
+    pub(crate) tries: VecDeque<(WallTime, String)>,
 }
 
 impl Door {
@@ -280,7 +280,7 @@ pub struct Told {
     /// When it was shown, by the console's clock.
     pub(crate) at: Timestamp,
     /// When it was shown, by the wall clock.
-    pub(crate) wall: crate::model::WallTime,
+    pub(crate) wall: quorate_model::WallTime,
 }
 
 /// Number of messages kept for the Messages screen.
@@ -306,7 +306,7 @@ pub struct Model {
     /// The recent lag of each node, in bytes.
     pub(crate) lags: BTreeMap<(ClusterId, NodeId), Trace>,
     /// The recent figures of each cluster.
-    pub(crate) charts: super::state::charts::Charts,
+    pub(crate) charts: crate::state::charts::Charts,
     /// The recent φ × 1000 of each node's heartbeat.
     pub(crate) phis: BTreeMap<(ClusterId, NodeId), Trace>,
     /// The frozen view, and how many views have arrived since.
@@ -341,13 +341,13 @@ pub struct Model {
     /// The action behind the call in progress, where the reply alone does not identify it.
     pub(super) asked: Option<Action>,
     /// Each screen's own state.
-    pub(super) screens: super::screen::States,
+    pub(super) screens: crate::screen::States,
     /// What the open screen has read.
-    pub(super) readings: super::state::readings::Readings,
+    pub(super) readings: crate::state::readings::Readings,
     /// The incident that `frozen` shows a moment of.
-    pub(super) replay: Option<super::state::replay::Replay>,
+    pub(super) replay: Option<crate::state::replay::Replay>,
     /// The prompt's history, and the cursor of a dialog.
-    pub(super) typing: super::input::line::Typing,
+    pub(super) typing: crate::input::line::Typing,
     /// Progress messages from a lab that is starting.
     pub(crate) starting: Vec<String>,
     /// The keys of an incomplete sequence, and when it began.
@@ -504,7 +504,7 @@ impl Model {
         self.awaited.as_ref().filter(|(of, _)| of == cluster).map(|(_, plan)| plan)
     }
     /// The node shown on the Node screen.
-    pub(crate) fn node_view(&self) -> Option<&crate::model::view::NodeView> {
+    pub(crate) fn node_view(&self) -> Option<&quorate_model::view::NodeView> {
         let id = self.node.as_ref()?;
         self.view()?.nodes.iter().find(|n| n.node == *id)
     }

@@ -6,40 +6,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossterm::event::{Event as TerminalEvent, MouseButton, MouseEventKind};
+use quorate_config::Identity;
+use quorate_model::charts::Samples;
+use quorate_model::drill::{DrillInput, DrillProgress};
+use quorate_model::seal::Filter;
+use quorate_model::staged_incident::Incident;
+use quorate_model::view::{ClusterState, ClusterView, Phase};
+use quorate_model::{ClusterId, Span, Timestamp};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_presentation::votes::HEARD;
+use quorate_supervised::Servers;
 use ratatui::Terminal;
 use ratatui::backend::Backend as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::StreamExt as _;
 
-use super::connection::reader::{Reader, without_plane};
-use super::connection::requests::CommandExecutor;
-use super::connection::{link, proofs};
-use super::event::{Client, Command, Event, Moment, Proof};
-use super::input::keymap::Keymap;
-use super::model::{Access, Door, Model, Screen};
-use super::output::paint::Paint;
-use super::output::ticker::Ticker;
-use super::output::{clipboard, export, keyboard, terminal};
-use super::state::charts::Stretch;
-use super::theme::background::{Ground, Taken};
-use super::theme::reload::Watched;
-use super::theme::{Depth, Theme};
-use super::update::update;
-use super::{saved, view};
-use crate::config::Identity;
-use crate::lab::incidents::Incident;
-use crate::model::charts::Samples;
-use crate::model::drill::{DrillInput, DrillProgress};
-use crate::model::seal::Filter;
-use crate::model::view::{ClusterState, ClusterView, Phase};
-use crate::model::{ClusterId, Span, Timestamp};
-use crate::os;
-use crate::presentation::votes::HEARD;
-use crate::supervised::Servers;
+use crate::connection::reader::{Reader, without_plane};
+use crate::connection::requests::CommandExecutor;
+use crate::connection::{link, proofs};
+use crate::event::{Client, Command, Event, Moment, Proof};
+use crate::input::keymap::Keymap;
+use crate::model::{Access, Door, Model, Screen};
+use crate::output::paint::Paint;
+use crate::output::ticker::Ticker;
+use crate::output::{clipboard, export, keyboard, terminal};
+use crate::state::charts::Stretch;
+use crate::theme::background::{Ground, Taken};
+use crate::theme::reload::Watched;
+use crate::theme::{Depth, Theme};
+use crate::update::update;
+use crate::{saved, view};
 
 /// Where cluster views come from.
-pub(crate) enum Source {
+pub enum Source {
     /// Planes, or their agents, each with the identity to connect as.
     Identities(Vec<Identity>),
     /// A lab that is still starting. It sends progress messages, then the identity or an error.
@@ -52,7 +53,7 @@ pub(crate) enum Source {
 }
 
 /// Progress of a lab that is starting.
-pub(crate) enum Step {
+pub enum Step {
     /// A progress message.
     Said(String),
     /// The lab is running and accepts this identity.
@@ -62,7 +63,7 @@ pub(crate) enum Step {
 }
 
 /// How the console looks and behaves.
-pub(crate) struct Options {
+pub struct Options {
     /// Name and text of the theme; `None` uses the settings, or else what suits the terminal. A
     /// name that is not built in is a file, which is reloaded when it changes.
     pub theme: Option<(String, String)>,
@@ -123,20 +124,20 @@ struct Runner {
 ///
 /// # Errors
 /// If the theme or keymap is invalid, or there is no terminal.
-pub(crate) async fn run(source: Source, options: Options) -> Result<(), String> {
+pub async fn run(source: Source, options: Options) -> Result<(), String> {
     run_with(source, options, Local::default()).await
 }
 
 /// What this process can do without a plane.
 #[derive(Default)]
-pub(crate) struct Local {
+pub struct Local {
     /// Stages incidents in a lab that it has started.
-    pub(crate) lab: Option<mpsc::Sender<Incident>>,
+    pub lab: Option<mpsc::Sender<Incident>>,
     /// The servers that it queries itself.
-    pub(crate) servers: Option<Arc<Servers>>,
+    pub servers: Option<Arc<Servers>>,
 }
 
-pub(crate) async fn run_with(
+pub async fn run_with(
     source: Source,
     options: Options,
     Local { lab, servers }: Local,
@@ -155,8 +156,8 @@ pub(crate) async fn run_with(
         let (name, _) = asked.as_ref()?;
         known.iter().all(|(n, _)| n != name).then(|| Watched::file(name))
     };
-    let theme_file = file(&options.theme, super::theme::BUILT_IN);
-    let keymap_file = file(&options.keymap, super::input::keymap::BUILT_IN);
+    let theme_file = file(&options.theme, crate::theme::BUILT_IN);
+    let keymap_file = file(&options.keymap, crate::input::keymap::BUILT_IN);
     let keymap = keymap(options.keymap, &settings.keymap)?;
     let size = terminal::size();
     let (events, mut inbox) = mpsc::channel(256);
@@ -221,7 +222,7 @@ pub(crate) async fn run_with(
     let mut dirty = false;
     let mut drawn = tokio::time::Instant::now();
     while !runner.quit {
-        let tick = crate::os::now() + wake(&runner.model).max(Span::millis(1));
+        let tick = quorate_os::now() + wake(&runner.model).max(Span::millis(1));
         let mut together = false;
         // Unbiased, so that a held key cannot starve signals or views.
         let event = tokio::select! {
@@ -353,7 +354,7 @@ fn theme(options: &Options, saved: &str, depth: Depth) -> Result<Theme, String> 
 /// The keymap from the command line, else the saved one, else the default.
 fn keymap(asked: Option<(String, String)>, saved: &str) -> Result<Keymap, String> {
     let built_in = |name: &str| {
-        super::input::keymap::BUILT_IN
+        crate::input::keymap::BUILT_IN
             .iter()
             .find(|(n, _)| *n == name)
             .map(|(_, text)| (*text).to_owned())
@@ -361,7 +362,7 @@ fn keymap(asked: Option<(String, String)>, saved: &str) -> Result<Keymap, String
     let keymap_text = asked
         .map(|(_, text)| text)
         .or_else(|| built_in(saved))
-        .unwrap_or_else(|| super::input::keymap::BUILT_IN[0].1.to_owned());
+        .unwrap_or_else(|| crate::input::keymap::BUILT_IN[0].1.to_owned());
     Keymap::parse(&keymap_text).map_err(|p| format!("keymap: {}", p.join("; ")))
 }
 
@@ -408,7 +409,7 @@ fn wake(model: &Model) -> Span {
     let since = model.since();
     let phase = model.view().and_then(|v| v.phase.deadline);
     let retry = match &model.door().link {
-        super::event::Link::Lost { retry_at, .. } => Some(model.moment.now.until(*retry_at)),
+        crate::event::Link::Lost { retry_at, .. } => Some(model.moment.now.until(*retry_at)),
         _ => None,
     };
     if counts(phase.map(|d| Span(d.0.saturating_sub(since.0)))) || counts(retry) {
@@ -483,7 +484,7 @@ impl Runner {
         self.model.doors[0].plane.clone_from(&target);
         let events = self.events.clone();
         os::tasks::spawn(async move {
-            let mut event = Some(Event::Link(0, super::event::Link::Live { target, plane: true }));
+            let mut event = Some(Event::Link(0, crate::event::Link::Live { target, plane: true }));
             while let Some(next) = event
                 && events.send(next).await.is_ok()
             {
@@ -617,7 +618,7 @@ impl Runner {
                 }
             }
             Command::Keymap(name) => {
-                let text = super::input::keymap::BUILT_IN.iter().find(|(n, _)| *n == name);
+                let text = crate::input::keymap::BUILT_IN.iter().find(|(n, _)| *n == name);
                 if let Some(Ok(keymap)) = text.map(|(_, text)| Keymap::parse(text)) {
                     self.model.keymap = Arc::new(keymap);
                 }
@@ -710,7 +711,7 @@ impl Runner {
     /// The model keeps following the clusters meanwhile.
     async fn run_client(&mut self, client: &Client, inbox: &mut mpsc::Receiver<Event>) {
         terminal::restore();
-        let mut child = match super::output::client::start(client) {
+        let mut child = match crate::output::client::start(client) {
             Ok(child) => child,
             Err(why) => {
                 return self.model.tell(format!("cannot start {}: {why}", client.program), true);

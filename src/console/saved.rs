@@ -4,12 +4,14 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::event::Moment;
-use super::model::Seen;
-use super::settings::Settings;
-use super::view::Glyphs;
-use crate::model::Span;
-use crate::model::view::ClusterView;
+use quorate_health::Assessed as _;
+use quorate_model::Span;
+use quorate_model::view::ClusterView;
+
+use crate::event::Moment;
+use crate::model::Seen;
+use crate::settings::Settings;
+use crate::view::Glyphs;
 
 /// Loads the settings. If the file is invalid, returns the defaults and an error message.
 pub(super) fn settings() -> (Settings, Option<String>) {
@@ -38,7 +40,7 @@ fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
 }
 
 /// The name under which the view of an identity's cluster is saved.
-pub(super) fn key(identity: &crate::config::Identity) -> String {
+pub(super) fn key(identity: &quorate_config::Identity) -> String {
     let cluster = identity.cluster.as_ref().map(|id| format!("/{id}"));
     format!("{}{}", identity.plane, cluster.unwrap_or_default())
 }
@@ -54,7 +56,7 @@ fn saved_view_path(plane: &str) -> Option<PathBuf> {
 /// Loads the saved view of `plane`, with its real age. `endpoint` is the connection's index.
 pub(super) fn last_view(plane: &str, moment: Moment, endpoint: usize) -> Option<Seen> {
     let bytes = std::fs::read(saved_view_path(plane)?).ok()?;
-    let view: ClusterView = crate::wire::from_json(&bytes).ok()?;
+    let view: ClusterView = quorate_wire::from_json(&bytes).ok()?;
     let old = Span::millis(u64::try_from(moment.wall.0 - view.made.0).unwrap_or(0));
     Some(Seen {
         view: view.assessed().into_owned().into(),

@@ -1,21 +1,21 @@
 //! The pure update function: applies an event to the model and returns the commands to perform.
 
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
+use quorate_client::node_changes::NodeChange;
+use quorate_model::Span;
 use tui_input::Input;
 
-use super::event::{Change, Command, Event, Moment};
-use super::input::command::Action;
-use super::input::confirm::{Confirm, Entered, Field};
-use super::input::confirm_removal::Sure;
-use super::input::keymap::{Found, Key};
-use super::input::palette::{TOGETHER, act};
-use super::input::{form, line, menu, navigation, prompt};
-use super::model::{Model, Overlay, Screen, Seen};
-use super::state::arrivals::{on_changed, on_reply, on_view};
-use super::state::planes;
-use super::{screen, view};
-use crate::model::Span;
-use crate::wire::node_changes::NodeChange;
+use crate::event::{Change, Command, Event, Moment};
+use crate::input::command::Action;
+use crate::input::confirm::{Confirm, Entered, Field};
+use crate::input::confirm_removal::Sure;
+use crate::input::keymap::{Found, Key};
+use crate::input::palette::{TOGETHER, act};
+use crate::input::{form, line, menu, navigation, prompt};
+use crate::model::{Model, Overlay, Screen, Seen};
+use crate::state::arrivals::{on_changed, on_reply, on_view};
+use crate::state::planes;
+use crate::{screen, view};
 
 /// More keys than this, each within [`BURST_GAP`] of the previous one, count as an unbracketed
 /// paste.
@@ -72,7 +72,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
         }
         Event::Permissions(endpoint, words) => {
             model.doors[endpoint].permissions =
-                crate::access::permissions::Permissions::parse(&words);
+                quorate_access::permissions::Permissions::parse(&words);
             vec![]
         }
         Event::View(endpoint, view) => on_view(
@@ -80,7 +80,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
             Seen { view: view.into(), at: moment.now, older: Span::ZERO, door: endpoint },
         ),
         Event::Late(endpoint, view, by) => {
-            let at = crate::model::Timestamp(moment.now.0.saturating_sub(by.0));
+            let at = quorate_model::Timestamp(moment.now.0.saturating_sub(by.0));
             on_view(model, Seen { view: view.into(), at, older: Span::ZERO, door: endpoint })
         }
         Event::Reply(endpoint, reply) => {
@@ -285,7 +285,7 @@ fn on_key(model: &mut Model, key: &KeyEvent) -> Vec<Command> {
         Some(Overlay::Form(open)) => form::on_key(model, key, open),
         Some(Overlay::Confirm(confirm)) => on_confirm(model, key, confirm),
         Some(Overlay::Sure(sure)) => on_confirm_removal(model, key, sure),
-        Some(Overlay::Evacuation(dialog)) => super::input::evacuation::on_key(model, key, dialog),
+        Some(Overlay::Evacuation(dialog)) => crate::input::evacuation::on_key(model, key, dialog),
     }
 }
 

@@ -1,25 +1,24 @@
 //! The one check that every request passes: permission, then signatures and approvals, then
 //! preconditions. It changes nothing.
 
+use quorate_access as access;
+use quorate_access::workflow;
+use quorate_config::Allowlist;
+use quorate_messages::CallRequest;
+use quorate_model::approval::{ApprovalRequest, break_glass_digest, rejection_digest};
+use quorate_model::evacuation::EvacuationRequest;
+use quorate_model::incident::IncidentRequest;
+use quorate_model::message::Message;
+use quorate_model::permission::Privilege;
+use quorate_model::plan::{Approval, Plan, PlanKind};
+use quorate_model::request::PersonOrder;
+use quorate_model::runbook::{RunbookRequest, StepInput};
+use quorate_model::schedule::Work;
+use quorate_model::text::{TEXT_MAX, counted};
+use quorate_model::{Digest, NotDone, WallTime};
 use serde_json::Value;
 
-use super::Controller;
-use crate::access::{self, workflow};
-use crate::config::Allowlist;
-use crate::config::rbac::Privilege;
-use crate::engine::PersonOrder;
-use crate::model::approval::{ApprovalRequest, break_glass_digest, rejection_digest};
-use crate::model::message::Message;
-use crate::model::plan::PlanKind;
-use crate::model::schedule::Work;
-
-use crate::model::evacuation::EvacuationRequest;
-use crate::model::incident::IncidentRequest;
-use crate::model::plan::{Approval, Plan};
-use crate::model::runbook::{RunbookRequest, StepInput};
-use crate::model::text::{TEXT_MAX, counted};
-use crate::model::{Digest, NotDone, WallTime};
-use crate::wire::message::CallRequest;
+use crate::Controller;
 
 /// The most actions in an incident's review.
 const ACTIONS_MAX: usize = 20;
@@ -108,7 +107,7 @@ impl Controller {
             access::check_signers(&digest, signatures, (signers, privilege), &self.allowlist, wall)
                 .map_err(approval_refused)
         };
-        use PersonOrder::{History, Hold, Override, Restart, Voters};
+        use quorate_model::request::PersonOrder::{History, Hold, Override, Restart, Voters};
         if let Voters { .. } | Override { .. } | History { .. } | Restart { .. } | Hold { .. } =
             order
         {
@@ -381,7 +380,7 @@ impl Controller {
 
 /// Whether the requester's roles permit this kind of request at all.
 fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(), String> {
-    use Privilege::*;
+    use quorate_model::permission::Privilege::*;
     let rbac = allowlist.rbac();
     let any_of: &[Privilege] = match request {
         CallRequest::View
@@ -401,7 +400,7 @@ fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(),
         }
         CallRequest::Relay { .. } | CallRequest::CheckUpgrade { .. } => &[GeneratePlan],
         CallRequest::Revision(_)
-            if allowlist.allows(who, &[crate::config::allowlist::Permission::Node]) =>
+            if allowlist.allows(who, &[quorate_config::allowlist::Permission::Node]) =>
         {
             return Ok(());
         }

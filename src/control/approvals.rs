@@ -1,20 +1,22 @@
 //! The life cycle of approval requests. The engine's pending plan is the request; its approvals are
 //! kept here under its digest, and end with it.
 
+use quorate_access::workflow;
+use quorate_config::rbac::Workflow;
+use quorate_engine::Input;
+use quorate_engine::planning::plans::summary;
+use quorate_messages::CallReply;
+use quorate_model::approval::{ApprovalRequest, Ending, PastRequest, Remark, Review};
+use quorate_model::event::EventFacts;
+use quorate_model::plan::Approval;
+use quorate_model::request::PersonOrder;
+use quorate_model::rules::{self, RuleId};
+use quorate_model::text::{counted, visible};
+use quorate_model::{Digest, NotDone, Span, WallTime};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Controller, Transaction};
-use crate::access::workflow;
-use crate::config::rbac::Workflow;
-use crate::engine::planning::plans::summary;
-use crate::engine::{Input, PersonOrder, RuleId, rules};
-use crate::model::approval::{ApprovalRequest, Ending, PastRequest, Remark, Review};
-use crate::model::event::EventFacts;
-use crate::model::plan::Approval;
-use crate::model::text::{counted, visible};
-use crate::model::{Digest, NotDone, Span, WallTime};
-use crate::wire::message::CallReply;
+use crate::{Controller, Transaction};
 
 /// Ended requests that stay in the view. The audit log has all of them.
 const HISTORY_MAX: usize = 10;
@@ -22,7 +24,7 @@ const PLANE: &str = "plane";
 
 /// The durable state of approvals.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Approvals {
+pub(crate) struct Approvals {
     pub(super) open: Option<OpenRequest>,
     pub(super) reviews: Vec<Review>,
     pub(super) history: Vec<PastRequest>,

@@ -1,11 +1,12 @@
 //! Approvals as the console and the command line show them.
 
-use super::Controller;
-use crate::model::approval::{ApprovalsView, Change, Remark, RequestView};
-use crate::model::plan::{Candidate, Check, Plan};
-use crate::model::view::ClusterView;
-use crate::model::words::CheckName;
-use crate::model::{NodeId, Span};
+use quorate_model::approval::{ApprovalsView, Change, Remark, RequestView};
+use quorate_model::plan::{Candidate, Check, Plan};
+use quorate_model::view::ClusterView;
+use quorate_model::words::CheckName;
+use quorate_model::{NodeId, Span};
+
+use crate::Controller;
 
 impl Controller {
     pub(super) fn approvals_view(&self) -> ApprovalsView {

@@ -1,14 +1,14 @@
 //! The commands of `run` steps: their approvals, and their way to the plane and back.
 
+use quorate_engine::Decision;
+use quorate_model::approval::ApprovalRequest;
+use quorate_model::invocation::{Exit, Invocation, PendingCommand};
+use quorate_model::text::visible;
+use quorate_model::{Digest, NotDone, Span, Timestamp, WallTime, rules};
+use quorate_runbook::{Rights, Runs};
 use serde_json::json;
 
-use super::{Controller, Transaction};
-use crate::engine::{Decision, rules};
-use crate::model::approval::ApprovalRequest;
-use crate::model::invocation::{Exit, Invocation, PendingCommand};
-use crate::model::text::visible;
-use crate::model::{Digest, NotDone, Span, Timestamp, WallTime};
-use crate::runbook::{Rights, Runs};
+use crate::{Controller, Transaction};
 
 impl Controller {
     pub(super) fn rights(&self) -> Rights<'_> {
@@ -84,11 +84,11 @@ impl Controller {
     }
 
     /// What has to be running once the last decision is stored. The simulator never asks.
-    pub(crate) fn running_commands(&self) -> impl Iterator<Item = (&Invocation, Span)> {
+    pub fn running_commands(&self) -> impl Iterator<Item = (&Invocation, Span)> {
         self.runs.running_commands()
     }
 
-    pub(crate) fn finish_command(
+    pub fn finish_command(
         &mut self,
         now: Timestamp,
         wall: WallTime,

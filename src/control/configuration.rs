@@ -1,13 +1,13 @@
 //! Applying and recording changes of the configuration.
 
+use quorate_engine::{Decision, Input};
+use quorate_messages::CallRequest;
+use quorate_model::reload::{AppliedChange, FileChange, SIGHUP, file_names};
+use quorate_model::text::visible;
+use quorate_model::{NodeId, NotDone, Timestamp, WallTime, rules};
 use serde_json::json;
 
-use super::{Controller, Setup, Transaction};
-use crate::engine::{Decision, Input, rules};
-use crate::model::reload::{AppliedChange, FileChange, SIGHUP, file_names};
-use crate::model::text::visible;
-use crate::model::{NodeId, NotDone, Timestamp, WallTime};
-use crate::wire::message::CallRequest;
+use crate::{Controller, Setup, Transaction};
 
 const KIND: &str = "configuration";
 const RULE: (u16, &str) = (rules::RECONFIGURED, KIND);
@@ -17,7 +17,7 @@ impl Controller {
     ///
     /// # Errors
     /// While a plan is being executed.
-    pub(crate) fn reconfigure(
+    pub fn reconfigure(
         &mut self,
         now: Timestamp,
         wall: WallTime,
@@ -44,7 +44,7 @@ impl Controller {
     }
 
     /// Records a change that an agent reports.
-    pub(crate) fn record_agent_change(
+    pub fn record_agent_change(
         &self,
         now: Timestamp,
         wall: WallTime,
@@ -58,7 +58,7 @@ impl Controller {
     }
 
     /// Records that the plane started with other files than it last ran with.
-    pub(crate) fn record_offline_change(
+    pub fn record_offline_change(
         &self,
         now: Timestamp,
         wall: WallTime,
@@ -72,7 +72,7 @@ impl Controller {
     }
 
     /// Records that the caller refused a request which [`Controller::request`] had permitted.
-    pub(crate) fn record_refusal(
+    pub fn record_refusal(
         &mut self,
         now: Timestamp,
         wall: WallTime,

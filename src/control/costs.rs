@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_engine::planning::costs::Readings;
+use quorate_model::cost::{Costs, Workload, WorkloadReply, WorkloadRequest};
+use quorate_model::words::joined;
+use quorate_model::{ClusterId, Digest, NodeId, Span, Timestamp, rules};
+use quorate_presentation as presentation;
 use serde_json::json;
 
-use super::{Controller, Transaction};
-use crate::engine::planning::costs::Readings;
-use crate::engine::rules;
-use crate::model::cost::{Costs, Workload, WorkloadReply, WorkloadRequest};
-use crate::model::words::joined;
-use crate::model::{ClusterId, Digest, NodeId, Span, Timestamp};
-use crate::presentation;
+use crate::{Controller, Transaction};
 
 /// How often the agents are asked while a plan is pending.
 const INTERVAL: Span = Span::secs(2);
@@ -35,7 +34,7 @@ struct Asked {
 
 impl Controller {
     /// The request that is due to the agents.
-    pub(crate) fn workload_request(&mut self, now: Timestamp) -> Option<WorkloadRequest> {
+    pub fn workload_request(&mut self, now: Timestamp) -> Option<WorkloadRequest> {
         let pending = self.engine.snapshot().pending.as_ref()?;
         let figures = &mut self.figures;
         let asked = figures.asked.as_ref().filter(|asked| asked.plan == pending.digest);
@@ -51,19 +50,14 @@ impl Controller {
         (!nodes.is_empty()).then(|| WorkloadRequest { plan: pending.digest.clone(), has_size })
     }
 
-    pub(crate) fn show_workload(
-        &mut self,
-        node: NodeId,
-        at: Timestamp,
-        (plan, reading): WorkloadReply,
-    ) {
+    pub fn show_workload(&mut self, node: NodeId, at: Timestamp, (plan, reading): WorkloadReply) {
         if self.figures.asked.as_ref().is_some_and(|asked| asked.plan == plan) {
             self.figures.workloads.insert(node, (at, reading));
         }
     }
 
     /// Sets what each linked cluster, and this one, lacks to serve the other's clients.
-    pub(crate) fn show_lacks(&mut self, lacks: BTreeMap<ClusterId, Vec<String>>) {
+    pub fn show_lacks(&mut self, lacks: BTreeMap<ClusterId, Vec<String>>) {
         self.figures.lacks = lacks;
     }
 

@@ -1,20 +1,21 @@
 //! A cluster's part of an evacuation. The operator has signed its pending plan in advance. When the
 //! earlier waves have ended, that signature is submitted like any other execution.
 
+use quorate_engine::links::diversion_obstacle;
+use quorate_engine::{Decision, evacuation, regions};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::evacuation::{EvacuationPart, EvacuationRequest, Standing};
+use quorate_model::link::Divert;
+use quorate_model::message::Message;
+use quorate_model::plan::Approval;
+use quorate_model::request::PersonOrder;
+use quorate_model::text::{counted, visible};
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Digest, NodeId, NotDone, Timestamp, WallTime, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{Controller, EVACUATION, Rejection, Transaction};
-use crate::engine::links::diversion_obstacle;
-use crate::engine::{Decision, PersonOrder, evacuation, regions, rules};
-use crate::model::evacuation::{EvacuationPart, EvacuationRequest, Standing};
-use crate::model::link::Divert;
-use crate::model::message::Message;
-use crate::model::plan::Approval;
-use crate::model::text::{counted, visible};
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Digest, NodeId, NotDone, Timestamp, WallTime};
-use crate::wire::message::{CallReply, CallRequest};
+use crate::{Controller, EVACUATION, Rejection, Transaction};
 
 /// The largest part, as JSON.
 const PART_BYTES_MAX: usize = 16 << 10;
@@ -52,7 +53,7 @@ impl Controller {
         if part.requested_by != who || part.change.cluster != self.engine.cluster().cluster_id {
             return refused("the request is another user's, or for another cluster");
         }
-        if super::json(part).len() > PART_BYTES_MAX {
+        if crate::json(part).len() > PART_BYTES_MAX {
             return refused("the request is larger than 16 KiB");
         }
         let pending = self.engine.snapshot().pending.as_ref().filter(|p| p.digest == part.plan);
@@ -106,14 +107,14 @@ impl Controller {
     }
 
     /// Whether [`Controller::observe_others`] has anything to do.
-    pub(crate) fn needs_others(&self) -> bool {
+    pub fn needs_others(&self) -> bool {
         self.runs.any_open()
             || self.evacuation.as_ref().is_some_and(|own| !own.part.standing.has_ended())
     }
 
     /// Advances the cluster's part of an evacuation, given the plane's other clusters. The caller does
     /// this on a timer.
-    pub(crate) fn observe_others(
+    pub fn observe_others(
         &mut self,
         now: Timestamp,
         wall: WallTime,
@@ -146,7 +147,7 @@ impl Controller {
         let view = self.engine.view();
         let terms = &part.terms;
         let has_left = regions::primary_region(view).is_some_and(|region| region != terms.leave);
-        let counts = |run: &&crate::model::view::RunView| {
+        let counts = |run: &&quorate_model::view::RunView| {
             run.plan == part.plan
                 || run.outcome.is_none()
                 || has_left

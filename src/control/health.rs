@@ -1,18 +1,19 @@
 //! Gathers what the findings are computed from, and keeps their history.
 
-use super::Controller;
-use crate::engine::regions::after_regional_failover;
-use crate::health::{self, Facts, History, Sources, Trends};
-use crate::model::event::EventFacts;
-use crate::model::outlook::IfDied;
-use crate::model::protection::Domain;
-use crate::model::queried::QueriedServers;
-use crate::model::record::{Record, RecordKind};
-use crate::model::resilience::{DomainLoss, Places};
-use crate::model::view::ClusterState;
-use crate::model::view::ClusterView;
-use crate::model::vitals::Vitals;
-use crate::model::{NodeId, WallTime};
+use quorate_engine::regions::after_regional_failover;
+use quorate_health as health;
+use quorate_health::{Facts, History, Sources, Trends};
+use quorate_model::event::EventFacts;
+use quorate_model::outlook::IfDied;
+use quorate_model::protection::Domain;
+use quorate_model::queried::QueriedServers;
+use quorate_model::record::{Record, RecordKind};
+use quorate_model::resilience::{DomainLoss, Places};
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::vitals::Vitals;
+use quorate_model::{NodeId, WallTime};
+
+use crate::Controller;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Health {
@@ -25,7 +26,7 @@ pub(super) struct Health {
 
 impl Controller {
     /// Replaces what the plane knows about itself. No decision depends on it.
-    pub(crate) fn show_facts(&mut self, facts: Facts) {
+    pub fn show_facts(&mut self, facts: Facts) {
         self.health.facts = Some(facts);
     }
 
@@ -33,17 +34,17 @@ impl Controller {
         self.health.facts.is_some()
     }
 
-    pub(crate) fn show_vitals(&mut self, node: NodeId, at: WallTime, vitals: Vitals) {
+    pub fn show_vitals(&mut self, node: NodeId, at: WallTime, vitals: Vitals) {
         self.health.trends.note(node, at, vitals);
     }
 
-    pub(crate) fn show_queried(&mut self, servers: QueriedServers) {
+    pub fn show_queried(&mut self, servers: QueriedServers) {
         self.health.trends.note_queried(&servers);
         self.health.queried = servers;
     }
 
     /// Adds to the record of a recovery what keeps the status degraded, which the engine cannot see.
-    pub(crate) fn qualify_recovery(&self, records: &mut [Record]) {
+    pub fn qualify_recovery(&self, records: &mut [Record]) {
         for record in records.iter_mut().filter(|record| record.kind() == RecordKind::State) {
             let Some(EventFacts::ClusterChanged { from, to, reason, gist, .. }) = record.facts()
             else {
@@ -89,7 +90,7 @@ impl Controller {
     }
 
     /// The same, and the history remembers it.
-    pub(crate) fn assess(&mut self) -> ClusterView {
+    pub fn assess(&mut self) -> ClusterView {
         let view = self.assessed();
         self.health.history.remember(&view);
         view

@@ -1,17 +1,18 @@
 //! Incidents and drills in the control plane. Both only add records; neither reaches the engine.
 
+use quorate_engine::{Decision, Engine};
+use quorate_incident as incident;
+use quorate_incident::{Event, Observation};
+use quorate_messages::CallReply;
+use quorate_model::drill::{ActiveDrill, DrillReport, DrillRequest};
+use quorate_model::incident::{Incident, IncidentRequest};
+use quorate_model::record::ChainedRecord;
+use quorate_model::text::visible;
+use quorate_model::view::ClusterView;
+use quorate_model::{NotDone, Span, Timestamp, WallTime, rules};
 use serde_json::json;
 
-use super::{Controller, Transaction};
-use crate::engine::{Decision, Engine, rules};
-use crate::incident::{self, Event, Observation};
-use crate::model::drill::{ActiveDrill, DrillReport, DrillRequest};
-use crate::model::incident::{Incident, IncidentRequest};
-use crate::model::record::ChainedRecord;
-use crate::model::text::visible;
-use crate::model::view::ClusterView;
-use crate::model::{NotDone, Span, Timestamp, WallTime};
-use crate::wire::message::CallReply;
+use crate::{Controller, Transaction};
 
 /// The kind of the audit records of drills.
 pub(super) const DRILL: &str = "drill";
@@ -33,17 +34,17 @@ fn observation<'a>(
 
 impl Controller {
     /// The number of the last record that [`Controller::observe`] has been given.
-    pub(crate) fn observed(&self) -> Option<u64> {
+    pub fn observed(&self) -> Option<u64> {
         self.incidents.seen()
     }
 
     /// The open incident, if there is one.
-    pub(crate) fn open_incident(&self) -> Option<&Incident> {
+    pub fn open_incident(&self) -> Option<&Incident> {
         self.incidents.open()
     }
 
-    #[cfg(test)]
-    pub(crate) fn assess_and_observe(
+    #[cfg(any(test, feature = "testing"))]
+    pub fn assess_and_observe(
         &mut self,
         now: Timestamp,
         wall: WallTime,
@@ -55,7 +56,7 @@ impl Controller {
 
     /// Opens, follows and resolves incidents, given the current result of `assess` and the stored records
     /// since the last call. The caller does this on a timer, which keeps it off the path of a failover.
-    pub(crate) fn observe(
+    pub fn observe(
         &mut self,
         view: &ClusterView,
         now: Timestamp,

@@ -1,15 +1,15 @@
 //! Signatures that one user submits for others, as a service does over HTTP. Each becomes an
 //! ordinary request in its signer's name, so it passes the same checks as if they had sent it.
 
+use quorate_access as access;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::approval::ApprovalRequest;
+use quorate_model::plan::Approval;
+use quorate_model::request::PersonOrder;
+use quorate_model::{Digest, NodeId, NotDone, rules};
 use serde_json::json;
 
-use super::{Controller, Rejection, Transaction};
-use crate::access;
-use crate::engine::{PersonOrder, rules};
-use crate::model::approval::ApprovalRequest;
-use crate::model::plan::Approval;
-use crate::model::{Digest, NodeId, NotDone};
-use crate::wire::message::{CallReply, CallRequest};
+use crate::{Controller, Rejection, Transaction};
 
 /// The most approvers that a workflow can require.
 const APPROVALS_MAX: usize = 16;

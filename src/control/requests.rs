@@ -1,16 +1,18 @@
 //! Carrying out a request that was admitted, and recording one that was not.
 
-use super::{Controller, Rejection, Transaction};
-use crate::engine::{Decision, Input, PersonOrder, RefusedRequest, rules};
-use crate::model::event::{EventFacts, RefusedKind};
-use crate::model::message::Kind;
-use crate::model::text::{TEXT_MAX, shortened};
-use crate::model::{Digest, NodeId, NotDone, Timestamp, WallTime};
-use crate::wire::message::{CallReply, CallRequest};
+use quorate_engine::{Decision, Input, RefusedRequest};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::event::{EventFacts, RefusedKind};
+use quorate_model::message::Kind;
+use quorate_model::request::PersonOrder;
+use quorate_model::text::{TEXT_MAX, shortened};
+use quorate_model::{Digest, NodeId, NotDone, Timestamp, WallTime, rules};
+
+use crate::{Controller, Rejection, Transaction};
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
+pub enum Answer {
     /// It was done or refused. The reply may leave once the decision is stored.
     Reply(CallReply),
     /// It is permitted, and concerns data that the caller keeps, such as the audit log.
@@ -21,7 +23,7 @@ pub(crate) enum Answer {
 
 impl Controller {
     /// One request from the user whom the caller has authenticated as `who`.
-    pub(crate) fn request(
+    pub fn request(
         &mut self,
         now: Timestamp,
         wall: WallTime,
@@ -142,7 +144,7 @@ impl Controller {
                 return Answer::Reply(CallReply::Refused(refusal));
             }
             Rejection::Refused(refusal) => {
-                self.record_residency(transaction, who, super::residency::refusing(&refusal));
+                self.record_residency(transaction, who, crate::residency::refusing(&refusal));
                 let why = format!("{}: {}", refusal.check, refusal.why);
                 (why, Answer::Reply(CallReply::Refused(refusal)))
             }

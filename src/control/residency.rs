@@ -1,12 +1,12 @@
 //! Gives a refusal on data residency grounds an audit record of its own, which a compliance team can
 //! subscribe to.
 
-use super::{Controller, Transaction};
-use crate::engine::rules;
-use crate::model::NotDone;
-use crate::model::flows::Survey;
-use crate::model::plan::{Candidate, Check};
-use crate::model::words::{CheckName, Refusal};
+use quorate_model::flows::Survey;
+use quorate_model::plan::{Candidate, Check};
+use quorate_model::words::{CheckName, Refusal};
+use quorate_model::{NotDone, rules};
+
+use crate::{Controller, Transaction};
 
 fn is_residency(check: &Check) -> bool {
     check.name == CheckName::Residency
@@ -43,7 +43,7 @@ impl Controller {
     }
 
     /// What is known about the copies of the data.
-    pub(crate) fn survey(&self) -> Survey<'_> {
+    pub fn survey(&self) -> Survey<'_> {
         let Self { engine, links, .. } = self;
         Survey { cluster: engine.cluster(), policy: engine.policy(), view: engine.view(), links }
     }

@@ -1,10 +1,11 @@
 //! Connects a rollout with the probes, which the engine does not see.
 
-use super::{Controller, Transaction};
-use crate::engine::{Decision, Input};
-use crate::model::rollout::{Gates, RolloutState, Schedule};
-use crate::model::words::joined;
-use crate::model::{NotDone, Timestamp, WallTime};
+use quorate_engine::{Decision, Input};
+use quorate_model::rollout::{Gates, RolloutState, Schedule};
+use quorate_model::words::joined;
+use quorate_model::{NotDone, Timestamp, WallTime};
+
+use crate::{Controller, Transaction};
 
 impl Controller {
     /// Refuses a schedule with a probe that does not exist, or that would roll it back at once.
@@ -29,7 +30,7 @@ impl Controller {
 
     /// Tells the engine what the running rollout's gates say; `None` if it already knows. The caller does
     /// this on a timer, after [`Controller::show_probes`].
-    pub(crate) fn observe_gates(&mut self, now: Timestamp, wall: WallTime) -> Option<Decision> {
+    pub fn observe_gates(&mut self, now: Timestamp, wall: WallTime) -> Option<Decision> {
         let rollout =
             self.engine.rollout().filter(|rollout| rollout.state == RolloutState::Running)?;
         let gates =

@@ -1,16 +1,17 @@
 //! Runbook requests. What a step sends goes through the same entry as any other request, in the
 //! operator's name and in the same transaction as the step's own change.
 
-use super::{Controller, Rejection, Transaction};
-use crate::engine::PersonOrder;
-use crate::model::approval::ApprovalsView;
-use crate::model::plan::Proposal;
-use crate::model::runbook::{RunbookRequest, StepInput, StepRef};
-use crate::model::view::ClusterView;
-use crate::model::words::Part;
-use crate::model::{Digest, NotDone, WallTime};
-use crate::runbook::{Facts, Submission, Submitted};
-use crate::wire::message::{CallReply, CallRequest};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::approval::ApprovalsView;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::runbook::{RunbookRequest, StepInput, StepRef};
+use quorate_model::view::ClusterView;
+use quorate_model::words::Part;
+use quorate_model::{Digest, NotDone, WallTime};
+use quorate_runbook::{Facts, Submission, Submitted};
+
+use crate::{Controller, Rejection, Transaction};
 
 /// The kind of the audit records of runs.
 pub(super) const KIND: &str = "runbook";
@@ -61,7 +62,7 @@ impl Controller {
             self.runs.advance(surroundings.facts(transaction.wall));
             let (runs, rights) = self.runs_with_rights();
             runs.tend_commands(rights, surroundings.facts(transaction.wall));
-            self.runbooks_at = transaction.decision.at() + super::RUNBOOK_INTERVAL;
+            self.runbooks_at = transaction.decision.at() + crate::RUNBOOK_INTERVAL;
         }
         for event in self.runs.take_events() {
             self.record(transaction, (event.rule, KIND), &event.actor, event.text, event.data);

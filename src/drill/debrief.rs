@@ -1,10 +1,11 @@
 //! Compares what the participant did with the steps that the drill expects.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::definition::Drill;
-use crate::model::Span;
-use crate::model::drill::DebriefStep;
-use crate::model::runbook::{Progress, RunbookRun, StepType};
+use quorate_model::Span;
+use quorate_model::drill::DebriefStep;
+use quorate_model::runbook::{Progress, RunbookRun, StepType};
+
+use crate::definition::Drill;
 
 /// One line for each step that was expected or taken. `ended` has the clock at each step's end.
 pub(super) fn steps(
@@ -12,7 +13,7 @@ pub(super) fn steps(
     run: Option<&RunbookRun>,
     ended: &[Option<Span>],
 ) -> Vec<DebriefStep> {
-    let line = |(at, defined): (usize, &crate::runbook::Step)| {
+    let line = |(at, defined): (usize, &quorate_runbook::Step)| {
         let step = run.and_then(|run| run.steps.get(at));
         let expected = drill.path.contains(&at);
         let result = step.and_then(|step| step.result.as_ref());

@@ -3,21 +3,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_config::Problem;
+use quorate_lab::{Options, What};
+use quorate_model::Span;
+use quorate_runbook::{Expression, Library, Runbook, Template};
 use serde::{Deserialize, Serialize};
-
-use crate::config::Problem;
-use crate::lab::{Options, What};
-use crate::model::Span;
-use crate::runbook::{Expression, Library, Runbook, Template};
 
 macro_rules! files {
     ($($name:literal),*) => { [$(($name, include_str!(concat!("builtin/", $name, ".yaml")))),*] };
 }
 
 /// The built-in drills, easiest first, checked against the runbooks of `library`.
-pub(crate) fn built_in(
-    library: &Library,
-) -> impl Iterator<Item = (&'static str, Result<Drill, Problem>)> {
+pub fn built_in(library: &Library) -> impl Iterator<Item = (&'static str, Result<Drill, Problem>)> {
     let all = files![
         "first-failover",
         "primary-host-lost",
@@ -35,42 +32,42 @@ pub(crate) fn built_in(
 #[derive(Clone, Debug)]
 pub struct Drill {
     /// Its name on the command line.
-    pub(crate) id: String,
+    pub id: String,
     /// Its heading.
-    pub(crate) title: String,
+    pub title: String,
     /// What it sets out to show.
-    pub(crate) hypothesis: String,
+    pub hypothesis: String,
     /// What the participant is told before the first fault.
-    pub(crate) briefing: String,
+    pub briefing: String,
     /// Where it runs.
-    pub(crate) place: Place,
+    pub place: Place,
     /// The runbook that it exercises.
-    pub(crate) runbook: Arc<Runbook>,
+    pub runbook: Arc<Runbook>,
     /// The steps that the participant is expected to take, as indexes into the runbook's.
     pub(crate) path: Vec<usize>,
     /// The step after which it ends; `None` if it ends with the run.
     pub(crate) ends_after: Option<usize>,
     /// The longest that its clock runs.
-    pub(crate) duration: Span,
+    pub duration: Span,
     /// What has to hold before the first fault and after the last has been healed.
     pub(crate) steady_state: Expression,
     /// What ends it at once.
     pub(crate) abort_when: Option<Expression>,
     /// Its faults.
-    pub(crate) injects: Vec<Inject>,
+    pub injects: Vec<Inject>,
     /// Its objectives, whose points total 100.
-    pub(crate) objectives: Vec<Objective>,
+    pub objectives: Vec<Objective>,
     /// The hints, in the order in which they are shown.
     pub(crate) hints: Vec<String>,
     /// The score needed to pass.
-    pub(crate) pass: u32,
+    pub pass: u32,
     /// The text of its file.
-    pub(crate) source: String,
+    pub source: String,
 }
 
 /// Where a drill runs.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub enum Place {
     /// In a lab that it builds with these options.
     Lab(Options),
     /// On the existing cluster with this id or name.
@@ -83,7 +80,7 @@ pub struct Inject {
     /// When it is due.
     pub(crate) trigger: Trigger,
     /// What is done.
-    pub(crate) fault: Fault,
+    pub fault: Fault,
     /// The node that it is done to; `None` for a cue, or to heal all nodes.
     pub(crate) node: Option<Template>,
 }
@@ -100,7 +97,7 @@ pub(crate) enum Trigger {
 /// What an inject does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Fault {
+pub enum Fault {
     /// Kills processes with SIGKILL.
     Kill(What),
     /// Stops processes with SIGSTOP.
@@ -138,13 +135,13 @@ impl Fault {
 
 /// Something that earns points.
 #[derive(Clone, Debug)]
-pub(crate) struct Objective {
+pub struct Objective {
     /// What the participant is shown.
     pub title: String,
     /// What it is worth.
     pub points: u32,
     /// How it is met.
-    pub goal: Goal,
+    pub(crate) goal: Goal,
     /// The time limit for full points; `None` for a condition.
     pub within: Option<Span>,
 }

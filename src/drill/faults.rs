@@ -4,12 +4,12 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use quorate_lab::{Lab, LabError};
+use quorate_os as os;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-use super::definition::Fault;
-use crate::lab::{Lab, LabError};
-use crate::os;
+use crate::definition::Fault;
 
 /// The contents of `drill.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ impl Journal {
     }
 
     pub(super) fn open(dir: &Path) -> Result<Self, LabError> {
-        let journal = crate::config::read_json(&dir.join("drill.json"));
+        let journal = quorate_config::read_json(&dir.join("drill.json"));
         Ok(Self { dir: dir.to_owned(), ..journal.map_err(|e| LabError(e.to_string()))? })
     }
 

@@ -1,6 +1,6 @@
 //! What the drill `random` teaches about each incident: its cause, the clue to it, and its remedy.
 
-use crate::lab::incidents::Incident;
+use quorate_model::staged_incident::Incident;
 
 /// A remedy that does not help, and why.
 pub(super) type Mistake = (&'static str, &'static str);

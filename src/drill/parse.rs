@@ -3,15 +3,16 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_config as config;
+use quorate_config::Problem;
+use quorate_config::problem::Spanned;
+use quorate_lab::{Options, What};
+use quorate_model::Span;
+use quorate_model::topology::Strategy;
+use quorate_runbook::{Checker, FILE_MAX, Library, Runbook, StepBody, is_name};
 use serde::Deserialize;
 
-use super::definition::{Drill, Fault, Goal, Inject, Objective, Place, Trigger};
-use crate::config::problem::Spanned;
-use crate::config::{self, Problem};
-use crate::lab::{Options, What};
-use crate::model::Span;
-use crate::model::topology::Strategy;
-use crate::runbook::{Checker, FILE_MAX, Library, Runbook, StepBody, is_name};
+use crate::definition::{Drill, Fault, Goal, Inject, Objective, Place, Trigger};
 
 const DURATION_MAX: Span = Span::secs(24 * 3_600);
 /// The most injects, objectives, hints or options.
@@ -49,7 +50,7 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct LabEntry {
     #[serde(default)]
-    engine: crate::lab::Engine,
+    engine: quorate_lab::Engine,
     nodes: Option<usize>,
     regions: Option<usize>,
     synchronous_standbys: Option<usize>,
@@ -108,7 +109,7 @@ impl Drill {
     ///
     /// # Errors
     /// A [`Problem`] with file, line, column and the nearest valid word.
-    pub(crate) fn read(path: &Path, library: &Library) -> Result<Self, Problem> {
+    pub fn read(path: &Path, library: &Library) -> Result<Self, Problem> {
         Self::parse(path, &config::read_limited(path, FILE_MAX)?, library)
     }
 

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use super::definition::Drill;
-use crate::engine::rules;
-use crate::model::event::{EventFacts, RefusedKind};
-use crate::model::plan::Plan;
-use crate::model::record::Record;
-use crate::model::runbook::{Progress, RunbookRun};
-use crate::runbook::StepBody;
+use quorate_model::event::{EventFacts, RefusedKind};
+use quorate_model::plan::Plan;
+use quorate_model::record::Record;
+use quorate_model::rules;
+use quorate_model::runbook::{Progress, RunbookRun};
+use quorate_runbook::StepBody;
+
+use crate::definition::Drill;
 
 const WRONG_RUNBOOK: u32 = 15;
 const UNSAFE_REQUEST: u32 = 15;

@@ -2,32 +2,33 @@
 
 use std::path::Path;
 
-use super::definition::{Drill, Goal, Place};
-use super::lessons::{LESSONS, Lesson, Symptom};
-use crate::config::Problem;
-use crate::lab::Engine;
-use crate::lab::incidents::Incident;
-use crate::model::drill::DebriefStep;
-use crate::model::finding::Action;
-use crate::model::view::ClusterView;
-use crate::runbook::Library;
+use quorate_config::Problem;
+use quorate_lab::Engine;
+use quorate_model::drill::DebriefStep;
+use quorate_model::finding::Action;
+use quorate_model::staged_incident::Incident;
+use quorate_model::view::ClusterView;
+use quorate_runbook::Library;
 
-pub(crate) const ID: &str = "random";
+use crate::definition::{Drill, Goal, Place};
+use crate::lessons::{LESSONS, Lesson, Symptom};
+
+pub const ID: &str = "random";
 /// So many of the incidents that were played last are avoided.
-pub(crate) const AVOIDED: usize = 8;
+pub const AVOIDED: usize = 8;
 /// The indices of the two questions among the objectives.
 const CAUSE: usize = 0;
 const REMEDY: usize = 1;
 
 /// The programs that are installed besides PostgreSQL.
 #[derive(Clone, Copy)]
-pub(crate) struct Installed {
-    pub(crate) pgbouncer: bool,
-    pub(crate) redis: bool,
+pub struct Installed {
+    pub pgbouncer: bool,
+    pub redis: bool,
 }
 
 /// The incident that `number` picks among those that can run here. `played` has the latest first.
-pub(crate) fn draw(number: usize, played: &[Incident], installed: Installed) -> Incident {
+pub fn draw(number: usize, played: &[Incident], installed: Installed) -> Incident {
     let can_run = |incident: &Incident| match incident {
         Incident::IdleTransactions | Incident::PausedPooler => installed.pgbouncer,
         Incident::EndlessScript => installed.redis,
@@ -39,7 +40,7 @@ pub(crate) fn draw(number: usize, played: &[Incident], installed: Installed) -> 
     all[number % all.len()]
 }
 
-pub(crate) fn incidents() -> impl Iterator<Item = Incident> {
+pub fn incidents() -> impl Iterator<Item = Incident> {
     LESSONS.iter().filter_map(|lesson| lesson.incident)
 }
 
@@ -53,11 +54,7 @@ fn ask(goal: &mut Goal, right: &'static str, wrong: impl Iterator<Item = &'stati
 }
 
 /// The drill with one of [`incidents`]. Every lab has a pooler if it can, because that would give some away.
-pub(crate) fn drill(
-    library: &Library,
-    incident: Incident,
-    has_pooler: bool,
-) -> Result<Drill, Problem> {
+pub fn drill(library: &Library, incident: Incident, has_pooler: bool) -> Result<Drill, Problem> {
     let mut drill = Drill::parse(Path::new(ID), include_str!("builtin/random.yaml"), library)?;
     for lesson in LESSONS.iter().filter(|lesson| lesson.incident == Some(incident)) {
         let alike = LESSONS.iter().filter(|other| other.symptom == lesson.symptom);
@@ -85,12 +82,12 @@ impl Drill {
     }
 
     /// The incident that the runner stages in place of injects: the answer of the random drill.
-    pub(crate) fn incident(&self) -> Option<Incident> {
+    pub fn incident(&self) -> Option<Incident> {
         self.lesson()?.incident
     }
 
     /// The id of the runbook that it exercises; empty if it has none.
-    pub(crate) fn exercised(&self) -> String {
+    pub fn exercised(&self) -> String {
         if self.incident().is_some() { String::new() } else { self.runbook.id.clone() }
     }
 
@@ -135,7 +132,10 @@ pub(super) fn remedy(view: &ClusterView) -> Option<Vec<String>> {
             format!("quorate failover --confirm {}", view.last_primary.as_ref()?)
         }
         Action::FinishPrepared { node } => {
-            format!("quorate node finish-prepared {node} {} --rollback", crate::lab::incidents::GID)
+            format!(
+                "quorate node finish-prepared {node} {} --rollback",
+                quorate_lab::incidents::GID
+            )
         }
         action => action.command()?,
     };

@@ -4,25 +4,25 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use quorate_access::ApprovalKey;
+use quorate_config::Identity;
+use quorate_lab::approver::ScriptedApprover;
+use quorate_lab::background_load::BackgroundLoad;
+use quorate_lab::{Lab, LabError, Options, measure};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::Span;
+use quorate_model::drill::{DrillInput, DrillProgress, DrillReport, DrillRequest};
+use quorate_model::runbook::{Awaits, RunbookRequest};
+use quorate_model::staged_incident::Incident;
+use quorate_model::view::{ClusterState, ClusterView, Owner};
+use quorate_runbook::{Checker, Evaluator, Library, Variables};
+use quorate_wire::Client;
 use tokio::sync::mpsc;
 
-use super::definition::{Drill, Fault, Place};
-use super::faults::{self, Journal};
-use super::session::{Effect, Ending, Measured, Session};
-use super::{random, script};
-use crate::access::ApprovalKey;
-use crate::config::Identity;
-use crate::lab::approver::ScriptedApprover;
-use crate::lab::background_load::BackgroundLoad;
-use crate::lab::incidents::Incident;
-use crate::lab::{Lab, LabError, Options, measure};
-use crate::model::Span;
-use crate::model::drill::{DrillInput, DrillProgress, DrillReport, DrillRequest};
-use crate::model::runbook::{Awaits, RunbookRequest};
-use crate::model::view::{ClusterState, ClusterView, Owner};
-use crate::runbook::{Checker, Evaluator, Library, Variables};
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::definition::{Drill, Fault, Place};
+use crate::faults::{self, Journal};
+use crate::session::{Effect, Ending, Measured, Session};
+use crate::{random, script};
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long a new lab may take to become healthy, and a healed one to recover.
@@ -36,7 +36,7 @@ const SCRIPT_LEAD: Span = Span::secs(2);
 
 /// Why a drill could not be started or ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DrillError {
+pub enum DrillError {
     /// The plane, or the state of the cluster, does not allow it.
     #[error("{0}")]
     Refused(String),
@@ -51,7 +51,7 @@ fn failed(error: impl std::fmt::Display) -> DrillError {
 
 /// How a drill is run.
 #[derive(Clone, Debug)]
-pub(crate) struct Setup {
+pub struct Setup {
     /// The directory for the lab and the journal of faults.
     pub dir: PathBuf,
     /// The `quorate` program that the lab runs.
@@ -72,7 +72,7 @@ pub(crate) struct Setup {
 
 /// A drill's directory, owned until [`Runner::close`].
 #[derive(Debug)]
-pub(crate) struct Runner {
+pub struct Runner {
     setup: Setup,
     journal: Journal,
     lock: File,
@@ -83,7 +83,7 @@ impl Runner {
     ///
     /// # Errors
     /// If it is in use, or cannot be created.
-    pub(crate) fn claim(setup: Setup, drill: &Drill) -> Result<Self, DrillError> {
+    pub fn claim(setup: Setup, drill: &Drill) -> Result<Self, DrillError> {
         use std::os::unix::fs::DirBuilderExt as _;
         let dir = setup.dir.display();
         // The directory is removed at the end, so it has to be a new one.
@@ -107,7 +107,7 @@ impl Runner {
     ///
     /// # Errors
     /// If the lab cannot be built, or the steady state does not hold.
-    pub(crate) async fn prepare(
+    pub async fn prepare(
         &self,
         drill: &Drill,
         mut progress: impl FnMut(&str),
@@ -134,7 +134,7 @@ impl Runner {
             }
         };
         let options = Options {
-            simulated: *simulated && options.engine == crate::lab::Engine::Postgres,
+            simulated: *simulated && options.engine == quorate_lab::Engine::Postgres,
             scripted_approver: *solo,
             ..options
         };
@@ -166,7 +166,7 @@ impl Runner {
     ///
     /// # Errors
     /// If it cannot be started. Later failures abort it, and are in the report.
-    pub(crate) async fn play(
+    pub async fn play(
         &mut self,
         drill: Drill,
         identity: &Identity,
@@ -312,7 +312,7 @@ impl Runner {
     ///
     /// # Errors
     /// If a process survives, or the directory cannot be removed.
-    pub(crate) fn close(self) -> Result<(), DrillError> {
+    pub fn close(self) -> Result<(), DrillError> {
         // `quorate drill end` may have removed the directory, and another drill taken its name.
         let is_ours = faults::is_locked_by(&self.setup.dir, &self.lock);
         if !is_ours || self.setup.keep && self.setup.dir.join("lab.json").exists() {
@@ -406,7 +406,7 @@ async fn take_over(dir: &Path) -> Result<Option<File>, DrillError> {
 ///
 /// # Errors
 /// If there is no drill, or its lab cannot be removed.
-pub(crate) async fn end(
+pub async fn end(
     dir: &Path,
     keep: bool,
     identity: impl FnOnce() -> Result<Identity, String>,

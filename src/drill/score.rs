@@ -1,9 +1,10 @@
 //! The points for one objective.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::definition::Objective;
-use crate::model::Span;
-use crate::model::drill::{ObjectiveResult, ObjectiveState};
+use quorate_model::Span;
+use quorate_model::drill::{ObjectiveResult, ObjectiveState};
+
+use crate::definition::Objective;
 
 /// What each hint costs.
 pub(super) const HINT_COST: u32 = 5;

@@ -1,12 +1,13 @@
 //! The scripted participant of `--auto`: it answers correctly and takes the expected path.
 
-use super::session::Session;
-use crate::access::ApprovalKey;
-use crate::engine::PersonOrder;
-use crate::model::runbook::{Awaits, RunbookRequest, StepInput};
-use crate::model::{NodeId, Span};
-use crate::runbook::StepBody;
-use crate::wire::message::CallRequest;
+use quorate_access::ApprovalKey;
+use quorate_messages::CallRequest;
+use quorate_model::request::PersonOrder;
+use quorate_model::runbook::{Awaits, RunbookRequest, StepInput};
+use quorate_model::{NodeId, Span};
+use quorate_runbook::StepBody;
+
+use crate::session::Session;
 
 const REASON: &str = "scripted drill";
 /// A step is entered this often before the run is given up.

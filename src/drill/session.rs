@@ -4,19 +4,19 @@
 
 use std::collections::BTreeMap;
 
-use super::debrief;
-use super::definition::{Drill, Fault, Goal, Objective, Trigger};
-use super::penalties::Penalties;
-use super::score::{self, Attempt, HINT_COST};
-use crate::engine::rules;
-use crate::model::drill::{
+use quorate_model::drill::{
     DrillInput, DrillProgress, DrillReport, Injected, LoadResult, ObjectiveState,
 };
-use crate::model::loss::LossAccount;
-use crate::model::runbook::{Awaits, Progress, RunState, RunbookRun};
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::{Epoch, Span};
-use crate::runbook::{Evaluator, Variables};
+use quorate_model::loss::LossAccount;
+use quorate_model::runbook::{Awaits, Progress, RunState, RunbookRun};
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::{Epoch, Span, rules};
+use quorate_runbook::{Evaluator, Variables};
+
+use crate::debrief;
+use crate::definition::{Drill, Fault, Goal, Objective, Trigger};
+use crate::penalties::Penalties;
+use crate::score::{self, Attempt, HINT_COST};
 
 /// The runbook may be started this long after the first fault even if it is not suggested.
 const SHOWS_WITHIN: Span = Span::secs(10);
@@ -25,7 +25,7 @@ const REFUSALS_MAX: usize = 10;
 
 /// What the runner has to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// Inject a fault on a node, or heal all nodes.
     Inject(Fault, Option<String>),
     /// Tell the plane that the runbook may be started.
@@ -34,7 +34,7 @@ pub(crate) enum Effect {
 
 /// Why a drill ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub enum Ending {
     /// The runbook was followed to the end of the drill.
     Completed,
     /// Its `duration` has passed.
@@ -45,16 +45,16 @@ pub(crate) enum Ending {
 
 /// What the runner measured after it had healed the faults.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Measured {
+pub struct Measured {
     /// What the write load counted; `None` without a lab.
-    pub load: Option<LoadResult>,
+    pub(crate) load: Option<LoadResult>,
     /// What could not be restored.
-    pub left: Vec<String>,
+    pub(crate) left: Vec<String>,
 }
 
 /// The state of a drill that is being played.
 #[derive(Clone, Debug)]
-pub(crate) struct Session {
+pub struct Session {
     drill: Drill,
     /// The fields that never change, and the hints, faults and refusals so far.
     report: DrillReport,
@@ -84,7 +84,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Starts a drill on the cluster of `view`.
-    pub(crate) fn new(drill: Drill, participant: &str, scripted: bool, view: ClusterView) -> Self {
+    pub fn new(drill: Drill, participant: &str, scripted: bool, view: ClusterView) -> Self {
         let report = DrillReport {
             drill: drill.id.clone(),
             title: drill.title.clone(),
@@ -136,7 +136,7 @@ impl Session {
         self.ready
     }
     /// Why it ended; `None` while it runs.
-    pub(crate) fn ending(&self) -> Option<&Ending> {
+    pub fn ending(&self) -> Option<&Ending> {
         self.ending.as_ref()
     }
 
@@ -150,7 +150,7 @@ impl Session {
 
     /// Advances to `now`. `view` is `None` if the plane did not answer, and `gap` is the load's
     /// longest gap so far.
-    pub(crate) fn advance(
+    pub fn advance(
         &mut self,
         now: Span,
         view: Option<ClusterView>,
@@ -280,7 +280,7 @@ impl Session {
     }
 
     /// Takes the participant's input. One that does not apply is ignored.
-    pub(crate) fn input(&mut self, input: DrillInput) {
+    pub fn input(&mut self, input: DrillInput) {
         match (input, self.question()) {
             _ if self.ending.is_some() => {}
             (DrillInput::Pick(option), Some((at, _, options, answer)))
@@ -387,7 +387,7 @@ impl Session {
     }
 
     /// What the participant may see now.
-    pub(crate) fn progress(&self) -> DrillProgress {
+    pub fn progress(&self) -> DrillProgress {
         let question = self.question();
         let awaits = self.run.as_ref().and_then(|run| Some(run.current.as_ref()?.awaits));
         let instruction = match (&self.cue, awaits) {
@@ -419,11 +419,7 @@ impl Session {
     }
 
     /// The final report. `view` is the cluster after the faults were healed.
-    pub(crate) fn finish(
-        &self,
-        view: &ClusterView,
-        Measured { load, left }: Measured,
-    ) -> DrillReport {
+    pub fn finish(&self, view: &ClusterView, Measured { load, left }: Measured) -> DrillReport {
         let last = view.run.as_ref().filter(|run| run.body.made >= self.report.started);
         let outage = load.map(|load| Span::millis(load.outage_ms)).or_else(|| last?.rto);
         let report = self.scored(Some((&evaluator(view, load), outage)));

@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
+use quorate_model::drill::{DrillInput, DrillReport, LoadResult, ObjectiveState};
+use quorate_model::runbook::{Progress, RunState, RunbookRun, RunbookStep};
+use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::{Span, WallTime};
+use quorate_runbook::Library;
+use quorate_sim::{Conditions, WarmCluster, scenario};
+
 use super::session::{Effect, Ending, Measured, Session};
 use super::*;
-use crate::model::drill::{DrillInput, DrillReport, LoadResult, ObjectiveState};
-use crate::model::runbook::{Progress, RunState, RunbookRun, RunbookStep};
-use crate::model::view::{ClusterState, ClusterView, Verdict};
-use crate::model::{Span, WallTime};
-use crate::runbook::Library;
-use crate::sim::{Conditions, WarmCluster, scenario};
 
 const FILE: &str = r#"id: primary-crash
 title: The primary's host dies
@@ -75,9 +76,9 @@ struct Game(Session, ClusterView);
 
 impl Game {
     fn new(text: &str) -> Self {
-        let cluster = crate::config::cluster::parse(Path::new("c"), scenario::CLUSTER).unwrap();
+        let cluster = quorate_config::cluster::parse(Path::new("c"), scenario::CLUSTER).unwrap();
         let policy =
-            crate::config::policy::parse(Path::new("p"), scenario::POLICY, &cluster).unwrap();
+            quorate_config::policy::parse(Path::new("p"), scenario::POLICY, &cluster).unwrap();
         let view = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false).view();
         Self(Session::new(parse(text).unwrap(), "ann", false, view.clone()), view)
     }
@@ -96,7 +97,7 @@ impl Game {
 
     /// Shows a run whose named steps have these states.
     fn run(&mut self, state: RunState, steps: &[(&str, Progress)]) {
-        let step = |step: &crate::runbook::Step| RunbookStep {
+        let step = |step: &quorate_runbook::Step| RunbookStep {
             id: step.id.clone(),
             kind: step.kind(),
             title: step.id.clone(),
@@ -142,7 +143,7 @@ fn a_late_step_and_one_hint_score_85() {
     assert_eq!((early.question, early.report.clock_ms, early.report.score), (None, None, 0));
     assert_eq!(
         game.at(20),
-        [Effect::Inject(Fault::Kill(crate::lab::What::Host), Some("node-1".into()))]
+        [Effect::Inject(Fault::Kill(quorate_lab::What::Host), Some("node-1".into()))]
     );
     assert_eq!((game.at(21), game.at(30)), (vec![], vec![Effect::Ready]));
     let shown = format!("{:?}", game.0.progress());
@@ -252,7 +253,7 @@ fn a_wrong_runbook_and_a_wrong_branch_cost_points_once() {
 
     game.run(RunState::Running, &[("decide", Progress::Done), ("accept-loss", Progress::Active)]);
     let answer =
-        crate::model::approval::Remark { by: "ann".into(), at: WallTime(1), text: String::new() };
+        quorate_model::approval::Remark { by: "ann".into(), at: WallTime(1), text: String::new() };
     game.1.runbooks.runs[0].steps[3].result = Some(answer);
     game.at(33);
     assert_eq!(game.0.progress().report.penalties[0], "Wrong answer: decide (-10)");

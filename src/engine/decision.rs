@@ -1,19 +1,16 @@
 //! The result of handling one input. A `Decision` withholds its effects until its audit records are
 //! durable.
 
+use quorate_model::command::Command;
+use quorate_model::plan::digest_of;
+use quorate_model::record::{Durable, Record};
+use quorate_model::rules::RuleId;
+use quorate_model::{ClusterId, Digest, Epoch, NodeId, Timestamp, WallTime};
 use serde::{Deserialize, Serialize};
-
-use crate::model::command::Command;
-use crate::model::plan::digest_of;
-use crate::model::record::Record;
-use crate::model::{ClusterId, Digest, Epoch, NodeId, Timestamp, WallTime};
-
-/// The number of a rule in `rules::RULES`.
-pub type RuleId = u16;
 
 /// An action for the plane to carry out. Effects are idempotent, so they may be sent twice.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// Send a command to an agent.
     Command {
         /// The node whose agent receives the command.
@@ -22,20 +19,14 @@ pub(crate) enum Effect {
         command: Box<Command>,
     },
     /// Ask the tool that runs the cluster to carry out this plan.
-    SwitchOver(Box<crate::model::plan::Plan>),
+    SwitchOver(Box<quorate_model::plan::Plan>),
     /// Restore the settings that such a switchover changes for a moment.
-    Restore(Vec<crate::model::supervised::Setting>),
+    Restore(Vec<quorate_model::supervised::Setting>),
 }
 
 /// Upper bound on the effects of one decision. The largest is an override, which goes to every
 /// remaining voter.
 const EFFECTS_PER_DECISION_MAX: usize = 64;
-
-/// Proof that the records of one decision are durable, such as the store's `Receipt`.
-pub(crate) trait Durable {
-    /// The timestamp of the decision that was made durable.
-    fn at(&self) -> Timestamp;
-}
 
 /// The audit records and effects that one input produced.
 #[derive(Debug)]
@@ -48,29 +39,29 @@ pub struct Decision {
 
 impl Decision {
     /// A decision without records or effects, to which others can be appended.
-    pub(crate) fn empty(at: Timestamp) -> Self {
+    pub fn empty(at: Timestamp) -> Self {
         Self { at, records: vec![], effects: vec![] }
     }
     /// Adds a later decision, so that both are stored in one batch and released by one receipt.
-    pub(crate) fn append(&mut self, mut later: Decision) {
+    pub fn append(&mut self, mut later: Decision) {
         self.at = later.at;
         self.records.append(&mut later.records);
         self.effects.append(&mut later.effects);
     }
     /// Adds a record that was created outside the engine.
-    pub(crate) fn push(&mut self, record: Record) {
+    pub fn push(&mut self, record: Record) {
         self.records.push(record);
     }
-    pub(crate) fn records_mut(&mut self) -> &mut [Record] {
+    pub fn records_mut(&mut self) -> &mut [Record] {
         &mut self.records
     }
 
     /// When the decision was made, on the monotonic clock.
-    pub(crate) fn at(&self) -> Timestamp {
+    pub fn at(&self) -> Timestamp {
         self.at
     }
     /// The audit records to make durable.
-    pub(crate) fn records(&self) -> &[Record] {
+    pub fn records(&self) -> &[Record] {
         &self.records
     }
     /// SHA-256 over its records and effects.
@@ -78,11 +69,11 @@ impl Decision {
         digest_of(&(&self.records, &self.effects))
     }
     /// Whether the decision has neither records nor effects.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.records.is_empty() && self.effects.is_empty()
     }
     /// Returns the effects. Panics unless `proof` belongs to this decision.
-    pub(crate) fn release(self, proof: &impl Durable) -> Vec<Effect> {
+    pub fn release(self, proof: &impl Durable) -> Vec<Effect> {
         assert_eq!(proof.at(), self.at, "the receipt belongs to another decision");
         self.effects
     }

@@ -9,65 +9,47 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::PersonOrder;
-pub use crate::model::evacuation::Standing;
-pub(crate) use crate::model::evacuation::Terms;
-pub(crate) use crate::model::evacuation::{FleetKind, Move};
-
-use crate::model::evacuation::EvacuationPart;
-use crate::model::plan::{Plan, Proposal, digest_of};
-use crate::model::topology::Role;
-use crate::model::view::{ClusterView, NodeView, RunView};
-use crate::model::{ClusterId, Digest, NodeId, WallTime};
-
-impl Move {
-    /// The request to send to the cluster's control plane.
-    pub(crate) fn order(&self, reason: &str) -> PersonOrder {
-        let away =
-            if self.to.is_some() || self.peer.is_some() { vec![] } else { self.from.clone() };
-        PersonOrder::Propose(Proposal {
-            away,
-            to: self.to.clone(),
-            divert: self.peer.as_ref().map(|_| Default::default()),
-            divert_to: self.peer.clone(),
-            reason: reason.to_owned(),
-            ..Proposal::default()
-        })
-    }
-}
+use quorate_model::evacuation::EvacuationPart;
+pub use quorate_model::evacuation::Standing;
+pub use quorate_model::evacuation::Terms;
+pub use quorate_model::evacuation::{FleetKind, Move};
+use quorate_model::plan::{Plan, digest_of};
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterView, NodeView, RunView};
+use quorate_model::{ClusterId, Digest, NodeId, WallTime};
 
 /// A plan for many clusters. Immutable once made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetPlan {
     /// The requested goal and limits.
-    pub(crate) terms: Terms,
+    pub terms: Terms,
     /// When the plan was made.
     pub(crate) made: WallTime,
     /// The user who requested it.
     pub(crate) requested_by: String,
     /// The reason that the user gave.
-    pub(crate) reason: String,
+    pub reason: String,
     /// The role changes, grouped in waves. A wave starts when all of the previous wave has ended.
-    pub(crate) waves: Vec<Vec<Move>>,
+    pub waves: Vec<Vec<Move>>,
     /// Clusters that need not move, each with the reason.
-    pub(crate) stay: Vec<(ClusterId, String)>,
+    pub stay: Vec<(ClusterId, String)>,
     /// Clusters that should move and cannot, and why.
-    pub(crate) cannot: Vec<(ClusterId, String)>,
+    pub cannot: Vec<(ClusterId, String)>,
     /// Side effects to warn about, such as voters that stay in the region.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl FleetPlan {
     /// SHA-256 over the canonical JSON.
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// Every move, in order.
-    pub(crate) fn moves(&self) -> impl Iterator<Item = &Move> {
+    pub fn moves(&self) -> impl Iterator<Item = &Move> {
         self.waves.iter().flatten()
     }
     /// Each cluster's part, in order, without its plan yet.
-    pub(crate) fn parts(&self) -> Vec<EvacuationPart> {
+    pub fn parts(&self) -> Vec<EvacuationPart> {
         let id = self.digest();
         let total = self.moves().count();
         let mut parts = vec![];
@@ -100,7 +82,7 @@ enum Considered {
 }
 
 /// Builds the plan from each cluster's view, in the order given.
-pub(crate) fn plan<'a>(
+pub fn plan<'a>(
     views: impl IntoIterator<Item = &'a ClusterView>,
     terms: &Terms,
     made: WallTime,
@@ -161,9 +143,9 @@ fn divert(view: &ClusterView, primary: &NodeId, terms: &Terms) -> Option<Conside
         **region != terms.leave && terms.to.as_ref().is_none_or(|to| to == *region)
     };
     let (own, links) = (&view.cluster, &view.links);
-    let peers = super::links::peers(own, links).into_iter().filter_map(|back| {
+    let peers = crate::links::peers(own, links).into_iter().filter_map(|back| {
         let obstacle =
-            super::links::diversion_obstacle((own, Some(&back.from)), links, Default::default());
+            crate::links::diversion_obstacle((own, Some(&back.from)), links, Default::default());
         Some((&back.from, back.region.as_ref().filter(fits)?, obstacle))
     });
     let is_another = |peer| view.diverted_to.as_ref().is_some_and(|to| to != peer);
@@ -206,7 +188,7 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
     };
     let eligible = || view.outlook.candidates.iter().filter(|c| c.eligible && outside(&c.node));
     let why_not = || {
-        let failing = |c: &crate::model::plan::Candidate| {
+        let failing = |c: &quorate_model::plan::Candidate| {
             let failed: Vec<&str> =
                 c.checks.iter().filter(|k| !k.passed).map(|k| k.name.word()).collect();
             format!("{} ({})", c.node, failed.join(", "))
@@ -304,7 +286,7 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
 }
 
 /// Regions that any of the clusters has nodes in.
-pub(crate) fn regions<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> BTreeSet<String> {
+pub fn regions<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> BTreeSet<String> {
     views.into_iter().flat_map(|v| v.nodes.iter().map(|n| region(&n.place).to_owned())).collect()
 }
 
@@ -313,7 +295,7 @@ pub(crate) fn regions<'a>(views: impl IntoIterator<Item = &'a ClusterView>) -> B
 ///
 /// # Errors
 /// A description of the difference.
-pub(crate) fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
+pub fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
     let demoted = plan.demoted().ok_or("the plan demotes no node")?;
     if shown.peer.as_ref().map(Some)
         != plan.diversion.as_ref().map(|diversion| diversion.to.as_ref())
@@ -323,7 +305,7 @@ pub(crate) fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
         return Err(format!(
             "the cluster state changed: planned {}, now {}",
             shown.summary,
-            super::planning::plans::summary(plan)
+            crate::planning::plans::summary(plan)
         ));
     }
     if let Some(stays) = plan
@@ -351,7 +333,7 @@ pub(crate) fn still_fits(shown: &Move, plan: &Plan) -> Result<(), String> {
 /// # Errors
 /// If too many of the earlier role changes failed. A part that an operator stopped ends no other,
 /// because that operator may have no role in the other clusters.
-pub(crate) fn is_due(part: &EvacuationPart, others: &[&EvacuationPart]) -> Result<bool, String> {
+pub fn is_due(part: &EvacuationPart, others: &[&EvacuationPart]) -> Result<bool, String> {
     let others = || others.iter().filter(|other| other.belongs_with(part));
     let earlier = || others().filter(|other| other.wave < part.wave);
 
@@ -369,7 +351,7 @@ fn too_many_failures(failed: usize, total: usize, limit: usize) -> String {
 }
 
 /// The parts of the newest evacuation of a region, in order.
-pub(crate) fn newest<'a>(
+pub fn newest<'a>(
     views: impl IntoIterator<Item = &'a ClusterView>,
     region: &str,
 ) -> Vec<&'a EvacuationPart> {
@@ -383,7 +365,7 @@ pub(crate) fn newest<'a>(
 }
 
 /// The views in the order of an evacuation's waves, so that resuming it keeps that order.
-pub(crate) fn in_stored_order<'a>(
+pub fn in_stored_order<'a>(
     mut views: Vec<&'a ClusterView>,
     parts: &[&EvacuationPart],
 ) -> Vec<&'a ClusterView> {
@@ -394,7 +376,7 @@ pub(crate) fn in_stored_order<'a>(
 }
 
 /// Whether the plane is still carrying it out. It is not if some clusters never got their parts.
-pub(crate) fn is_in_progress(parts: &[&EvacuationPart]) -> bool {
+pub fn is_in_progress(parts: &[&EvacuationPart]) -> bool {
     let is_whole =
         parts.first().is_some_and(|first| first.after == 0 && first.total == parts.len());
     is_whole && !parts.iter().all(|part| part.standing.has_ended())
@@ -402,7 +384,7 @@ pub(crate) fn is_in_progress(parts: &[&EvacuationPart]) -> bool {
 
 /// The progress of a fleet plan.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct FleetRun {
+pub struct FleetRun {
     /// The fleet plan being carried out; it does not change during the run.
     pub plan: FleetPlan,
     /// The status of each cluster.
@@ -413,13 +395,13 @@ pub(crate) struct FleetRun {
 
 impl FleetRun {
     /// Creates a run in which every cluster is waiting.
-    pub(crate) fn new(plan: FleetPlan) -> Self {
+    pub fn new(plan: FleetPlan) -> Self {
         let standing = plan.moves().map(|m| (m.cluster.clone(), Standing::Waiting)).collect();
         Self { plan, standing, stopped: None }
     }
 
     /// The run that stored parts describe; `None` if there are none.
-    pub(crate) fn of(parts: &[&EvacuationPart]) -> Option<Self> {
+    pub fn of(parts: &[&EvacuationPart]) -> Option<Self> {
         let first = parts.first()?;
         let moves =
             |wave: &[&EvacuationPart]| wave.iter().map(|part| part.change.clone()).collect();
@@ -443,7 +425,7 @@ impl FleetRun {
 
     /// The role changes to start now: those of the next wave, once all earlier waves have ended.
     /// Empty if the run was stopped.
-    pub(crate) fn due(&self) -> Vec<Move> {
+    pub fn due(&self) -> Vec<Move> {
         if self.stopped.is_some() {
             return vec![];
         }
@@ -458,17 +440,17 @@ impl FleetRun {
     }
 
     /// Records that the request was sent to the cluster's control plane.
-    pub(crate) fn began(&mut self, cluster: &ClusterId) {
+    pub fn began(&mut self, cluster: &ClusterId) {
         self.standing.insert(cluster.clone(), Standing::Running);
     }
 
     /// Records that the request was refused, or that its progress can no longer be observed.
-    pub(crate) fn failed(&mut self, cluster: &ClusterId, why: String) {
+    pub fn failed(&mut self, cluster: &ClusterId, why: String) {
         self.ended(cluster, Standing::Failed { why });
     }
 
     /// Records the outcome of the cluster's plan, if it has ended.
-    pub(crate) fn ran(&mut self, cluster: &ClusterId, run: &RunView) {
+    pub fn ran(&mut self, cluster: &ClusterId, run: &RunView) {
         if let Some(standing) = Standing::of(run, self.plan.terms.least_confidence) {
             self.ended(cluster, standing);
         }
@@ -493,11 +475,11 @@ impl FleetRun {
     }
 
     /// Whether every role change has ended or been skipped.
-    pub(crate) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.standing.values().all(Standing::has_ended)
     }
     /// Whether every cluster that had to leave the region has left it.
-    pub(crate) fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.plan.cannot.is_empty()
             && self.standing.values().all(|s| matches!(s, Standing::Moved { .. }))
     }
@@ -603,12 +585,12 @@ mod tests {
     #[test]
     fn a_pooler_that_ignored_an_automatic_diversion_is_not_evacuated_yet() {
         let keys = "links: [{name: a, peer: far, direction: both, conflicts: none, database: d, tables: [t], hosts: ['h:1']}]";
-        let engine = crate::engine::tests::World::with_keys(keys).engine;
+        let engine = crate::testing::World::with_keys(keys).engine;
         let terms = serde_json::json!({"kind": "region_evacuation", "leave": "r", "concurrency": 1, "failures_max": 0, "least_confidence": 0});
         let terms = serde_json::from_value(terms).unwrap();
         let is_done = |inner: Option<&str>| {
             let mut view = ClusterView { diverted_to: Some("far".into()), ..engine.view().clone() };
-            view.links = crate::engine::links::assess(engine.cluster(), engine.policy(), &[]);
+            view.links = crate::links::assess(engine.cluster(), engine.policy(), &[]);
             view.links.iter_mut().for_each(|link| link.region = Some("abroad".into()));
             for (node, to) in view.nodes.iter_mut().zip([Some("far"), inner]) {
                 let routes = &mut node.report.as_mut().unwrap().routes;
@@ -621,7 +603,7 @@ mod tests {
 
     #[test]
     fn a_cluster_without_a_primary_fails_only_the_evacuation_of_its_own_region() {
-        let world = crate::engine::tests::World::steady(crate::model::topology::Strategy::Manual);
+        let world = crate::testing::World::steady(quorate_model::topology::Strategy::Manual);
         let view = ClusterView { primary: None, last_primary: None, ..world.engine.view().clone() };
         let terms = run(FleetKind::RegionEvacuation, 0, 1, 1).plan.terms;
         assert!(matches!(consider(&view, &terms), Considered::Stays(_)));

@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::evidence::detector::Silence;
-use super::evidence::node::NodeEvidence;
-use super::evidence::observers;
-use super::handlers::Evidence;
-use super::{Decision, Engine, Input};
-use crate::model::observation::NodeReport;
-use crate::model::view::Phase;
-use crate::model::{ClusterId, Member, NodeId, Span, Timestamp, WallTime};
+use quorate_model::observation::NodeReport;
+use quorate_model::view::Phase;
+use quorate_model::{ClusterId, Member, NodeId, Span, Timestamp, WallTime};
+
+use crate::evidence::detector::Silence;
+use crate::evidence::node::NodeEvidence;
+use crate::evidence::observers;
+use crate::handlers::Evidence;
+use crate::{Decision, Engine, Input};
 
 /// How often the fleet is checked for mass silence.
 const CHECK_INTERVAL: Span = Span::secs(1);
@@ -25,7 +26,7 @@ const AT_ONCE: Span = Span::secs(60);
 
 /// Why the plane should suspect its own network, given each cluster's
 /// [`Engine::unexplained_silence`]; `None` if it should not.
-pub(crate) fn suspicion(clusters: impl Iterator<Item = (usize, usize)>) -> Option<String> {
+pub fn suspicion(clusters: impl Iterator<Item = (usize, usize)>) -> Option<String> {
     let (silent, nodes, clusters) = clusters
         .fold((0, 0, 0), |(silent, nodes, clusters), (s, n)| {
             (silent + s, nodes + n, clusters + usize::from(s > 0))
@@ -55,14 +56,14 @@ impl Evidence<'_> {
 
 impl Engine {
     /// Whether the next evaluation may start a failover.
-    pub(crate) fn is_about_to_fail_over(&self) -> bool {
+    pub fn is_about_to_fail_over(&self) -> bool {
         self.evidence().is_about_to_fail_over()
     }
 
     /// The number of nodes that the plane has recently stopped hearing, and the number of all nodes.
     /// A node does not count if its peers report that they have lost it too, because then the plane's
     /// network is not the cause.
-    pub(crate) fn unexplained_silence(&self, now: Timestamp) -> (usize, usize) {
+    pub fn unexplained_silence(&self, now: Timestamp) -> (usize, usize) {
         let unexplained = |(node, evidence): &(&NodeId, &NodeEvidence)| {
             let is_silent = evidence.age(now).is_some_and(|age| age < AT_ONCE)
                 && evidence.detector.silence(now) >= Silence::Suspect;

@@ -6,16 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::evidence::node::NodeEvidence;
-use crate::engine::parts::{
-    Attempts, PendingPlanState, PlaneState, PrimaryHistory, Simulated, Triggers,
-};
-use crate::engine::supervised::Supervision;
-use crate::engine::{Engine, Snapshot};
-use crate::model::reason::StateReason;
-use crate::model::topology::{Cluster, Policy};
-use crate::model::view::ClusterState;
-use crate::model::{NodeId, Timestamp, WallTime};
+use quorate_model::reason::StateReason;
+use quorate_model::topology::{Cluster, Policy};
+use quorate_model::view::ClusterState;
+use quorate_model::{NodeId, Timestamp, WallTime};
+
+use crate::evidence::node::NodeEvidence;
+use crate::parts::{Attempts, PendingPlanState, PlaneState, PrimaryHistory, Simulated, Triggers};
+use crate::supervised::Supervision;
+use crate::{Engine, Snapshot};
 
 /// The type of a part.
 macro_rules! part {
@@ -49,7 +48,7 @@ macro_rules! lend {
 macro_rules! declare {
     ($(#[$meta:meta])* $name:ident, [$($read:ident),*], [$($write:ident),*]) => {
         $(#[$meta])*
-        pub(crate) struct $name<'a> {
+        pub struct $name<'a> {
             pub(super) now: Timestamp,
             pub(super) wall: WallTime,
             $(pub(super) $read: &'a part!($read),)*

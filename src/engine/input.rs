@@ -1,12 +1,13 @@
 //! The inputs of an engine. They are plain data, so that the plane can journal and replay them.
 
+use quorate_model::command::CommandReply;
+use quorate_model::observation::{Certificate, NodeReport, Room};
+use quorate_model::plan::Approval;
+use quorate_model::request::PersonOrder;
+use quorate_model::{Digest, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 
-use super::requests::refused::RefusedRequest;
-use crate::model::command::{CommandReply, HistoryOrder, OverrideOrder, VoterOrder};
-use crate::model::observation::{Certificate, NodeReport, Room};
-use crate::model::plan::{Approval, Proposal};
-use crate::model::{Digest, NodeId, Span, WallTime};
+use crate::requests::refused::RefusedRequest;
 
 /// One event for the engine. Stale, duplicate and reordered inputs are normal: a report older than
 /// the newest from the same agent process is dropped.
@@ -56,11 +57,11 @@ pub enum Input {
     /// The free disk space in the plane's state directory.
     Room(Room),
     /// What each server lacks to admit the clients of each other.
-    Differences(Vec<crate::model::drift::Difference>),
+    Differences(Vec<quorate_model::drift::Difference>),
     /// News from the tool that runs a supervised cluster.
-    Supervisor(crate::model::supervised::Event),
+    Supervisor(quorate_model::supervised::Event),
     /// What the probes say about the running rollout.
-    Gates(crate::model::rollout::Gates),
+    Gates(quorate_model::rollout::Gates),
     /// Only time has passed; lets the engine check its deadlines.
     Wakeup,
     /// This plane shares a node's host.
@@ -71,137 +72,5 @@ pub enum Input {
         is_only: bool,
     },
     /// News of the other active-active clusters.
-    Peers(crate::model::link::Peers),
-}
-
-impl PersonOrder {
-    /// Describes the request as a noun phrase, for audit records.
-    pub(crate) fn words(&self) -> String {
-        match self {
-            PersonOrder::Propose(what) => what.words(),
-            PersonOrder::Execute { plan, .. } => format!("the execution of plan {}", plan.short()),
-            PersonOrder::Verify { .. } => "a verification".into(),
-            PersonOrder::Voters { order, .. } => order.words(),
-            PersonOrder::Override { order, .. } => order.words(),
-            PersonOrder::History { order, .. } => order.words(),
-            PersonOrder::CommitAlone { order, .. } => order.words(),
-            PersonOrder::Acknowledge { .. } => "an acknowledgement".into(),
-            PersonOrder::Hold { lasts: Some(lasts), .. } => format!("a hold for {lasts}"),
-            PersonOrder::Hold { lasts: None, .. } => "the release of a hold".into(),
-            PersonOrder::Drain { node, reason: Some(_) } => format!("a drain of {node}"),
-            PersonOrder::Drain { node, reason: None } => format!("an undrain of {node}"),
-            PersonOrder::Restart { node, .. } => format!("a restart of {node}'s server"),
-            PersonOrder::Copy { to_time: Some(time), .. } => {
-                format!("a read-only copy as of {}", time.seconds())
-            }
-            PersonOrder::Copy { to_time: None, .. } => "the removal of the copy".into(),
-            PersonOrder::Backup { task, .. } => task.words().into(),
-            PersonOrder::AbortRollout { .. } => "the abort of a rollout".into(),
-            PersonOrder::Dismiss { plan, .. } => format!("the dismissal of plan {}", plan.short()),
-        }
-    }
-}
-
-/// A request from an operator.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PersonOrder {
-    /// Make a plan.
-    Propose(Proposal),
-    /// Execute a plan that was shown.
-    Execute {
-        /// The plan's digest.
-        plan: Digest,
-        /// The demoted node's name as typed.
-        demoted: String,
-        /// The operator's signature, checked by the plane and again by the agents.
-        approval: Approval,
-    },
-    /// Commit a real write on the primary and read it back, to verify the present state.
-    Verify {
-        /// The operator's reason.
-        reason: String,
-    },
-    /// Add, remove or readmit one voter.
-    Voters {
-        /// The membership change.
-        order: VoterOrder,
-        /// The operator's signature over the change.
-        approval: Approval,
-    },
-    /// Let the primary commit without a standby until one has caught up.
-    CommitAlone {
-        /// The state that the request was made for.
-        order: crate::model::command::AloneOrder,
-        /// The signatures of two operators.
-        approvals: Vec<Approval>,
-    },
-    /// Remove voters that are attested to be powered off.
-    Override {
-        /// The voters to remove, and the voter set that remains.
-        order: OverrideOrder,
-        /// The signatures of two operators.
-        approvals: Vec<Approval>,
-    },
-    /// Accept one node's data as the cluster's history, regardless of the voters' high-water marks.
-    History {
-        /// The node and the data to accept.
-        order: HistoryOrder,
-        /// The signatures of two operators.
-        approvals: Vec<Approval>,
-    },
-    /// Reset the failover cooldown, rate limit and crash-loop counters.
-    Acknowledge {
-        /// The operator's reason.
-        reason: String,
-    },
-    /// Suspend automatic role changes for a time.
-    Hold {
-        /// The duration of the hold; `None` releases it.
-        lasts: Option<Span>,
-        /// The operator's reason.
-        reason: String,
-    },
-    /// Drain a node before its host is stopped, or undrain it.
-    Drain {
-        /// The node to drain or undrain.
-        node: NodeId,
-        /// The operator's reason; `None` undrains the node.
-        reason: Option<String>,
-    },
-    /// Stop a standby's server cleanly and start it again, to apply its configuration files.
-    Restart {
-        /// The standby to restart.
-        node: NodeId,
-        /// The operator's reason.
-        reason: String,
-    },
-    /// Make or verify a backup.
-    Backup {
-        /// Which of those.
-        task: crate::model::backup::BackupTask,
-        /// The node for a verification; `None` for a standby.
-        node: Option<NodeId>,
-    },
-    /// Roll the running rollout back.
-    AbortRollout {
-        /// The operator's reason.
-        reason: String,
-    },
-    /// Dismiss a pending plan, or stop a running one that has not changed anything yet.
-    Dismiss {
-        /// The plan's digest.
-        plan: Digest,
-        /// The operator's reason.
-        reason: String,
-    },
-    /// Start a read-only copy from the backups beside the cluster, or remove it.
-    Copy {
-        /// The time to recover to; `None` removes the copy.
-        to_time: Option<crate::model::WallTime>,
-        /// Where; `None` for a standby, or the node that has the copy.
-        node: Option<NodeId>,
-        /// Why, for the audit log.
-        reason: String,
-    },
+    Peers(quorate_model::link::Peers),
 }

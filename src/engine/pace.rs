@@ -1,10 +1,11 @@
 //! When the engine evaluates its cluster.
 
-use super::evidence::detector::Silence;
-use super::evidence::node::NodeEvidence;
-use super::{Engine, JUDGE_INTERVAL, JUDGE_INTERVAL_CALM, STALL};
-use crate::model::view::{Phase, Verdict};
-use crate::model::{Span, Timestamp, freshness};
+use quorate_model::view::{Phase, Verdict};
+use quorate_model::{Span, Timestamp, freshness};
+
+use crate::evidence::detector::Silence;
+use crate::evidence::node::NodeEvidence;
+use crate::{Engine, JUDGE_INTERVAL, JUDGE_INTERVAL_CALM, STALL};
 
 /// The evaluation interval while something is unsettled, but no role change depends on the next moments.
 const UNHURRIED: Span = Span::millis(250);
@@ -13,14 +14,14 @@ const STARTING: Span = Span::secs(5);
 
 impl Engine {
     /// Whether even a report without news makes an evaluation due.
-    pub(crate) fn awaits_reports(&self) -> bool {
+    pub fn awaits_reports(&self) -> bool {
         self.durable.run.is_some()
             || self.triggers.gathering_since.is_some()
             || self.nodes.values().any(|node| node.verdict != Verdict::Healthy)
     }
 
     /// The shortest silence after which a heartbeat is overdue; `None` if anything else needs evaluations.
-    pub(crate) fn allowed_silence(&self) -> Option<Span> {
+    pub fn allowed_silence(&self) -> Option<Span> {
         let is_steady = self.durable.phase == Phase::Steady
             && self.durable.pending.is_none()
             && self.supervisor().is_none()
@@ -33,7 +34,7 @@ impl Engine {
     }
 
     /// Whether an evaluation at `now` would hold a node's silence against it for the first time.
-    pub(crate) fn has_new_silence(&self, now: Timestamp) -> bool {
+    pub fn has_new_silence(&self, now: Timestamp) -> bool {
         let is_new = |node: &NodeEvidence| {
             !matches!(node.verdict, Verdict::Suspect | Verdict::Failed)
                 && (node.detector.silence(now) >= Silence::Suspect
@@ -43,7 +44,7 @@ impl Engine {
     }
 
     /// Whether the whole plane has just been paused, so that its agents may still have to reconnect.
-    pub(crate) fn is_after_stall(&self, now: Timestamp) -> bool {
+    pub fn is_after_stall(&self, now: Timestamp) -> bool {
         now.since(self.now) > STALL
             || self.plane.stalled && now.since(self.plane.started) < freshness::DECISION
     }
@@ -74,9 +75,10 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Input;
-    use crate::engine::tests::{World, report, stepped_down};
-    use crate::model::topology::Strategy;
+    use crate::Input;
+    use crate::testing::World;
+    use quorate_model::fixtures::{report, stepped_down};
+    use quorate_model::topology::Strategy;
 
     fn world() -> World {
         let mut world = World::steady(Strategy::Automatic);

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use quorate_model::loss::Doubt;
+use quorate_model::observation::{Certificate, Room};
+use quorate_model::outlook::{ForecastView, Rehearsed};
+use quorate_model::{Epoch, NodeId, Span, SyncSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::planning::stalemate::Stalemate;
-use crate::model::loss::Doubt;
-use crate::model::observation::{Certificate, Room};
-use crate::model::outlook::{ForecastView, Rehearsed};
-use crate::model::{Epoch, NodeId, Span, SyncSet, Timestamp};
+use crate::planning::stalemate::Stalemate;
 
 /// How many measured outages are kept.
 const OUTAGES_MAX: usize = 16;
@@ -34,12 +34,12 @@ pub(super) struct PlaneState {
     pub(super) disk_space: Option<Room>,
     /// What the plane has found by comparing the servers' settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) differences: Vec<crate::model::drift::Difference>,
+    pub(super) differences: Vec<quorate_model::drift::Difference>,
     /// The host that it shares with a node, and whether it is the only plane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) plane_host: Option<(String, bool)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) peers: Option<crate::model::link::Peers>,
+    pub(super) peers: Option<quorate_model::link::Peers>,
 }
 
 /// What was last seen of the primary, which is all that remains once it has failed.

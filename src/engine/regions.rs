@@ -3,26 +3,26 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::constraints::{DecisionClass, DecisionClasses, Failback};
-use crate::model::loss::LossAccount;
-use crate::model::outlook::{IfDied, Then};
-use crate::model::plan::{PlanKind, Proposal};
-use crate::model::probe::{ProbeState, ProbeStatus};
-use crate::model::recovery::{Act, Ground, WayOut};
-use crate::model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
-use crate::model::supervised::Tool;
-use crate::model::text::counted;
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{NodeId, Span};
+use quorate_model::constraints::{DecisionClass, DecisionClasses, Failback};
+use quorate_model::loss::LossAccount;
+use quorate_model::outlook::{IfDied, Then};
+use quorate_model::plan::{PlanKind, Proposal};
+use quorate_model::probe::{ProbeState, ProbeStatus};
+use quorate_model::recovery::{Act, Ground, WayOut};
+use quorate_model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
+use quorate_model::supervised::Tool;
+use quorate_model::text::counted;
+use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::{NodeId, Span};
 
 /// How many clusters an evacuation moves at a time, unless the operator chooses otherwise.
-pub(crate) const WAVE: usize = 2;
+pub const WAVE: usize = 2;
 
 /// When the applications are checked after a failover between regions.
 pub(crate) const WATCHED: std::ops::Range<Span> = Span::secs(60)..Span::secs(900);
 
 /// A node's health score in thousandths; `None` if it is unknown.
-pub(crate) fn score(node: &NodeView) -> Option<u64> {
+pub fn score(node: &NodeView) -> Option<u64> {
     node.health.as_ref().filter(|_| node.verdict != Verdict::Unknown).map(|health| health.score)
 }
 
@@ -31,18 +31,18 @@ fn region_of<'a>(view: &'a ClusterView, node: Option<&NodeId>) -> Option<&'a str
 }
 
 /// The region of the primary, or of the last one if there is none.
-pub(crate) fn primary_region(view: &ClusterView) -> Option<&str> {
+pub fn primary_region(view: &ClusterView) -> Option<&str> {
     region_of(view, view.primary.as_ref().or(view.last_primary.as_ref()))
 }
 
 /// Whether more than half of the cluster's nodes in a region have failed.
-pub(crate) fn has_failed(view: &ClusterView, region: &str) -> bool {
+pub fn has_failed(view: &ClusterView, region: &str) -> bool {
     let there = || view.nodes.iter().filter(|node| node.region() == region);
     2 * there().filter(|node| node.verdict == Verdict::Failed).count() > there().count()
 }
 
 /// The data that a cluster would lose if its primary failed now.
-pub(crate) fn loss(view: &ClusterView) -> Option<&LossAccount> {
+pub fn loss(view: &ClusterView) -> Option<&LossAccount> {
     let IfDied::Judged(death) = &view.outlook.if_primary_died else { return None };
     match &death.then {
         Then::Promotes { loss, .. } | Then::TooMuch { loss, .. } => Some(loss),
@@ -52,7 +52,7 @@ pub(crate) fn loss(view: &ClusterView) -> Option<&LossAccount> {
 
 /// After a failover between regions: what fails for applications, and
 /// the switchover that leads back if the former region has an eligible standby.
-pub(crate) fn after_regional_failover(view: &ClusterView) -> Option<(String, Option<WayOut>)> {
+pub fn after_regional_failover(view: &ClusterView) -> Option<(String, Option<WayOut>)> {
     let run = view.run.as_ref().filter(|run| run.body.kind == PlanKind::Failover)?;
     let to = view.primary.as_ref().filter(|primary| **primary == run.body.to.node)?;
     let (left, here) = (region_of(view, run.body.demoted())?, region_of(view, Some(to))?);
@@ -67,7 +67,7 @@ pub(crate) fn after_regional_failover(view: &ClusterView) -> Option<(String, Opt
     let route = view
         .routes
         .iter()
-        .find(|route| route.state == crate::model::route::RouteState::Failed)
+        .find(|route| route.state == quorate_model::route::RouteState::Failed)
         .map(|route| format!("route {}", route.name));
     let failing = route.or(probe.map(|probe| format!("probe {}", probe.name)))?;
     let back = view

@@ -1,328 +1,23 @@
 //! Tests of the engine from input to decision: role changes, waiting plans, refusals and restarts.
 
+use quorate_health::Assessed as _;
+use quorate_model::Lsn;
+use quorate_model::command::{CommandReply, Order};
+use quorate_model::fixtures::{member, report, stepped_down, won};
+use quorate_model::observation::{
+    ArmedFacts, ArmedStage, Checkpoint, HoldingFacts, NodeReport, PeerProbe, ResourceFacts,
+    ResourceState, Room, Setback, StopEvidence,
+};
+use quorate_model::plan::{PlanKind, Proposal, StepKind};
+use quorate_model::recovery::{Act, Ground, WayOut};
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::Strategy;
+use quorate_model::view::{Outcome, Verdict};
+
 use super::execution::run::step_id;
 use super::planning::triggers::STARTUP_WAIT_MAX;
+use super::testing::World;
 use super::*;
-use crate::model::command::{Command, CommandReply, Order};
-use crate::model::epoch_history::{EpochSync, ReleaseNotice};
-use crate::model::observation::{
-    ArmedFacts, ArmedStage, CheckTimes, Checkpoint, HoldingFacts, NodeReport, PeerProbe, Pids,
-    ResourceFacts, ResourceState, Room, Setback, StandbyFacts, StopEvidence, VoteFacts,
-};
-use crate::model::plan::{Approval, PlanKind, Proposal, StepKind};
-use crate::model::recovery::{Act, Ground, WayOut};
-use crate::model::topology::{Detection, Strategy};
-use crate::model::view::{Outcome, Verdict};
-use crate::model::{Lsn, Position, SyncSet};
-
-pub(super) const CLUSTER: &str = "
-cluster_id: c
-name: C
-regions: [r]
-nodes:
-  - {node_id: n1, hostname: h, role: primary, region: r}
-  - {node_id: n2, hostname: h, role: secondary, region: r}
-  - {node_id: n3, hostname: h, role: secondary, region: r}
-";
-
-pub(super) struct Receipt(pub(super) Timestamp);
-impl Durable for Receipt {
-    fn at(&self) -> Timestamp {
-        self.0
-    }
-}
-
-pub(crate) struct World {
-    pub(crate) engine: Engine,
-    pub(super) now: Timestamp,
-    sequence: u64,
-    sent: Vec<(NodeId, Command)>,
-    pub(super) rules: Vec<RuleId>,
-}
-
-fn topology(strategy: Strategy) -> (Cluster, Policy) {
-    let path = std::path::Path::new("test");
-    let cluster = crate::config::cluster::parse(path, CLUSTER).unwrap();
-    let text = format!("policy_id: p\nname: P\nstrategy: {}\n", strategy.word());
-    let policy = crate::config::policy::parse(path, &text, &cluster).unwrap();
-    assert!(matches!(policy.detection, Detection::Phi { .. }));
-    (cluster, policy)
-}
-
-pub(super) fn member(node: &str) -> Member {
-    Member::new(node, "a")
-}
-
-impl World {
-    /// A healthy cluster with n1 as primary in epoch 2, and enough heartbeats for the detector.
-    pub(crate) fn steady(strategy: Strategy) -> Self {
-        Self::of(topology(strategy))
-    }
-    /// The same with further keys in `cluster.yaml`.
-    pub(super) fn with_keys(keys: &str) -> Self {
-        let cluster = crate::config::cluster::parse("test".as_ref(), &format!("{CLUSTER}\n{keys}"));
-        Self::of((cluster.unwrap(), topology(Strategy::Manual).1))
-    }
-    fn of((cluster, policy): (Cluster, Policy)) -> Self {
-        let engine = Engine::new(cluster, policy, Timestamp(1), WallTime(0));
-        let mut world =
-            Self { engine, now: Timestamp(1), sequence: 0, sent: vec![], rules: vec![] };
-        for _ in 0..40 {
-            for further in world.engine.cluster.nodes.clone().iter().skip(3) {
-                world.receive(report(further.node_id.as_str()));
-            }
-            world.all_report();
-        }
-        assert_eq!(world.engine.view().state, ClusterState::Healthy, "{}", world.engine.view().why);
-        world
-    }
-    /// Starts a switchover that an operator approved.
-    pub(super) fn begin_planned(&mut self) {
-        self.begin(Proposal::default());
-    }
-    pub(super) fn begin(&mut self, proposal: Proposal) {
-        let order = PersonOrder::Propose(proposal);
-        self.input(Input::Person { who: "ann".into(), order });
-        let plan = self.engine.view().plan.clone().expect("it waits");
-        let approval = Approval {
-            plan: plan.digest(),
-            by: "ann".into(),
-            reason: String::new(),
-            nonce: String::new(),
-            expires: WallTime(0),
-            signature: String::new(),
-        };
-        let authority = Authority {
-            requested_by: "ann".into(),
-            approved_by: vec![],
-            executed_by: "ann".into(),
-            reason: String::new(),
-            break_glass: false,
-        };
-        let mut builder = decision::DecisionBuilder::new(self.now, WallTime(0));
-        self.engine.runner().begin(&mut builder, plan, Some((authority, vec![approval])), None);
-        let decision = self.engine.finish(builder);
-        self.take(decision);
-    }
-    pub(super) fn all_report(&mut self) {
-        for node in ["n1", "n2", "n3"] {
-            self.receive(report(node));
-        }
-        self.pass(100);
-    }
-    fn take(&mut self, decision: Decision) {
-        self.rules.extend(decision.records().iter().map(|r| r.rule));
-        let receipt = Receipt(decision.at());
-        for effect in decision.release(&receipt) {
-            let Effect::Command { node, command } = effect else { panic!("{effect:?}") };
-            self.sent.push((node, *command));
-        }
-    }
-    pub(super) fn now(&self) -> Timestamp {
-        self.now
-    }
-    /// Handles the input, and then any evaluation that it makes due, as the plane does.
-    pub(super) fn input(&mut self, input: Input) {
-        self.deliver(input);
-        if self.engine.next_wakeup().0 <= self.now {
-            self.deliver(Input::Wakeup);
-        }
-    }
-    fn deliver(&mut self, input: Input) {
-        self.now = self.now + Span(1);
-        let decision = self.engine.handle(self.now, WallTime(0), input);
-        self.take(decision);
-    }
-    pub(crate) fn receive(&mut self, report: NodeReport) {
-        let input = self.numbered(report);
-        self.input(input);
-    }
-    /// Passes on a report of a backlog, which is evaluated only at the next wakeup.
-    pub(super) fn receive_queued(&mut self, report: NodeReport) {
-        let input = self.numbered(report);
-        self.deliver(input);
-    }
-    fn numbered(&mut self, report: NodeReport) -> Input {
-        self.sequence += 1;
-        Input::Report(Box::new(NodeReport { sequence: self.sequence, ..report }))
-    }
-    pub(crate) fn pass(&mut self, ms: u64) {
-        let until = self.now + Span::millis(ms);
-        while self.now < until {
-            self.now = self.now.max(self.engine.next_wakeup().0).min(until);
-            self.input(Input::Wakeup);
-        }
-    }
-    /// The kinds of the commands sent so far, in order.
-    pub(super) fn orders(&self) -> Vec<&str> {
-        let kind = |c: &Command| match &c.order {
-            Order::Arm { .. } => "arm",
-            Order::Demote { .. } => "demote",
-            Order::Disarm { .. } => "disarm",
-            Order::Prove => "prove",
-            Order::Pause { .. } | Order::PauseForPeer { .. } => "pause",
-            Order::Unpause { .. } => "unpause",
-            Order::Checkpoint => "checkpoint",
-            Order::Restart => "restart",
-            Order::Drain { .. } => "drain",
-            Order::EndLease { .. } => "end",
-            Order::Voters { .. } => "voters",
-            Order::Override { .. } => "override",
-            Order::History { .. } => "history",
-            Order::CommitAlone { .. } => "alone",
-            Order::Shift { .. } => "shift",
-            Order::Maintain { stage: crate::model::maintenance::Stage::Undone, .. } => "undo",
-            Order::BeginMaintenance { .. } | Order::Maintain { .. } => "maintain",
-            Order::Divert { .. } => "divert",
-            Order::Backup { .. } | Order::Copy { .. } => "backup",
-            Order::Restore { .. } => "restore",
-            Order::CancelRestore { .. } => "cancel",
-            Order::BeginUpgrade { .. } | Order::Upgrade { .. } => "upgrade",
-        };
-        self.sent.iter().map(|(_, c)| kind(c)).collect()
-    }
-    pub(crate) fn restart(&mut self) {
-        let (cluster, policy) = (self.engine.cluster.clone(), self.engine.policy.clone());
-        let text = serde_json::to_string(self.engine.snapshot()).unwrap();
-        let (engine, decision) = Engine::restore(
-            cluster,
-            policy,
-            serde_json::from_str(&text).unwrap(),
-            self.now,
-            WallTime(0),
-        );
-        self.engine = engine;
-        self.take(decision);
-    }
-}
-
-/// The synchronous set of the other two nodes; one must acknowledge.
-fn sync_of(holder: &str) -> SyncSet {
-    let others = ["n1", "n2", "n3"].into_iter().filter(|n| *n != holder);
-    SyncSet { members: others.map(member).collect(), k: 1 }
-}
-
-pub(super) fn won(epoch: u64, holder: &str) -> EpochSync {
-    EpochSync {
-        epoch: Epoch(epoch),
-        holder: member(holder),
-        sync: sync_of(holder).into(),
-        won: true,
-        promoted: true,
-        doubt: crate::model::loss::Doubt::default(),
-    }
-}
-
-pub(crate) fn report(node: &str) -> NodeReport {
-    let primary = node == "n1";
-    let standby = |n: &str| StandbyFacts {
-        node: n.into(),
-        state: "streaming".into(),
-        sync_state: "quorum".into(),
-        sent: Lsn(100),
-        flushed: Lsn(100),
-        replayed: Lsn(100),
-        lag_bytes: 0,
-        lag: None,
-        replay_lag: None,
-    };
-    NodeReport {
-        message_parts: vec![],
-        routes: Default::default(),
-        member: member(node),
-        process: 1,
-        sequence: 0,
-        sent: WallTime(0),
-        pids: Pids::default(),
-        vote: VoteFacts {
-            epoch: Epoch(2),
-            holder: Some(member("n1")),
-            won: true,
-            voters_version: 1,
-            voters: 3,
-            votes: true,
-            members: ["n1", "n2", "n3"].map(member).to_vec(),
-            history: vec![won(2, "n1")],
-            ..VoteFacts::default()
-        },
-        holding: primary.then(|| HoldingFacts {
-            epoch: Epoch(2),
-            left: Span::secs(2),
-            lapses: false,
-            promised_by: ["n1", "n2", "n3"].map(NodeId::from).to_vec(),
-            sync: sync_of("n1"),
-            doubt: crate::model::loss::Doubt::default(),
-        }),
-        resource: ResourceFacts {
-            state: if primary { ResourceState::Primary } else { ResourceState::Standby },
-            position: Position { timeline: 2, lsn: Lsn(100) },
-            receiving_from: (!primary).then(|| "n1".into()),
-            upstream_age: (!primary).then_some(Span::millis(1)),
-            check: CheckTimes {
-                live: Some(Span::millis(1)),
-                ready: Some(Span::millis(1)),
-                deep: Some(Span::millis(1)),
-            },
-            standbys: if primary { vec![standby("n2"), standby("n3")] } else { vec![] },
-            ..ResourceFacts::default()
-        },
-        peers: vec![],
-        armed: None,
-        shares: None,
-        rooms: vec![],
-        certificates: vec![],
-        beside: String::new(),
-        other_manager: None,
-        hba_problem: None,
-        broken_lookups: Default::default(),
-        encryption: None,
-        secret_problems: vec![],
-        maintenance: None,
-        revision: None,
-        has_active_manager: false,
-        sentinel: None,
-        unguarded: String::new(),
-        copies: vec![],
-        stale: vec![],
-        workflows: String::new(),
-        resolver: String::new(),
-        activity: String::new(),
-        complaint: String::new(),
-        data: crate::model::DataFound::default(),
-        mark: None,
-        data_fault: None,
-        backup: None,
-        logical: None,
-    }
-}
-
-/// A report after n1's server died and its agent stepped down.
-pub(crate) fn stepped_down(node: &str) -> NodeReport {
-    let mut r = report(node);
-    r.holding = None;
-    r.vote.released = true;
-    r.vote.releases = vec![ReleaseNotice {
-        epoch: Epoch(2),
-        holder: member("n1"),
-        final_position: None,
-        promoted: true,
-        since: None,
-        process: 0,
-    }];
-    r.resource.receiving_from = None;
-    if node == "n1" {
-        let evidence = StopEvidence {
-            at: WallTime(0),
-            how: "found dead".into(),
-            killed: 0,
-            remaining: 0,
-            final_position: None,
-            looked: String::new(),
-        };
-        r.resource.state = ResourceState::Stopped(evidence);
-    }
-    r
-}
 
 pub(super) fn armed(mut r: NodeReport, world: &World, stage: ArmedStage) -> NodeReport {
     let plan = world.engine.snapshot().run.as_ref().map(|r| r.digest.clone()).unwrap();
@@ -382,7 +77,7 @@ fn a_primary_that_cannot_be_killed_is_failed_over_once_its_lease_is_over() {
 fn a_proof_outlasts_a_late_step_and_a_restart_of_the_winners_agent() {
     let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
-    let proof = crate::model::loss::LossAccount::None {
+    let proof = quorate_model::loss::LossAccount::None {
         proof: "the grants".into(),
         by: vec![],
         excluded: vec![],
@@ -764,8 +459,8 @@ fn an_agent_that_has_just_started_does_not_vote_against_a_node_that_it_has_not_p
 
 #[test]
 fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
-    use crate::model::route::{RouteState, RouteStatus};
-    use crate::model::writes::Writes;
+    use quorate_model::route::{RouteState, RouteStatus};
+    use quorate_model::writes::Writes;
     for (node, what, free, expected) in [
         ("n1", "data", 0, Writes::Unknown),
         ("n1", "data", 50 << 20, Writes::Yes),
@@ -773,7 +468,7 @@ fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
         ("n2", "data", 0, Writes::Yes),
     ] {
         let mut world = World::steady(Strategy::Automatic);
-        let disk = crate::model::observation::Room::new(what, "/d", (free, 1 << 30));
+        let disk = quorate_model::observation::Room::new(what, "/d", (free, 1 << 30));
         world.receive(NodeReport { rooms: vec![disk], ..report(node) });
         assert_eq!(world.engine.view().assessed().writes(), expected, "{node} {what} {free}");
         let (name, kind, why) = ("pooler".into(), "pgbouncer".into(), String::new());
@@ -986,7 +681,7 @@ fn a_notice_about_one_plan_is_not_shown_for_the_next() {
 #[test]
 fn a_pending_plan_invalidated_by_a_failover_is_named() {
     let mut world = World::steady(Strategy::Automatic);
-    let what = crate::model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
+    let what = quorate_model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
     let asked = PersonOrder::Propose(what);
     world.input(Input::Person { who: "alice".into(), order: asked });
     let waits = world.engine.view().plan.as_ref().expect("it waits").digest();
@@ -1002,7 +697,7 @@ fn a_pending_plan_invalidated_by_a_failover_is_named() {
 #[test]
 fn a_switchover_begins_after_the_primarys_checkpoint() {
     let mut world = World::steady(Strategy::Automatic);
-    let what = crate::model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
+    let what = quorate_model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
     let asked = PersonOrder::Propose(what);
     world.input(Input::Person { who: "alice".into(), order: asked });
     let plan = world.engine.view().plan.clone().expect("it waits");
@@ -1042,7 +737,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
                     r = armed(r, world, ArmedStage::Abandoned);
                     let facts = r.armed.as_mut().unwrap();
                     plans.insert(facts.plan.as_str().to_owned());
-                    facts.loss = Some(crate::model::loss::LossAccount::unknown("w"));
+                    facts.loss = Some(quorate_model::loss::LossAccount::unknown("w"));
                     facts.granted = ["n1", "n2", "n3"].map(NodeId::from).to_vec();
                     facts.why = "the loss would be unknown".into();
                 }
@@ -1062,13 +757,13 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
     );
     // The plane adopts the candidates' assessment, and offers no option that claims zero loss.
     let death = world.engine.view().outlook.if_primary_died.clone();
-    let crate::model::outlook::IfDied::Judged(death) = death else { panic!("{death:?}") };
+    let quorate_model::outlook::IfDied::Judged(death) = death else { panic!("{death:?}") };
     assert!(!format!("{:?}", death.then).contains("None {"), "{death:?}");
     let holder = member("n1");
     let expected = world.engine.ranking().expected_loss(&holder, &member("n2"), PlanKind::Failover);
-    assert!(matches!(expected, crate::model::loss::LossAccount::Unknown { .. }), "{expected:?}");
+    assert!(matches!(expected, quorate_model::loss::LossAccount::Unknown { .. }), "{expected:?}");
     // An operator may accept an unknown data loss.
-    let what = crate::model::plan::Proposal {
+    let what = quorate_model::plan::Proposal {
         accept_unknown_loss: true,
         reason: "it has to go on".into(),
         ..Default::default()
@@ -1179,8 +874,9 @@ fn the_failover_time_limit_excludes_the_operators_decision_time() {
     assert_eq!(times.act, world.now.since(begun));
     assert!(times.decide > Span::secs(69) && times.detect < Span::secs(1), "{times}");
     let mut report = report("n2");
-    report.holding =
-        super::tests::report("n1").holding.map(|h| HoldingFacts { epoch: Epoch(3), ..h });
+    report.holding = quorate_model::fixtures::report("n1")
+        .holding
+        .map(|h| HoldingFacts { epoch: Epoch(3), ..h });
     let mut decision = DecisionBuilder::new(world.now, WallTime(0));
     let decided = world.engine.nodes.get_mut(&"n2".into()).unwrap();
     decided.report = Some(report);
@@ -1253,12 +949,12 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
             let mut r = report(node);
             r.resource.receiving_from = None;
             let at = r.resource.position;
-            r.data_fault = Some(crate::model::DataFault::Below { found: at, mark: at });
+            r.data_fault = Some(quorate_model::DataFault::Below { found: at, mark: at });
             world.receive(r);
         }
         world.pass(100);
     }
-    let order = crate::model::command::HistoryOrder {
+    let order = quorate_model::command::HistoryOrder {
         cluster: world.engine.cluster.cluster_id.clone(),
         member: member("n2"),
         system: 1,
@@ -1301,7 +997,7 @@ fn a_switchover_to_the_primary_says_that_it_is_the_primary() {
 /// A Redis can restart from an older snapshot, and the node with the newer timeline may never return.
 #[test]
 fn an_accepted_loss_waives_the_timeline_of_redis_only() {
-    use crate::model::DatabaseKind;
+    use quorate_model::DatabaseKind;
     let is_eligible = |engine| {
         let mut world = World::steady(Strategy::Manual);
         world.engine.cluster.engine = engine;
@@ -1363,5 +1059,5 @@ fn a_delayed_report_does_not_make_a_replaced_primary_healthy() {
     world.pass(300);
     world.receive(report("n1"));
     let former = &world.engine.view().nodes[0];
-    assert_eq!(former.verdict, crate::model::view::Verdict::Degraded, "{}", former.why);
+    assert_eq!(former.verdict, quorate_model::view::Verdict::Degraded, "{}", former.why);
 }

@@ -4,25 +4,26 @@ use std::path::Path;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::history;
+use quorate_incident::postmortem;
+use quorate_model::incident::Incident;
+use quorate_model::seal::{ExportFormat, ExportPage, Filter};
+use quorate_os as os;
+use quorate_wire::Client;
 
-use super::Progress;
-use super::pack::document;
-use crate::incident::postmortem;
-use crate::model::incident::Incident;
-use crate::model::seal::{ExportFormat, ExportPage, Filter};
-use crate::os;
-use crate::wire::Client;
+use crate::Progress;
+use crate::pack::document;
 
-pub(crate) struct Written {
+pub struct Written {
     /// What was written, and how to verify it.
-    pub(crate) lines: [String; 2],
+    pub lines: [String; 2],
     /// Why there is no journal.
-    pub(crate) without_journal: Option<String>,
-    pub(crate) last: ExportPage,
+    pub without_journal: Option<String>,
+    pub last: ExportPage,
 }
 
 /// `dir` must not exist yet.
-pub(crate) async fn write(
+pub async fn write(
     client: &Client,
     incident: &Incident,
     dir: &Path,
@@ -45,7 +46,7 @@ async fn write_files(
     dir: &Path,
     progress: Progress,
 ) -> Result<Written> {
-    let records = client.timeline(incident).await?;
+    let records = history::timeline(client, incident).await?;
     let write = |name: &str, text: String| {
         std::fs::write(dir.join(name), text).map_err(|e| eyre!("{}: {e}", dir.join(name).display()))
     };
@@ -55,10 +56,10 @@ async fn write_files(
     let also = incident.records.later.clone();
     let filter = Filter { records: Some(range), also, ..Filter::default() };
     let sealed = dir.join("audit.jsonl");
-    let last = super::to_file(client, ExportFormat::Jsonl, filter, &sealed, progress).await?;
+    let last = crate::to_file(client, ExportFormat::Jsonl, filter, &sealed, progress).await?;
     let mut files = "postmortem.md, incident.json, audit.jsonl".to_owned();
     let mut without_journal = None;
-    match client.journal(&incident.id).await {
+    match history::journal(client, &incident.id).await {
         Ok(journal) => {
             write("journal.jsonl", journal)?;
             files += ", journal.jsonl";

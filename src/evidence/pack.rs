@@ -8,29 +8,31 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use quorate_client::history;
+use quorate_incident::postmortem::{self, escaped, table};
+use quorate_incident::report::Report;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::WallTime;
+use quorate_model::history::{Configuration, History};
+use quorate_model::incident::Incident;
+use quorate_model::record::ChainedRecord;
+use quorate_model::seal::{ExportFormat, ExportPage, Filter};
+use quorate_model::text::counted;
+use quorate_os as os;
+use quorate_presentation::drill;
+use quorate_wire::Client;
 
-use super::{Output, Progress};
-use crate::incident::postmortem::{self, escaped, table};
-use crate::incident::report::Report;
-use crate::model::WallTime;
-use crate::model::history::{Configuration, History};
-use crate::model::incident::Incident;
-use crate::model::record::ChainedRecord;
-use crate::model::seal::{ExportFormat, ExportPage, Filter};
-use crate::model::text::counted;
-use crate::os;
-use crate::presentation::drill;
-use crate::wire::{CallReply, CallRequest, Client};
+use crate::{Output, Progress};
 
 /// The availability objective, in percent, unless the user names another.
-pub(crate) const OBJECTIVE: f64 = 99.99;
+pub const OBJECTIVE: f64 = 99.99;
 
 /// The period that a report covers, and the availability that it is measured against.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope {
-    pub(crate) from: Option<WallTime>,
-    pub(crate) to: Option<WallTime>,
-    pub(crate) objective: f64,
+pub struct Scope {
+    pub from: Option<WallTime>,
+    pub to: Option<WallTime>,
+    pub objective: f64,
 }
 
 /// For each kind of evidence: what it is, where it is, and the controls of ISO/IEC 27001:2022 Annex
@@ -63,12 +65,9 @@ const REGULATIONS: [[&str; 3]; CONTROLS.len()] = [
 ];
 
 /// Fetches the evidence, and builds the report from it.
-pub(crate) async fn report(
-    client: &Client,
-    scope: Scope,
-) -> Result<(Report, History, Configuration)> {
-    let mut history = client.history(scope.from, scope.to).await?;
-    client.complete(&mut history).await?;
+pub async fn report(client: &Client, scope: Scope) -> Result<(Report, History, Configuration)> {
+    let mut history = history::summary(client, scope.from, scope.to).await?;
+    history::complete(client, &mut history).await?;
     if history.reliability.observed_ms == 0 {
         return Err(eyre!("the audit log does not cover any of this period"));
     }
@@ -83,7 +82,7 @@ pub(crate) async fn report(
 }
 
 /// An incident as JSON, with its total outage and its timeline.
-pub(crate) fn document(incident: &Incident, records: &[ChainedRecord]) -> serde_json::Value {
+pub fn document(incident: &Incident, records: &[ChainedRecord]) -> serde_json::Value {
     let event = |r: &ChainedRecord| {
         let (at, actor, text) = (r.record.wall.rfc3339(), &r.record.actor, &r.record.text);
         serde_json::json!({"record": r.number, "at": at, "actor": actor, "text": text})
@@ -96,7 +95,7 @@ pub(crate) fn document(incident: &Incident, records: &[ChainedRecord]) -> serde_
 }
 
 /// Writes the pack. Returns a sentence about it, and the last page of its export.
-pub(crate) async fn write(
+pub async fn write(
     client: &Client,
     scope: Scope,
     path: Option<PathBuf>,
@@ -110,12 +109,12 @@ pub(crate) async fn write(
 
     // A tar header needs the size first. The export waits compressed, and in memory if no plain copy may be on disk.
     let beside = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let in_memory = if super::is_stream(&path) { usize::MAX } else { 0 };
+    let in_memory = if crate::is_stream(&path) { usize::MAX } else { 0 };
     let spool = tempfile::spooled_tempfile_in(in_memory, beside.unwrap_or(Path::new(".")));
     let mut sealed = GzEncoder::new(spool, Compression::fast());
     let mut size = 0;
     let filter = Filter { from: scope.from, to: scope.to, ..Filter::default() };
-    let last = super::fetch(client, ExportFormat::Jsonl, filter, progress, |lines| {
+    let last = crate::fetch(client, ExportFormat::Jsonl, filter, progress, |lines| {
         size += lines.len();
         Ok(sealed.write_all(lines.as_bytes())?)
     })
@@ -145,14 +144,14 @@ pub(crate) async fn write(
         Ok(serde_json::to_string_pretty(document)? + "\n")
     }
     add("README.md", readme(&configuration, &history, &last))?;
-    add("data-flows.md", crate::incident::data_flows::markdown(&configuration))?;
+    add("data-flows.md", quorate_incident::data_flows::markdown(&configuration))?;
     add("report.md", report.markdown())?;
     add("report.json", json(&report)?)?;
     add("configuration.json", json(&configuration)?)?;
     add("jobs.json", json(&history.jobs)?)?;
     add("role-changes.json", json(&history.role_changes.items)?)?;
     for found in &history.incidents.items {
-        let records = client.timeline(found).await?;
+        let records = history::timeline(client, found).await?;
         let number = Incident::number_of(&found.id);
         let stem = format!("incidents/inc-{}", number.unwrap_or_default());
         add(&format!("{stem}.md"), postmortem::markdown(found, &records, os::wall()))?;
@@ -164,7 +163,7 @@ pub(crate) async fn write(
         add(&format!("{stem}.json"), json(result)?)?;
     }
     archive.into_inner()?.finish()?.keep()?;
-    let path = if super::is_stream(&path) { "to standard output".into() } else { path };
+    let path = if crate::is_stream(&path) { "to standard output".into() } else { path };
     let (incidents, drills) = (history.incidents.items.len(), history.drills.items.len());
     let (incidents, drills) = (counted(incidents, "incident"), counted(drills, "drill"));
     Ok((

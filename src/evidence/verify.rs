@@ -6,25 +6,25 @@ use std::path::Path;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_audit::check::{CheckError, Checked, check};
+use quorate_audit::export::ExportError;
+use quorate_audit::stored::Stored;
+use quorate_audit::{Broken, Verifier};
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NodeId;
+use quorate_model::record::ChainVerdict;
+use quorate_model::seal::{ExportFormat, Filter, Statement};
+use quorate_model::text::visible;
+use quorate_wire::Client;
+use quorate_wire::signing::Authorities;
 
-use super::Progress;
-use crate::audit::check::{CheckError, Checked, check};
-use crate::audit::export::ExportError;
-use crate::audit::stored::Stored;
-use crate::audit::{Broken, Verifier};
-use crate::config::Identity;
-use crate::model::NodeId;
-use crate::model::record::ChainVerdict;
-use crate::model::seal::{ExportFormat, Filter, Statement};
-use crate::model::text::visible;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::signing::Authorities;
+use crate::Progress;
 
 /// Without `ca`, only the hash chain is checked.
-pub(crate) fn file(path: &Path, ca: Option<&Path>, lines: &mut Vec<String>) -> Result<bool> {
+pub fn file(path: &Path, ca: Option<&Path>, lines: &mut Vec<String>) -> Result<bool> {
     let authorities = ca.map(Authorities::read).transpose()?;
-    let (opened, path): (Box<dyn std::io::Read>, _) = match super::is_stream(path) {
+    let (opened, path): (Box<dyn std::io::Read>, _) = match crate::is_stream(path) {
         true => (Box::new(std::io::stdin()), Path::new("standard input")),
         false => (
             Box::new(std::fs::File::open(path).map_err(|e| eyre!("{}: {e}", path.display()))?),
@@ -211,7 +211,7 @@ async fn of_agent(agent: &Client) -> Result<Vec<Statement>, String> {
 }
 
 /// Fetches every record and checks it here, so that the result does not rest on the plane's own.
-pub(crate) async fn plane(
+pub async fn plane(
     client: &Client,
     identity: &Identity,
     progress: Progress,
@@ -232,7 +232,7 @@ pub(crate) async fn plane(
         Ok(())
     };
     let fetched =
-        super::fetch(client, ExportFormat::Stored, Filter::default(), progress, each).await;
+        crate::fetch(client, ExportFormat::Stored, Filter::default(), progress, each).await;
     let count = verifier.so_far().0;
     let broken = match fetched {
         Ok(last) => heads.end(count).err().map(|broken| broken.to_string()).or(last.broken),

@@ -1,15 +1,15 @@
 //! Turns a view's findings into the conditions that raise and clear alerts.
 
-use crate::model::Span;
-use crate::model::event::{AlertFacts, EventFacts};
-use crate::model::finding::{Alert, Answer, Code, Finding, Part};
-use crate::model::notification::{Condition, EventKind};
-use crate::model::record::Record;
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::writes::Writes;
+use quorate_model::Span;
+use quorate_model::event::{AlertFacts, EventFacts};
+use quorate_model::finding::{Alert, Answer, Code, Finding, Part};
+use quorate_model::notification::{Condition, EventKind};
+use quorate_model::record::Record;
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::writes::Writes;
 
 /// The subject of the `writes_failing` alert while no application can write.
-pub(crate) const ALL_APPLICATIONS: &str = "all applications";
+pub const ALL_APPLICATIONS: &str = "all applications";
 /// What a role change or a start brings about is over sooner.
 const SETTLED_AFTER: Span = Span::secs(15);
 
@@ -69,7 +69,7 @@ fn is_unknown(view: &ClusterView, (kind, subject): &(EventKind, String)) -> bool
 }
 
 /// The alerts that are due, and those among `raised` that are known to be over.
-pub(crate) fn conditions(
+pub fn conditions(
     view: &ClusterView,
     raised: impl IntoIterator<Item = (EventKind, String)>,
 ) -> Vec<Condition> {
@@ -92,7 +92,7 @@ pub(crate) fn conditions(
 }
 
 /// The facts for the record that raises or clears the alert of `condition`.
-pub(crate) fn facts(view: &ClusterView, condition: &Condition) -> Option<AlertFacts> {
+pub fn facts(view: &ClusterView, condition: &Condition) -> Option<AlertFacts> {
     let key = (condition.kind, condition.subject.clone());
     if condition.problem.is_some() {
         let mut due = view.findings.iter().filter(|finding| is_due(finding, view));

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::model::Span;
-use crate::model::finding::{Answer, Code, Finding, Part};
+use quorate_model::Span;
+use quorate_model::finding::{Answer, Code, Finding, Part};
 
 /// Evidence that is known to be recent enough.
 #[derive(Clone, Copy)]

@@ -1,11 +1,11 @@
 //! Which finding explains which. The links only arrange the findings for their readers, and change
 //! neither the state nor the alerts.
 
-use crate::model::finding::Code::{self, *};
-use crate::model::finding::{Action, Answer, Finding};
-use crate::model::topology::Role;
-use crate::model::view::ClusterView;
-use crate::model::writes::Writes;
+use quorate_model::finding::Code::*;
+use quorate_model::finding::{Action, Answer, Code, Finding};
+use quorate_model::topology::Role;
+use quorate_model::view::ClusterView;
+use quorate_model::writes::Writes;
 
 /// Where a cause has to be.
 #[derive(Clone, Copy)]
@@ -282,9 +282,9 @@ fn join_equals(view: &ClusterView, all: &mut [Finding]) {
             Some(plural) => {
                 let mut names = [&[lead.subject.as_str()], &others[..]].concat();
                 names.sort_unstable();
-                plural.replacen("{}", &super::checks::listed(&names), 1)
+                plural.replacen("{}", &crate::checks::listed(&names), 1)
             }
-            None => format!("{} (also {})", lead.summary, super::checks::listed(&others)),
+            None => format!("{} (also {})", lead.summary, crate::checks::listed(&others)),
         });
     }
 }

@@ -2,68 +2,68 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::leader::PlaneStatus;
-use crate::model::link::Link;
-use crate::model::notification::ChannelStatus;
-use crate::model::outlook::IfDied;
-use crate::model::reason::NodeReason;
-use crate::model::record::ChainVerdict;
-use crate::model::region::RegionPlan;
-use crate::model::resilience::{Hint, Places, Returns};
-use crate::model::revision::RevisionState;
-use crate::model::view::ClusterView;
-use crate::model::{NodeId, Span, WallTime};
+use quorate_model::leader::PlaneStatus;
+use quorate_model::link::Link;
+use quorate_model::notification::ChannelStatus;
+use quorate_model::outlook::IfDied;
+use quorate_model::reason::NodeReason;
+use quorate_model::record::ChainVerdict;
+use quorate_model::region::RegionPlan;
+use quorate_model::resilience::{Hint, Places, Returns};
+use quorate_model::revision::RevisionState;
+use quorate_model::view::ClusterView;
+use quorate_model::{NodeId, Span, WallTime};
 
 /// The plane's facts at one moment. A problem is `None` or empty if it is known to be absent.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Facts {
+pub struct Facts {
     /// When they were gathered.
-    pub(crate) at: WallTime,
-    pub(crate) chain: ChainVerdict,
+    pub at: WallTime,
+    pub chain: ChainVerdict,
     /// The planes that share an etcd; empty without it.
-    pub(crate) planes: Vec<PlaneStatus>,
-    pub(crate) places: Places,
+    pub planes: Vec<PlaneStatus>,
+    pub places: Places,
     /// How many clusters the plane has.
-    pub(crate) clusters: usize,
-    pub(crate) channels: Vec<ChannelStatus>,
-    pub(crate) revision: Option<RevisionState>,
+    pub clusters: usize,
+    pub channels: Vec<ChannelStatus>,
+    pub revision: Option<RevisionState>,
     /// Why the last decision could not be stored.
-    pub(crate) store_failure: Option<String>,
-    pub(crate) etcd_unwritable: Option<String>,
+    pub store_failure: Option<String>,
+    pub etcd_unwritable: Option<String>,
     /// A file that was meant as `rbac.yaml`.
-    pub(crate) ignored_rbac: Option<String>,
-    pub(crate) secret_problem: Option<String>,
-    pub(crate) etcd_space: Option<String>,
-    pub(crate) etcd_uncompacted: Option<String>,
+    pub ignored_rbac: Option<String>,
+    pub secret_problem: Option<String>,
+    pub etcd_space: Option<String>,
+    pub etcd_uncompacted: Option<String>,
     /// The agents whose messages cannot be read, and why.
-    pub(crate) unreadable: BTreeMap<NodeId, String>,
+    pub unreadable: BTreeMap<NodeId, String>,
     /// The first critical difference between the settings of the processes.
-    pub(crate) drift: Option<String>,
+    pub drift: Option<String>,
     /// Whether `cluster.yaml` is among the differences.
-    pub(crate) has_cluster_drift: bool,
+    pub has_cluster_drift: bool,
     /// The nodes whose settings have not been read.
-    pub(crate) uncompared: Vec<NodeId>,
+    pub uncompared: Vec<NodeId>,
     /// The nodes whose certificates have a subject that the allowlist does not expect.
-    pub(crate) other_subjects: Vec<(NodeId, String)>,
+    pub other_subjects: Vec<(NodeId, String)>,
     /// The keys and certificates that are due for rotation.
-    pub(crate) old_keys: Vec<(String, String)>,
+    pub old_keys: Vec<(String, String)>,
     /// The users whose requests keep being refused.
-    pub(crate) refused: Vec<(String, String)>,
+    pub refused: Vec<(String, String)>,
     /// The probes whose last results are mixed.
-    pub(crate) unsettled_probes: Vec<String>,
+    pub unsettled_probes: Vec<String>,
     /// The longest that a probe may go without a result.
-    pub(crate) probe_age_max: Span,
+    pub probe_age_max: Span,
     /// An estimate of the time that a failover would lose.
-    pub(crate) exposure: Option<Span>,
+    pub exposure: Option<Span>,
     /// How this cluster differs from the peer of a link.
-    pub(crate) link_differences: Vec<(Link, Vec<String>)>,
+    pub link_differences: Vec<(Link, Vec<String>)>,
     /// The advice to move this cluster out of its region, from all clusters of the plane.
-    pub(crate) evacuation: Option<RegionPlan>,
-    pub(crate) error_budget: Budget,
+    pub evacuation: Option<RegionPlan>,
+    pub error_budget: Budget,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Budget {
+pub enum Budget {
     #[default]
     NotConfigured,
     Unknown,
@@ -73,7 +73,7 @@ pub(crate) enum Budget {
 
 impl Facts {
     /// Copies the facts that users see into a view, and corrects its forecasts by them.
-    pub(crate) fn show(&self, view: &mut ClusterView) {
+    pub fn show(&self, view: &mut ClusterView) {
         (view.chain, view.revision) = (self.chain.clone(), self.revision.clone());
         (view.planes, view.channels) = (self.planes.clone(), self.channels.clone());
         view.exposure = self.exposure;

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use super::answers::Unknown;
-use crate::model::finding::{Action, Answer, Code, Finding, Part};
-use crate::model::notification::Severity;
-use crate::model::observation::ResourceState;
-use crate::model::view::{ClusterView, NodeView, RunView, Verdict};
-use crate::model::writes::Writes;
-use crate::model::{Lsn, NodeId, Span, WallTime};
+use quorate_model::finding::{Action, Answer, Code, Finding, Part};
+use quorate_model::notification::Severity;
+use quorate_model::observation::ResourceState;
+use quorate_model::view::{ClusterView, NodeView, RunView, Verdict};
+use quorate_model::writes::Writes;
+use quorate_model::{Lsn, NodeId, Span, WallTime};
+
+use crate::answers::Unknown;
 
 /// A subject flaps after this many failures within this time.
 const FLAPS: (usize, Span) = (3, Span::secs(300));
@@ -34,7 +35,7 @@ const LASTING: [(Part, Part); 5] = [
 ];
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct History {
+pub struct History {
     /// The findings of the last view.
     last: Vec<Finding>,
     /// By subject.
@@ -120,7 +121,7 @@ fn is_own_failure(view: &ClusterView, finding: &Finding) -> bool {
 
 impl History {
     /// Takes in a view that has its findings.
-    pub(crate) fn remember(&mut self, view: &ClusterView) {
+    pub fn remember(&mut self, view: &ClusterView) {
         let now = view.made;
         for (subject, failures) in self.failures.iter_mut().filter(|(_, known)| !known.is_over) {
             let is_its = |one: &Finding| one.subject == *subject && !one.is(Code::Flapping);

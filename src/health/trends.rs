@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::model::queried::QueriedServers;
-use crate::model::vitals::{INTERVAL, Vital, Vitals};
-use crate::model::{NodeId, Span, WallTime};
+use quorate_model::queried::QueriedServers;
+use quorate_model::vitals::{INTERVAL, Vital, Vitals};
+use quorate_model::{NodeId, Span, WallTime};
 
 const KEPT_FOR: Span = Span::secs(3_600);
 /// Values older than this are thinned to one in each `COARSE`.
@@ -14,18 +14,18 @@ const COARSE: Span = Span::secs(30);
 type Series = VecDeque<(WallTime, u64)>;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trends(BTreeMap<NodeId, Trend>);
+pub struct Trends(BTreeMap<NodeId, Trend>);
 
 /// One node's vitals over time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trend {
+pub struct Trend {
     pub(super) at: WallTime,
     pub(super) now: Vitals,
     series: BTreeMap<(Vital, String), Series>,
 }
 
 impl Trends {
-    pub(crate) fn note(&mut self, node: NodeId, at: WallTime, vitals: Vitals) {
+    pub fn note(&mut self, node: NodeId, at: WallTime, vitals: Vitals) {
         let trend = self.0.entry(node).or_default();
         let mut before = std::mem::take(&mut trend.series);
         // Attempts under another client-output-buffer-limit say nothing about the present one.
@@ -48,7 +48,7 @@ impl Trends {
         (trend.at, trend.now) = (at, vitals);
     }
 
-    pub(crate) fn note_queried(&mut self, servers: &QueriedServers) {
+    pub fn note_queried(&mut self, servers: &QueriedServers) {
         for (node, server) in servers {
             match &server.vitals {
                 Some((at, _)) if self.of(node).is_some_and(|known| known.at == *at) => {}

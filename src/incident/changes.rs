@@ -2,20 +2,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use quorate_audit::stored::Contents;
+use quorate_model::event::{EventFacts, Loss};
+use quorate_model::history::{Change, RoleChange};
+use quorate_model::inspection::{Intervention, Remedy};
+use quorate_model::plan::Plan;
+use quorate_model::record::RecordKind;
+use quorate_model::text::shortened;
+use quorate_model::view::Outcome;
+use quorate_model::words::joined;
+use quorate_model::{Digest, NodeId, rules};
+use quorate_presentation::number;
 use serde::Deserialize;
-
-use crate::audit::stored::Contents;
-use crate::engine::rules;
-use crate::model::event::{EventFacts, Loss};
-use crate::model::history::{Change, RoleChange};
-use crate::model::inspection::{Intervention, Remedy};
-use crate::model::plan::Plan;
-use crate::model::record::RecordKind;
-use crate::model::text::shortened;
-use crate::model::view::Outcome;
-use crate::model::words::joined;
-use crate::model::{Digest, NodeId};
-use crate::presentation::number;
 
 const CHANGES_MAX: usize = 20_000;
 /// As many as `RoleChanges` follows.
@@ -68,47 +66,45 @@ fn with_reason(name: &str, reason: Option<&String>) -> String {
     }
 }
 
-impl Change {
-    /// Without a `title`, it is named after its kind and its nodes.
-    pub(crate) fn of_plan(plan: &RoleChange, title: Option<String>, loss: Option<Loss>) -> Self {
-        let from = plan.from.as_ref().map(|from| format!("{from} → ")).unwrap_or_default();
-        let mut who = match plan.proposed_by.as_ref().filter(|by| **by != plan.requested_by) {
-            Some(policy) => format!("proposed by {policy}, requested by {}", plan.requested_by),
-            None => format!("requested by {}", plan.requested_by),
-        };
-        let approvers =
-            plan.approved_by.iter().map(|name| with_reason(name, plan.approval_reasons.get(name)));
-        who += &match plan.executed_by.as_ref().map(|by| with_reason(by, Some(&plan.reason))) {
-            None => ", run automatically".to_owned(),
-            Some(by) if plan.break_glass => format!(", BREAK-GLASS by {by}"),
-            Some(by) if plan.approved_by.is_empty() => format!(", no approver, executed by {by}"),
-            Some(by) => format!(", approved by {}, executed by {by}", joined(approvers, " and ")),
-        };
-        let pause = plan.outage.filter(|outage| outage.0 > 0).map(number::span);
-        let result = match (plan.outcome, loss.filter(|_| !plan.kind.keeps_primary()), &pause) {
-            (Some(Outcome::Verified), Some(Loss::Unknown), _) => "loss unknown".into(),
-            (Some(Outcome::Verified), Some(Loss::AtMostBytes(most)), _) => {
-                format!("lost ≤ {}", number::bytes(most))
-            }
-            (Some(Outcome::Verified), Some(Loss::None), _) if !plan.kind.is_planned() => {
-                "no loss".into()
-            }
-            (Some(Outcome::Verified), _, Some(pause)) => format!("{pause} pause"),
-            (Some(Outcome::Verified), ..) => "done".into(),
-            (outcome, ..) => outcome.map_or("running", |outcome| outcome.word()).into(),
-        };
-        let pause = pause.map(|pause| format!("; {pause} without writes")).unwrap_or_default();
-        Self {
-            record: plan.record,
-            at: plan.ended.unwrap_or_default(),
-            what: title.unwrap_or_else(|| format!("{} {from}{}", plan.kind.word(), plan.to)),
-            by: plan.requested_by.clone(),
-            approved_by: plan.approved_by.clone(),
-            is_break_glass: plan.break_glass,
-            is_done: plan.outcome == Some(Outcome::Verified),
-            result,
-            detail: format!("plan {}, {who}{pause}", plan.plan.short()),
+/// Without a `title`, it is named after its kind and its nodes.
+pub fn change_of_plan(plan: &RoleChange, title: Option<String>, loss: Option<Loss>) -> Change {
+    let from = plan.from.as_ref().map(|from| format!("{from} → ")).unwrap_or_default();
+    let mut who = match plan.proposed_by.as_ref().filter(|by| **by != plan.requested_by) {
+        Some(policy) => format!("proposed by {policy}, requested by {}", plan.requested_by),
+        None => format!("requested by {}", plan.requested_by),
+    };
+    let approvers =
+        plan.approved_by.iter().map(|name| with_reason(name, plan.approval_reasons.get(name)));
+    who += &match plan.executed_by.as_ref().map(|by| with_reason(by, Some(&plan.reason))) {
+        None => ", run automatically".to_owned(),
+        Some(by) if plan.break_glass => format!(", BREAK-GLASS by {by}"),
+        Some(by) if plan.approved_by.is_empty() => format!(", no approver, executed by {by}"),
+        Some(by) => format!(", approved by {}, executed by {by}", joined(approvers, " and ")),
+    };
+    let pause = plan.outage.filter(|outage| outage.0 > 0).map(number::span);
+    let result = match (plan.outcome, loss.filter(|_| !plan.kind.keeps_primary()), &pause) {
+        (Some(Outcome::Verified), Some(Loss::Unknown), _) => "loss unknown".into(),
+        (Some(Outcome::Verified), Some(Loss::AtMostBytes(most)), _) => {
+            format!("lost ≤ {}", number::bytes(most))
         }
+        (Some(Outcome::Verified), Some(Loss::None), _) if !plan.kind.is_planned() => {
+            "no loss".into()
+        }
+        (Some(Outcome::Verified), _, Some(pause)) => format!("{pause} pause"),
+        (Some(Outcome::Verified), ..) => "done".into(),
+        (outcome, ..) => outcome.map_or("running", |outcome| outcome.word()).into(),
+    };
+    let pause = pause.map(|pause| format!("; {pause} without writes")).unwrap_or_default();
+    Change {
+        record: plan.record,
+        at: plan.ended.unwrap_or_default(),
+        what: title.unwrap_or_else(|| format!("{} {from}{}", plan.kind.word(), plan.to)),
+        by: plan.requested_by.clone(),
+        approved_by: plan.approved_by.clone(),
+        is_break_glass: plan.break_glass,
+        is_done: plan.outcome == Some(Outcome::Verified),
+        result,
+        detail: format!("plan {}, {who}{pause}", plan.plan.short()),
     }
 }
 
@@ -150,7 +146,7 @@ impl Changes {
             Some(EventFacts::PlanEnded(end)) => Some(end.loss),
             _ => None,
         };
-        Some(Change::of_plan(plan, title.map(|(_, title)| title.clone()), loss))
+        Some(change_of_plan(plan, title.map(|(_, title)| title.clone()), loss))
     }
 
     fn of_intervention(&mut self, record: &Contents<'_>, done: Change) -> Option<Change> {

@@ -1,13 +1,14 @@
 //! The table of data flows, for the report and the evidence pack.
 
-use super::postmortem::{escaped, table};
-use crate::model::flows::Flow;
-use crate::model::history::Configuration;
-use crate::model::words::joined;
+use quorate_model::flows::Flow;
+use quorate_model::history::Configuration;
+use quorate_model::words::joined;
 
-pub(crate) const COLUMNS: [&str; 5] = ["Copy", "Kind", "Declared region", "Encrypted", "Result"];
+use crate::postmortem::{escaped, table};
 
-pub(crate) fn row(flow: &Flow) -> [String; 5] {
+pub const COLUMNS: [&str; 5] = ["Copy", "Kind", "Declared region", "Encrypted", "Result"];
+
+pub fn row(flow: &Flow) -> [String; 5] {
     let encrypted = match flow.is_encrypted {
         Some(true) if flow.kind == "repository" => "at rest",
         Some(true) => "in transit",
@@ -32,7 +33,7 @@ pub(crate) fn row(flow: &Flow) -> [String; 5] {
     ]
 }
 
-pub(crate) fn markdown(Configuration { cluster, policy, flows, .. }: &Configuration) -> String {
+pub fn markdown(Configuration { cluster, policy, flows, .. }: &Configuration) -> String {
     let residency = &policy.constraints.residency;
     let rules = cluster.data_classes.iter().map(|class| {
         let countries = residency.countries_of(class).map(|(name, country)| {

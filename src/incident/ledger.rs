@@ -2,20 +2,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use quorate_audit::role_changes::RoleChanges;
+use quorate_audit::stored::Contents;
+use quorate_model::backup::BackupTask;
+use quorate_model::drill::DrillReport;
+use quorate_model::event::EventFacts;
+use quorate_model::history::{History, Newest, Overview, Refusal, Reliability, RoleChange};
+use quorate_model::incident::{Incident, Outage};
+use quorate_model::record::RecordKind;
+use quorate_model::schedule::JobRun;
+use quorate_model::{WallTime, rules};
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::audit::role_changes::RoleChanges;
-use crate::audit::stored::Contents;
-use crate::engine::rules;
-use crate::model::WallTime;
-use crate::model::backup::BackupTask;
-use crate::model::drill::DrillReport;
-use crate::model::event::EventFacts;
-use crate::model::history::{History, Newest, Overview, Refusal, Reliability, RoleChange};
-use crate::model::incident::{Incident, Outage};
-use crate::model::record::RecordKind;
-use crate::model::schedule::JobRun;
 
 /// The most items of each list in a summary.
 const LISTED_MAX: usize = 1_000;
@@ -33,11 +31,11 @@ struct Evidence {
 
 /// What the audit log says about incidents, role changes, refusals and drills.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     began: Option<WallTime>,
     plans: RoleChanges,
     role_changes: Vec<RoleChange>,
-    changes: super::changes::Changes,
+    changes: crate::changes::Changes,
     incidents: BTreeMap<u64, Incident>,
     drills: Vec<DrillReport>,
     refusals: VecDeque<Refusal>,
@@ -55,7 +53,7 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// Takes the next record.
-    pub(crate) fn read(&mut self, number: u64, record: &Contents<'_>) {
+    pub fn read(&mut self, number: u64, record: &Contents<'_>) {
         self.began.get_or_insert(record.wall);
         let change = self.plans.observe(number, record);
         self.changes.read(number, record, change);
@@ -90,7 +88,7 @@ impl Ledger {
             rules::REQUEST_REFUSED => {
                 self.refused.push(record.wall);
                 self.refusals.truncate(REFUSALS_MAX - 1);
-                let text = crate::model::text::visible(&record.text).chars().take(400).collect();
+                let text = quorate_model::text::visible(&record.text).chars().take(400).collect();
                 self.refusals.push_front(Refusal { record: number, at: record.wall, text });
             }
             rules::AUDIT_LOSS_ACCEPTED => {
@@ -110,7 +108,7 @@ impl Ledger {
             rules::DRILL_ENDED => {
                 self.drills.extend(record.evidence::<Evidence>().and_then(|found| found.report));
             }
-            _ if record.kind == super::KIND => {
+            _ if record.kind == crate::KIND => {
                 let incident = record.evidence::<Evidence>().and_then(|found| found.incident);
                 incident.into_iter().for_each(|incident| self.update(incident, Some(number)));
             }
@@ -120,7 +118,7 @@ impl Ledger {
 
     /// Replaces an incident with a newer state. `record` is the record that has that state; the
     /// open incident also changes between records.
-    pub(crate) fn update(&mut self, mut incident: Incident, record: Option<u64>) {
+    pub fn update(&mut self, mut incident: Incident, record: Option<u64>) {
         let Some(number) = Incident::number_of(&incident.id) else { return };
         let known = self.incidents.get(&number);
         if record.is_none() && known.is_some_and(|known| known.resolved.is_some()) {
@@ -132,7 +130,7 @@ impl Ledger {
     }
 
     /// An incident by its id, or the newest.
-    pub(crate) fn incident(&self, id: Option<&str>) -> Option<&Incident> {
+    pub fn incident(&self, id: Option<&str>) -> Option<&Incident> {
         match id {
             Some(id) => self.incidents.get(&Incident::number_of(id)?),
             None => self.incidents.values().next_back(),
@@ -140,12 +138,7 @@ impl Ledger {
     }
 
     /// The summary of a period, which is limited to the time that the log covers.
-    pub(crate) fn summary(
-        &self,
-        from: Option<WallTime>,
-        to: Option<WallTime>,
-        now: WallTime,
-    ) -> History {
+    pub fn summary(&self, from: Option<WallTime>, to: Option<WallTime>, now: WallTime) -> History {
         let to = to.unwrap_or(now).min(now);
         let from = from.max(self.began).unwrap_or(to).min(to);
         let within = |at: &WallTime| from <= *at && (*at < to || to == now);

@@ -1,11 +1,12 @@
 //! Partial outages: some applications cannot write, while others can.
 
-use super::tracker::{Incidents, Observation, root_title, tidy};
-use crate::model::finding::{Finding, Part};
-use crate::model::incident::Outage;
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::writes::Writes;
-use crate::model::{Span, WallTime};
+use quorate_model::finding::{Finding, Part};
+use quorate_model::incident::Outage;
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::writes::Writes;
+use quorate_model::{Span, WallTime};
+
+use crate::tracker::{Incidents, Observation, root_title, tidy};
 
 /// A shorter one opens no incident.
 const PARTIAL_FOR: Span = Span::secs(30);

@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-use crate::model::WallTime;
-use crate::model::incident::{ExecutedPlan, Incident};
-use crate::model::record::{ChainedRecord, RecordKind};
-use crate::model::text::visible;
-use crate::presentation::{events, number};
+use quorate_model::WallTime;
+use quorate_model::incident::{ExecutedPlan, Incident};
+use quorate_model::record::{ChainedRecord, RecordKind};
+use quorate_model::text::visible;
+use quorate_presentation::{events, number};
 
 /// Text that Markdown shows as it is, on one line.
-pub(crate) fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in visible(text).chars() {
         escaped.extend("\\`*_[]<>|&#~$".contains(c).then_some('\\'));
@@ -19,7 +19,7 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// A Markdown table, followed by a blank line.
-pub(crate) fn table<const N: usize>(
+pub fn table<const N: usize>(
     head: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
@@ -31,12 +31,12 @@ pub(crate) fn table<const N: usize>(
 }
 
 /// Whether a record belongs in a timeline. Commands, steps and reminders would bury the rest.
-pub(crate) fn is_notable(record: &ChainedRecord) -> bool {
+pub fn is_notable(record: &ChainedRecord) -> bool {
     !matches!(record.record.kind(), RecordKind::Command | RecordKind::Step)
 }
 
 /// What an incident meant, what was done, and where it stands, in a few sentences.
-pub(crate) fn summary(incident: &Incident, now: WallTime) -> String {
+pub fn summary(incident: &Incident, now: WallTime) -> String {
     let so_far = if incident.resolved.is_none() { " so far" } else { "" };
     let [full, partial] = [incident.application_outage(now), incident.partial_outage(now)];
     let mut all = vec![];
@@ -79,7 +79,7 @@ pub(crate) fn summary(incident: &Incident, now: WallTime) -> String {
 }
 
 /// The facts of an incident at `now`, each with its label.
-pub(crate) fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> {
+pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> {
     let after = |at: WallTime| {
         format!("{} (after {})", at.seconds(), number::span(incident.opened.until(at)))
     };
@@ -109,8 +109,10 @@ pub(crate) fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, St
     if !incident.diverged.is_empty() {
         let each = incident.diverged.iter().map(|(node, wal)| format!("{node} had {wal}"));
         let note = "that did not reach the new primary, including the agent's test writes and commits that no client saw acknowledged";
-        facts
-            .insert(4, ("Measured", format!("{} {note}", crate::model::words::joined(each, "; "))));
+        facts.insert(
+            4,
+            ("Measured", format!("{} {note}", quorate_model::words::joined(each, "; "))),
+        );
     }
     if incident.application_outage(now) > incident.outage(now) {
         let lasts = incident.application_outages.last().is_some_and(|last| last.until.is_none());
@@ -157,7 +159,7 @@ fn role_change(plan: &ExecutedPlan) -> String {
 }
 
 /// The postmortem of an incident, with a timeline of its `records`.
-pub(crate) fn markdown(incident: &Incident, records: &[ChainedRecord], now: WallTime) -> String {
+pub fn markdown(incident: &Incident, records: &[ChainedRecord], now: WallTime) -> String {
     let Incident { id, cluster, title, .. } = incident;
     let mut text = format!("# {id} on {}: {}\n\n", escaped(cluster.as_str()), escaped(title));
     let _ = writeln!(text, "{}\n", escaped(&summary(incident, now)));

@@ -1,12 +1,11 @@
 //! The scheduled restore tests and switchovers, for the report.
 
-use crate::model::Span;
-use crate::model::history::History;
-use crate::model::schedule::{JobRun, JobStatus};
-use crate::model::words::joined;
+use quorate_model::Span;
+use quorate_model::history::History;
+use quorate_model::schedule::{JobRun, JobStatus};
+use quorate_model::words::joined;
 
-pub(crate) const COLUMNS: [&str; 5] =
-    ["Recovery test", "Due", "Result", "Recovery time", "Data loss"];
+pub const COLUMNS: [&str; 5] = ["Recovery test", "Due", "Result", "Recovery time", "Data loss"];
 
 /// The tests that are under way or overdue now, and then those of the period, newest first.
 pub(super) fn all(history: &History, jobs: &[JobStatus]) -> Vec<JobRun> {
@@ -14,7 +13,7 @@ pub(super) fn all(history: &History, jobs: &[JobStatus]) -> Vec<JobRun> {
     current.chain(&history.jobs).filter(|run| run.is_test).cloned().collect()
 }
 
-pub(crate) fn row(run: &JobRun) -> [String; 5] {
+pub fn row(run: &JobRun) -> [String; 5] {
     let times = run.recoveries.iter().map(|one| {
         format!("{} (target {})", Span::millis(one.time_ms), Span::millis(one.time_target_ms))
     });

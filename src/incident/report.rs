@@ -1,27 +1,28 @@
 //! The reliability report: availability, recovery times, the readiness checklist and who holds
 //! which role. An item without evidence is reported as not measured.
 
+use quorate_health::Assessed as _;
+use quorate_model::backup::BackupStatus;
+use quorate_model::finding::{Answer, DataEffect, FailoverEffect, Finding};
+use quorate_model::history::{Configuration, History, Reliability, RoleHolder};
+use quorate_model::keys::KeyAge;
+use quorate_model::plan::PlanKind;
+use quorate_model::protection::Domain;
+use quorate_model::resilience::first_unsurvived;
+use quorate_model::text::counted;
+use quorate_model::topology::Strategy;
+use quorate_model::view::{ClusterState, ClusterView, Outcome};
+use quorate_model::{ClusterId, Span, freshness};
+use quorate_presentation::number;
 use serde::Serialize;
 
-use super::postmortem::{escaped, table};
-use super::recovery_tests;
-use crate::model::backup::BackupStatus;
-use crate::model::finding::{Answer, DataEffect, FailoverEffect, Finding};
-use crate::model::history::{Configuration, History, Reliability, RoleHolder};
-use crate::model::keys::KeyAge;
-use crate::model::plan::PlanKind;
-use crate::model::protection::Domain;
-use crate::model::resilience::first_unsurvived;
-use crate::model::text::counted;
-use crate::model::topology::Strategy;
-use crate::model::view::{ClusterState, ClusterView, Outcome};
-use crate::model::{ClusterId, Span, freshness};
-use crate::presentation::number;
+use crate::postmortem::{escaped, table};
+use crate::recovery_tests;
 
 /// The result of a checklist item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Readiness {
+pub enum Readiness {
     /// The evidence supports it.
     Met,
     /// The evidence contradicts it.
@@ -32,7 +33,7 @@ pub(crate) enum Readiness {
 
 impl Readiness {
     /// The words for tables.
-    pub(crate) fn words(self) -> &'static str {
+    pub fn words(self) -> &'static str {
         match self {
             Self::Met => "met",
             Self::NotMet => "NOT MET",
@@ -45,16 +46,16 @@ impl Readiness {
 #[derive(Clone, Debug, Serialize)]
 pub struct Item {
     /// The item's name.
-    pub(crate) item: &'static str,
+    pub item: &'static str,
     /// Its result.
-    pub(crate) state: Readiness,
+    pub state: Readiness,
     /// What the result rests on.
-    pub(crate) evidence: String,
+    pub evidence: String,
 }
 
-pub(crate) const FINDING_COLUMNS: [&str; 4] = ["Finding", "Subject", "Severity", "Now"];
+pub const FINDING_COLUMNS: [&str; 4] = ["Finding", "Subject", "Severity", "Now"];
 
-pub(crate) fn finding_row(finding: &Finding) -> [String; 4] {
+pub fn finding_row(finding: &Finding) -> [String; 4] {
     let severity = finding
         .silenced
         .as_ref()
@@ -64,7 +65,7 @@ pub(crate) fn finding_row(finding: &Finding) -> [String; 4] {
 
 /// The report for one cluster and period.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Report {
+pub struct Report {
     /// The cluster that it describes.
     pub cluster: ClusterId,
     /// The start of the time that it covers, in RFC 3339.
@@ -73,35 +74,35 @@ pub(crate) struct Report {
     pub to: String,
     /// The measurements behind the figures.
     #[serde(flatten)]
-    pub measured: Reliability,
+    pub(crate) measured: Reliability,
     /// The share of the time with a writable primary; `None` if no time is covered.
-    pub availability_percent: Option<f64>,
+    pub(crate) availability_percent: Option<f64>,
     /// The same as a number of nines; `None` without downtime.
-    pub nines: Option<f64>,
+    pub(crate) nines: Option<f64>,
     /// The mean length of an unplanned outage; `None` if there was none.
     pub mttr_ms: Option<u64>,
     /// The mean uptime between unplanned outages; `None` if there was none.
     pub mtbf_ms: Option<u64>,
     /// The availability objective.
-    pub objective_percent: f64,
+    pub(crate) objective_percent: f64,
     /// The downtime that the objective allows in the time covered.
     pub error_budget_ms: u64,
     /// What is left of it; negative if it is overspent.
     pub error_budget_remaining_ms: i64,
     /// The number of incidents.
-    pub incidents: usize,
+    pub(crate) incidents: usize,
     /// The time in which only some applications could write. It is no part of the downtime.
-    pub partial_outage_ms: u64,
+    pub(crate) partial_outage_ms: u64,
     /// The outages in which the database could write, but no route worked. They are no part of it either.
-    pub route_outage_ms: u64,
+    pub(crate) route_outage_ms: u64,
     /// The readiness checklist.
     pub readiness: Vec<Item>,
     /// Who holds which role now.
     pub access: Vec<RoleHolder>,
     /// Where the data is now.
-    pub data_flows: Vec<crate::model::flows::Flow>,
+    pub data_flows: Vec<quorate_model::flows::Flow>,
     /// The scheduled restore tests and role changes, newest first.
-    pub recovery_tests: Vec<crate::model::schedule::JobRun>,
+    pub recovery_tests: Vec<quorate_model::schedule::JobRun>,
     /// The ages of the keys and certificates.
     pub keys: Vec<KeyAge>,
     /// What is wrong or unknown now, worst first.
@@ -115,7 +116,7 @@ impl Report {
         clippy::cast_possible_truncation,
         reason = "milliseconds"
     )]
-    pub(crate) fn of(
+    pub fn of(
         history: &History,
         config: &Configuration,
         view: &ClusterView,
@@ -153,7 +154,7 @@ impl Report {
     }
 
     /// The figures, each with its label.
-    pub(crate) fn figures(&self) -> Vec<(&'static str, String)> {
+    pub fn figures(&self) -> Vec<(&'static str, String)> {
         let time = |ms| number::span(Span::millis(ms));
         let mean = |ms: Option<u64>| ms.map_or("no unplanned outage".into(), time);
         let Reliability { observed_ms, downtime_ms, unplanned_downtime_ms, .. } = self.measured;
@@ -192,7 +193,7 @@ impl Report {
     }
 
     /// The report as Markdown.
-    pub(crate) fn markdown(&self) -> String {
+    pub fn markdown(&self) -> String {
         let figures = self.figures().into_iter().map(|(label, value)| [label.to_owned(), value]);
         let item = |i: &Item| [i.item.to_owned(), i.state.words().to_owned(), i.evidence.clone()];
         format!(
@@ -210,12 +211,12 @@ impl Report {
 }
 
 /// An availability. It is rounded down, so that an outage never shows as 100%.
-pub(crate) fn percent(percent: f64) -> String {
+pub fn percent(percent: f64) -> String {
     format!("{:.4}%", (percent * 1e4).floor() / 1e4)
 }
 
 /// An identity's name, its roles, and whether it has an approval key.
-pub(crate) fn access_row(holder: &RoleHolder) -> [String; 3] {
+pub fn access_row(holder: &RoleHolder) -> [String; 3] {
     let signs = if holder.approval_key.is_some() { "yes" } else { "no" };
     [holder.name.clone(), holder.roles.join(", "), signs.to_owned()]
 }
@@ -317,7 +318,7 @@ fn checklist(
         }
         None => (Some(true), "writes return automatically after the loss of any region".into()),
     };
-    let elsewhere = crate::model::flows::second_region(&config.cluster, view);
+    let elsewhere = quorate_model::flows::second_region(&config.cluster, view);
     let has_regions =
         config.cluster.backup.as_ref().is_some_and(|backup| !backup.regions.is_empty());
     let (outlasts, copy) = match elsewhere.region {

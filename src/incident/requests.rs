@@ -1,14 +1,14 @@
 //! Operators' requests: declare, annotate, take and close an incident.
 
-use super::tracker::{Event, Incidents, Observation};
-use crate::engine::rules;
-use crate::model::NotDone;
-use crate::model::incident::{Incident, IncidentRequest, IncidentReview, IncidentStatus};
-use crate::model::text::visible;
-use crate::model::view::ClusterState;
+use quorate_model::incident::{Incident, IncidentRequest, IncidentReview, IncidentStatus};
+use quorate_model::text::visible;
+use quorate_model::view::ClusterState;
+use quorate_model::{NotDone, rules};
+
+use crate::tracker::{Event, Incidents, Observation, respond};
 
 fn refused<T>(why: String) -> Result<T, NotDone> {
-    Err(NotDone::new(super::KIND, why))
+    Err(NotDone::new(crate::KIND, why))
 }
 
 impl Incidents {
@@ -16,7 +16,7 @@ impl Incidents {
     ///
     /// # Errors
     /// If there is no such incident, or it is in the wrong stage. Nothing has changed then.
-    pub(crate) fn request(
+    pub fn request(
         &mut self,
         who: &str,
         request: &IncidentRequest,
@@ -44,7 +44,7 @@ impl Incidents {
                 let incident = self.unclosed(id)?;
                 if incident.status == IncidentStatus::Open {
                     if incident.declared_by.is_none()
-                        || super::tracker::state(now.view) != ClusterState::Healthy
+                        || crate::tracker::state(now.view) != ClusterState::Healthy
                     {
                         return refused(format!(
                             "{} is still open; it is resolved once the cluster has been healthy \
@@ -63,7 +63,7 @@ impl Incidents {
             }
         };
         if incident.status == IncidentStatus::Open {
-            incident.respond(who, now.wall);
+            respond(incident, who, now.wall);
         }
         events.push(Event::of(rule, who, format!("{} {}", incident.id, visible(&text)), incident));
         Ok(events)

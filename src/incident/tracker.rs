@@ -1,22 +1,22 @@
 //! Opens and resolves incidents, and measures their outage and data loss.
 
-use serde::{Deserialize, Serialize};
-
-use crate::engine::{RuleId, rules};
-use crate::model::event::EventFacts;
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::incident::{
+use quorate_health::Assessed as _;
+use quorate_model::event::EventFacts;
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::incident::{
     ExecutedPlan, Incident, IncidentRecords, IncidentStatus, IncidentsView, LastFailover, Outage,
     Unwatched,
 };
-use crate::model::loss::LossAccount;
-use crate::model::plan::{PlanKind, StepKind};
-use crate::model::reason::StateReason;
-use crate::model::record::{ChainedRecord, Record, RecordKind};
-use crate::model::route::RouteState;
-use crate::model::view::{ClusterState, ClusterView, Outcome, Phase, RunView, Verdict};
-use crate::model::writes::Writes;
-use crate::model::{Digest, Span, WallTime};
+use quorate_model::loss::LossAccount;
+use quorate_model::plan::{PlanKind, StepKind};
+use quorate_model::reason::StateReason;
+use quorate_model::record::{ChainedRecord, Record, RecordKind};
+use quorate_model::route::RouteState;
+use quorate_model::rules::{self, RuleId};
+use quorate_model::view::{ClusterState, ClusterView, Outcome, Phase, RunView, Verdict};
+use quorate_model::writes::Writes;
+use quorate_model::{Digest, Span, WallTime};
+use serde::{Deserialize, Serialize};
 
 /// A cluster that is critical without a known cause, as after a start of the plane, gets this long.
 const CRITICAL_FOR: Span = Span::secs(3);
@@ -35,7 +35,7 @@ const LISTED_MAX: usize = 50;
 
 /// A change to record in the audit log.
 #[derive(Clone, Debug)]
-pub(crate) struct Event {
+pub struct Event {
     /// The rule that describes it.
     pub rule: RuleId,
     /// A user's name, or `plane`.
@@ -48,7 +48,7 @@ pub(crate) struct Event {
 
 /// The cluster at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Observation<'a> {
+pub struct Observation<'a> {
     /// The engine's view.
     pub view: &'a ClusterView,
     /// The current time.
@@ -62,7 +62,7 @@ pub(crate) struct Observation<'a> {
 /// The part of the state that changes often, and is small enough to store with every decision.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Watch {
+pub struct Watch {
     pub(super) open: Option<Incident>,
     /// How many incidents there have been.
     count: u64,
@@ -82,23 +82,23 @@ pub(crate) struct Watch {
     #[serde(skip)]
     unrouted: Option<WallTime>,
     #[serde(skip)]
-    pub(super) partial: super::partial::Partial,
+    pub(super) partial: crate::partial::Partial,
     /// Whether this plane has seen the database accept writes since it started.
     #[serde(skip)]
     has_seen_writes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unwatched: Option<Unwatched>,
     /// The last primary, as of the last observation.
-    primary: Option<crate::model::NodeId>,
+    primary: Option<quorate_model::NodeId>,
 }
 
 /// The incidents of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     /// The open incident, and what has been observed.
-    pub(crate) watch: Watch,
+    pub watch: Watch,
     /// Resolved and closed incidents, oldest first.
-    pub(crate) past: Vec<Incident>,
+    pub past: Vec<Incident>,
 }
 
 /// Whether a region was taken out of service on purpose.
@@ -108,7 +108,7 @@ fn is_drained(view: &ClusterView, region: &str) -> bool {
 
 impl Incidents {
     /// The part of the cluster view.
-    pub(crate) fn view(&self) -> IncidentsView {
+    pub fn view(&self) -> IncidentsView {
         let all = self.watch.open.iter().chain(self.past.iter().rev());
         IncidentsView {
             recent: all.take(SHOWN).cloned().collect(),
@@ -119,22 +119,18 @@ impl Incidents {
     }
 
     /// The open incident, if there is one.
-    pub(crate) fn open(&self) -> Option<&Incident> {
+    pub fn open(&self) -> Option<&Incident> {
         self.watch.open.as_ref()
     }
 
     /// The number of the last record that was observed; `None` before the first observation.
-    pub(crate) fn seen(&self) -> Option<u64> {
+    pub fn seen(&self) -> Option<u64> {
         self.watch.seen.as_ref().map(|(number, _)| *number)
     }
 
     /// Takes the current state and the records after [`Incidents::seen`]. On the first call, the
     /// records only mark where observation begins.
-    pub(crate) fn observe(
-        &mut self,
-        now: Observation<'_>,
-        records: &[ChainedRecord],
-    ) -> Vec<Event> {
+    pub fn observe(&mut self, now: Observation<'_>, records: &[ChainedRecord]) -> Vec<Event> {
         let view = &*now.view.assessed();
         let now = Observation { view, ..now };
         let state = state(view);
@@ -182,7 +178,7 @@ impl Incidents {
             // A Redis Cluster never has a single primary.
             let has_begun = view.last_primary.is_some() || view.supervisor.is_some();
             if lasts >= limit && running.is_none() && has_begun {
-                self.begin_outage(now, title(view, view.why.gist())).stop_writes(now.view, since);
+                stop_writes(self.begin_outage(now, title(view, view.why.gist())), now.view, since);
             } else if was_open && running.is_none() {
                 // The open incident becomes critical at once.
                 self.begin_outage(now, title(view, view.why.gist()));
@@ -222,11 +218,11 @@ impl Incidents {
         let mut events = vec![];
         if let Some(open) = &mut self.watch.open {
             (open.records.last, open.records.last_hash) = (newest, hash);
-            open.name_cause(now);
-            open.follow(now);
+            name_cause(open, now);
+            follow(open, now);
             open.outage_is_lower_bound |=
                 !self.watch.has_seen_writes && !was_out && open.outages.len() > outages;
-            open.follow_applications(now);
+            follow_applications(open, now);
             if !was_open {
                 let text = format!("{} opened: {}", open.id, open.title);
                 events.push(Event::of(rules::INCIDENT_OPENED, "plane", text, open));
@@ -282,7 +278,7 @@ impl Incidents {
                     |run: &&RunView| run.body.is_emergency() && run.ended >= Some(record.wall);
                 let run = now.view.run.as_ref().filter(ended_it);
                 let title = run.map_or_else(|| title(now.view, gist.clone()), run_title);
-                self.begin_outage(now, title).stop_writes(now.view, record.wall);
+                stop_writes(self.begin_outage(now, title), now.view, record.wall);
             }
         }
         let Some(open) = &mut self.watch.open else { return };
@@ -291,7 +287,7 @@ impl Incidents {
             ..
         }) = facts
         {
-            open.resume_writes(record.wall);
+            resume_writes(open, record.wall);
         }
         if let Some(EventFacts::Found { node, .. }) = &facts
             && open.diverged.len() < LISTED_MAX
@@ -305,14 +301,14 @@ impl Incidents {
         // A PostgreSQL primary resumes by itself only with all of its WAL, or after a late poll.
         let has_resumed =
             self.watch.primary.as_ref().is_some_and(|last| last.as_str() == record.actor)
-                && now.view.engine == crate::model::DatabaseKind::Postgres
+                && now.view.engine == quorate_model::DatabaseKind::Postgres
                 && now.view.supervisor.is_none();
         if record.rule == rules::ROLE_TAKEN && !has_resumed {
             let why = format!("{} became primary without a plan of this plane", record.actor);
-            open.add_loss(LossAccount::unknown(why));
+            add_loss(open, LossAccount::unknown(why));
         } else if record.rule == rules::ROLE_TAKEN && had_late_poll(now.view) {
             let why = format!("{} stopped while its settings were unknown", record.actor);
-            open.add_loss(LossAccount::unknown(why));
+            add_loss(open, LossAccount::unknown(why));
         }
         let by_node = now.view.nodes.iter().any(|node| node.node.as_str() == record.actor);
         if (matches!(record.kind(), RecordKind::Runbook | RecordKind::Plan)
@@ -320,7 +316,7 @@ impl Incidents {
             && record.actor != "plane"
             && !by_node
         {
-            open.respond(&record.actor, record.wall);
+            respond(open, &record.actor, record.wall);
         }
         let run = record.data["run"].as_u64().filter(|run| !open.runs.contains(run));
         open.runs.extend(
@@ -406,12 +402,12 @@ impl Incidents {
                 .and_then(|step| step.took);
             let lasted = rto.as_millis().saturating_sub(routing.unwrap_or_default().as_millis());
             let from = WallTime(until.0.saturating_sub_unsigned(lasted));
-            open.add_outage(Outage { from, until: Some(until) });
+            add_outage(open, Outage { from, until: Some(until) });
         }
         if !is_upgrade && !is_change_only && (outcome.is_promoted() || outcome == Outcome::Unknown)
         {
             let why = format!("plan {} ended without an assessment", run.plan.short());
-            open.add_loss(run.rpo.clone().unwrap_or(LossAccount::unknown(why)));
+            add_loss(open, run.rpo.clone().unwrap_or(LossAccount::unknown(why)));
         }
         open.plans.drain(..(open.plans.len() + 1).saturating_sub(LISTED_MAX));
         open.plans.push(ExecutedPlan {
@@ -538,131 +534,129 @@ fn had_late_poll(view: &ClusterView) -> bool {
     votes.flat_map(|vote| &vote.history).any(|epoch| epoch.doubt.late_in_boot.is_some())
 }
 
-impl Incident {
-    /// Notes that an operator has responded. The first one becomes the commander.
-    pub(super) fn respond(&mut self, who: &str, wall: WallTime) {
-        self.acknowledged.get_or_insert(wall);
-        self.commander.get_or_insert_with(|| who.to_owned());
-    }
+/// Notes that an operator has responded. The first one becomes the commander.
+pub(super) fn respond(incident: &mut Incident, who: &str, wall: WallTime) {
+    incident.acknowledged.get_or_insert(wall);
+    incident.commander.get_or_insert_with(|| who.to_owned());
+}
 
-    /// A cause shows later than its effect, and the nodes of a lost region fail one after another.
-    fn name_cause(&mut self, now: Observation<'_>) {
-        if self.declared_by.is_some() || self.opened.until(now.wall) >= SETTLED_AFTER {
-            return;
+/// A cause shows later than its effect, and the nodes of a lost region fail one after another.
+fn name_cause(incident: &mut Incident, now: Observation<'_>) {
+    if incident.declared_by.is_some() || incident.opened.until(now.wall) >= SETTLED_AFTER {
+        return;
+    }
+    // The commits that wait after a failover are not what it was about.
+    let began =
+        incident.outages.first().map_or(incident.opened, |first| first.from.min(incident.opened));
+    let has_failed_over = now
+        .view
+        .run
+        .as_ref()
+        .is_some_and(|run| run.body.is_emergency() && run.ended.is_none_or(|at| at >= began));
+    let has_recovered = incident.outages.iter().any(|outage| outage.until.is_some());
+    let waits = now.view.cause().is_some_and(|cause| cause.finding.action == Action::Wait);
+    let lost = now.view.finding(Code::RegionLost).map(|lost| format!("{} is lost", lost.subject));
+    let deeper = deeper_cause(now.view).filter(|_| !has_failed_over && !has_recovered && !waits);
+    if let Some(title) = lost.or(deeper) {
+        incident.title = title;
+    }
+}
+
+/// Follows the view, in case a record was missed, as across a restart of the plane.
+fn follow(incident: &mut Incident, now: Observation<'_>) {
+    let worst = causes(now.view).map(Finding::state).max();
+    incident.severity = incident.severity.max(state(now.view)).max(worst.unwrap_or_default());
+    match now.view.engine_state() {
+        _ if now.view.diverted_to.is_some() && now.view.writes().is_possible() => {
+            resume_writes(incident, now.wall)
         }
-        // The commits that wait after a failover are not what it was about.
-        let began = self.outages.first().map_or(self.opened, |first| first.from.min(self.opened));
-        let has_failed_over =
-            now.view.run.as_ref().is_some_and(|run| {
-                run.body.is_emergency() && run.ended.is_none_or(|at| at >= began)
-            });
-        let has_recovered = self.outages.iter().any(|outage| outage.until.is_some());
-        let waits = now.view.cause().is_some_and(|cause| cause.finding.action == Action::Wait);
-        let lost =
-            now.view.finding(Code::RegionLost).map(|lost| format!("{} is lost", lost.subject));
-        let deeper =
-            deeper_cause(now.view).filter(|_| !has_failed_over && !has_recovered && !waits);
-        if let Some(title) = lost.or(deeper) {
-            self.title = title;
+        ClusterState::Healthy | ClusterState::Degraded
+            if now.view.database_writes() != Writes::No =>
+        {
+            resume_writes(incident, now.wall)
         }
-    }
-
-    /// Follows the view, in case a record was missed, as across a restart of the plane.
-    fn follow(&mut self, now: Observation<'_>) {
-        let worst = causes(now.view).map(Finding::state).max();
-        self.severity = self.severity.max(state(now.view)).max(worst.unwrap_or_default());
-        match now.view.engine_state() {
-            _ if now.view.diverted_to.is_some() && now.view.writes().is_possible() => {
-                self.resume_writes(now.wall)
+        ClusterState::Healthy | ClusterState::Degraded | ClusterState::Critical => {
+            let unseen = now.view.nobody_for.unwrap_or_default().as_millis();
+            let failing = now.view.assessment.as_ref().and_then(|found| found.failing_since);
+            let since =
+                failing.unwrap_or(WallTime(now.view.made.0.saturating_sub_unsigned(unseen)));
+            // The age of the view jitters, so only a clearly earlier start replaces a known one.
+            let known = incident.outages.last().filter(|last| last.until.is_none());
+            if known.is_none_or(|known| since + Span::millis(100) < known.from) {
+                stop_writes(incident, now.view, since);
             }
-            ClusterState::Healthy | ClusterState::Degraded
-                if now.view.database_writes() != Writes::No =>
-            {
-                self.resume_writes(now.wall)
-            }
-            ClusterState::Healthy | ClusterState::Degraded | ClusterState::Critical => {
-                let unseen = now.view.nobody_for.unwrap_or_default().as_millis();
-                let failing = now.view.assessment.as_ref().and_then(|found| found.failing_since);
-                let since =
-                    failing.unwrap_or(WallTime(now.view.made.0.saturating_sub_unsigned(unseen)));
-                // The age of the view jitters, so only a clearly earlier start replaces a known one.
-                let known = self.outages.last().filter(|last| last.until.is_none());
-                if known.is_none_or(|known| since + Span::millis(100) < known.from) {
-                    self.stop_writes(now.view, since);
-                }
-            }
-            ClusterState::Unknown => {}
         }
+        ClusterState::Unknown => {}
     }
+}
 
-    /// Extends the database's outages until a write through a route succeeds. While that is unknown, an
-    /// outage neither begins nor ends.
-    fn follow_applications(&mut self, now: Observation<'_>) {
-        let writes = now.view.writes();
-        let all = &mut self.application_outages;
-        // An outage that has just begun does not undo the end of the one before it.
-        let counted = all.iter().filter_map(|outage| outage.until).max();
-        let database =
-            self.outages.last().filter(|last| last.until.is_none() || last.until > counted);
-        // One route is enough. That of a lost host has no result for a while.
-        let is_routed = writes == Writes::Unknown
-            && now.view.database_writes().is_possible()
-            && now.view.routes.iter().any(|route| route.state == RouteState::Routed);
-        if writes.is_possible() || is_routed {
-            // Without routes, the database's own end is more exact than this observation.
-            let end = database.and_then(|last| last.until).filter(|_| now.view.routes.is_empty());
-            if let Some(last) = all.last_mut() {
-                last.until.get_or_insert(end.unwrap_or(now.wall).max(last.from));
-            }
-        } else {
-            // A route's outage begins with its last good write.
-            let since = obstacle(now.view).and_then(|cause| cause.since).unwrap_or(now.wall);
-            let from = database.map(|last| last.from).or((writes == Writes::No).then_some(since));
-            all.extend(from.map(|from| Outage { from, until: None }));
+/// Extends the database's outages until a write through a route succeeds. While that is unknown, an
+/// outage neither begins nor ends.
+fn follow_applications(incident: &mut Incident, now: Observation<'_>) {
+    let writes = now.view.writes();
+    let all = &mut incident.application_outages;
+    // An outage that has just begun does not undo the end of the one before it.
+    let counted = all.iter().filter_map(|outage| outage.until).max();
+    let database =
+        incident.outages.last().filter(|last| last.until.is_none() || last.until > counted);
+    // One route is enough. That of a lost host has no result for a while.
+    let is_routed = writes == Writes::Unknown
+        && now.view.database_writes().is_possible()
+        && now.view.routes.iter().any(|route| route.state == RouteState::Routed);
+    if writes.is_possible() || is_routed {
+        // Without routes, the database's own end is more exact than this observation.
+        let end = database.and_then(|last| last.until).filter(|_| now.view.routes.is_empty());
+        if let Some(last) = all.last_mut() {
+            last.until.get_or_insert(end.unwrap_or(now.wall).max(last.from));
         }
-        all.extend(self.outages.iter().filter(|outage| outage.until.is_some()));
-        tidy(all);
+    } else {
+        // A route's outage begins with its last good write.
+        let since = obstacle(now.view).and_then(|cause| cause.since).unwrap_or(now.wall);
+        let from = database.map(|last| last.from).or((writes == Writes::No).then_some(since));
+        all.extend(from.map(|from| Outage { from, until: None }));
     }
+    all.extend(incident.outages.iter().filter(|outage| outage.until.is_some()));
+    tidy(all);
+}
 
-    /// Diverted clients do not depend on this database, so their routes decide.
-    fn stop_writes(&mut self, view: &ClusterView, from: WallTime) {
-        self.severity = ClusterState::Critical;
-        if view.diverted_to.is_none() && !view.problems().any(|one| one.is(Code::SecondWriter)) {
-            self.add_outage(Outage { from, until: None });
+/// Diverted clients do not depend on this database, so their routes decide.
+fn stop_writes(incident: &mut Incident, view: &ClusterView, from: WallTime) {
+    incident.severity = ClusterState::Critical;
+    if view.diverted_to.is_none() && !view.problems().any(|one| one.is(Code::SecondWriter)) {
+        add_outage(incident, Outage { from, until: None });
+    }
+}
+
+fn resume_writes(incident: &mut Incident, wall: WallTime) {
+    if let Some(last) = incident.outages.last_mut() {
+        last.until.get_or_insert(wall);
+    }
+}
+
+fn add_outage(incident: &mut Incident, outage: Outage) {
+    incident.outages.push(outage);
+    tidy(&mut incident.outages);
+}
+
+fn add_loss(incident: &mut Incident, loss: LossAccount) {
+    use LossAccount::{AtMost, Unknown};
+    incident.loss = Some(match (incident.loss.take(), loss) {
+        // One failover's estimate would understate the whole.
+        (Some(first @ Unknown { estimate: Some(_), .. }), next @ Unknown { .. }) => {
+            LossAccount::unknown(format!(
+                "{}; in a later failover, {}",
+                first.reason(),
+                next.reason()
+            ))
         }
-    }
-
-    fn resume_writes(&mut self, wall: WallTime) {
-        if let Some(last) = self.outages.last_mut() {
-            last.until.get_or_insert(wall);
+        (Some(unknown @ Unknown { .. }), _) | (_, unknown @ Unknown { .. }) => unknown,
+        (Some(AtMost { bytes: before, .. }), AtMost { bytes, .. }) => {
+            let proof = "the sum over several failovers".into();
+            AtMost { bytes: before.saturating_add(bytes), span: None, proof }
         }
-    }
-
-    fn add_outage(&mut self, outage: Outage) {
-        self.outages.push(outage);
-        tidy(&mut self.outages);
-    }
-
-    fn add_loss(&mut self, loss: LossAccount) {
-        use LossAccount::{AtMost, Unknown};
-        self.loss = Some(match (self.loss.take(), loss) {
-            // One failover's estimate would understate the whole.
-            (Some(first @ Unknown { estimate: Some(_), .. }), next @ Unknown { .. }) => {
-                LossAccount::unknown(format!(
-                    "{}; in a later failover, {}",
-                    first.reason(),
-                    next.reason()
-                ))
-            }
-            (Some(unknown @ Unknown { .. }), _) | (_, unknown @ Unknown { .. }) => unknown,
-            (Some(AtMost { bytes: before, .. }), AtMost { bytes, .. }) => {
-                let proof = "the sum over several failovers".into();
-                AtMost { bytes: before.saturating_add(bytes), span: None, proof }
-            }
-            (Some(bounded @ AtMost { .. }), _) => bounded,
-            (_, loss) => loss,
-        });
-    }
+        (Some(bounded @ AtMost { .. }), _) => bounded,
+        (_, loss) => loss,
+    });
 }
 
 #[cfg(test)]
@@ -672,7 +666,7 @@ mod tests {
     #[test]
     fn an_outage_of_the_routes_is_one_without_an_outage_of_the_database() {
         let world =
-            crate::engine::tests::World::steady(crate::model::topology::Strategy::Automatic);
+            quorate_engine::testing::World::steady(quorate_model::topology::Strategy::Automatic);
         let view = world.engine.view();
         let now = Observation { view, wall: view.made, stabilise: Span::ZERO, drill: None };
         let mut incidents = Incidents::default();
@@ -686,7 +680,7 @@ mod tests {
     #[test]
     fn a_second_outage_of_the_applications_does_not_begin_with_the_first() {
         let world =
-            crate::engine::tests::World::steady(crate::model::topology::Strategy::Automatic);
+            quorate_engine::testing::World::steady(quorate_model::topology::Strategy::Automatic);
         let mut view = world.engine.view().clone();
         view.state = ClusterState::Unknown;
         assert!(!view.writes().is_possible());
@@ -698,14 +692,14 @@ mod tests {
         let both = vec![first, Outage { from: WallTime(40), until: None }];
         incident.outages = vec![first];
         incident.application_outages = both.clone();
-        incident.follow_applications(now);
+        follow_applications(incident, now);
         assert_eq!(incident.application_outages, both);
     }
 
     #[test]
     fn a_resume_after_a_late_poll_leaves_the_loss_unknown() {
         let world =
-            crate::engine::tests::World::steady(crate::model::topology::Strategy::Automatic);
+            quorate_engine::testing::World::steady(quorate_model::topology::Strategy::Automatic);
         let loss = |late_in_boot: Option<&str>| {
             let mut view = world.engine.view().clone();
             let report = view.nodes[1].report.as_mut().unwrap();

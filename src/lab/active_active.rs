@@ -4,17 +4,18 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::cluster::{Lab, LabError, io};
-use super::layout::{self, Options};
-use super::measure;
-use super::ports::{Block, Link, Ports};
-use crate::agent::adapter::postgres::Programs;
-use crate::config::Identity;
-use crate::model::route::Login;
-use crate::model::view::{ClusterView, Verdict};
-use crate::model::words::joined;
-use crate::wire::Client;
-use crate::wire::outbound::Postgres;
+use quorate_config::Identity;
+use quorate_model::route::Login;
+use quorate_model::view::{ClusterView, Verdict};
+use quorate_model::words::joined;
+use quorate_pgdata::programs::Programs;
+use quorate_wire::Client;
+use quorate_wire::outbound::Postgres;
+
+use crate::cluster::{Lab, LabError, io};
+use crate::layout::{self, Options};
+use crate::measure;
+use crate::ports::{Block, Link, Ports};
 
 const TABLE: &str = "CREATE TABLE notes (id bigserial PRIMARY KEY, body text, \
     deleted boolean NOT NULL DEFAULT false, updated_at timestamptz NOT NULL, updated_in text NOT NULL)";

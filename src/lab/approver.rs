@@ -2,16 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Lab, LabError, SCRIPTED_APPROVER};
-use crate::access::{ApprovalKey, Verdict};
-use crate::config::Identity;
-use crate::model::Digest;
-use crate::model::approval::RequestView;
-use crate::wire::Client;
-use crate::wire::message::CallRequest;
+use quorate_access::{ApprovalKey, Verdict};
+use quorate_config::Identity;
+use quorate_messages::CallRequest;
+use quorate_model::Digest;
+use quorate_model::approval::RequestView;
+use quorate_wire::Client;
+
+use crate::{Lab, LabError, SCRIPTED_APPROVER};
 
 /// Approves requests as [`SCRIPTED_APPROVER`].
-pub(crate) struct ScriptedApprover {
+pub struct ScriptedApprover {
     client: Client,
     key: ApprovalKey,
     reading_time: Duration,
@@ -24,7 +25,7 @@ impl ScriptedApprover {
     ///
     /// # Errors
     /// If the lab has no scripted identity.
-    pub(crate) fn new(lab: &Lab, reading_time: Duration) -> Result<Self, LabError> {
+    pub fn new(lab: &Lab, reading_time: Duration) -> Result<Self, LabError> {
         let identity = Identity::read(&lab.identity(SCRIPTED_APPROVER))
             .map_err(|e| LabError(e.to_string()))?;
         let client = Client::of(&identity).map_err(|e| LabError(e.to_string()))?;
@@ -37,12 +38,12 @@ impl ScriptedApprover {
     }
 
     /// Its connection to the plane.
-    pub(crate) fn client(&self) -> &Client {
+    pub fn client(&self) -> &Client {
         &self.client
     }
 
     /// Call this repeatedly with the current request.
-    pub(crate) async fn consider(&mut self, request: Option<&RequestView>) {
+    pub async fn consider(&mut self, request: Option<&RequestView>) {
         let Some(RequestView { plan, expires, .. }) = request.filter(|r| r.missing() > 0) else {
             return;
         };

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_model::Span;
+use quorate_model::drill::LoadResult;
 use tokio::task::JoinHandle;
 
-use super::{LabError, Target, load};
-use crate::model::Span;
-use crate::model::drill::LoadResult;
+use crate::{LabError, Target, load};
 
 /// The pause after each write, which leaves the machine to the participant.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -33,19 +33,19 @@ impl BackgroundLoad {
         Self::paced(target, PAUSE).await
     }
 
-    pub(crate) async fn paced(target: Target, pause: Duration) -> Result<Self, LabError> {
+    pub async fn paced(target: Target, pause: Duration) -> Result<Self, LabError> {
         target.prepare(Duration::from_secs(20)).await.map_err(LabError)?;
         let (stop, acknowledged) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
         let (stopped, count) = (Arc::clone(&stop), Arc::clone(&acknowledged));
         let task =
-            crate::os::tasks::spawn(
+            quorate_os::tasks::spawn(
                 async move { load::paced(&target, stopped, count, pause).await },
             );
         Ok(Self { stop, acknowledged, task, last: (0, Instant::now()), longest: Duration::ZERO })
     }
 
     /// The longest time without an acknowledged write so far, as exact as the calls are frequent.
-    pub(crate) fn longest_gap(&mut self) -> Span {
+    pub fn longest_gap(&mut self) -> Span {
         let count = self.acknowledged.load(Ordering::Relaxed);
         if count > self.last.0 {
             self.last = (count, Instant::now());

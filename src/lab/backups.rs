@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use super::cluster::io;
-use super::{Engine, Lab, LabError, Options};
-use crate::setup::FileSet;
+use quorate_setup::FileSet;
+
+use crate::cluster::io;
+use crate::{Engine, Lab, LabError, Options};
 
 const SCHEDULES: &str = "jobs:
   - {name: backup, cron: '*/10 * * * *', run: backup}
@@ -16,7 +17,7 @@ pub(super) fn check(options: &Options) -> Result<(), LabError> {
     if options.simulated || !matches!(options.engine, Engine::Postgres | Engine::PostgresRedis) {
         return Err(LabError("backups need a real PostgreSQL that agents run".into()));
     }
-    super::engine::program("pgbackrest", "pgbackrest").map(drop)
+    crate::engine::program("pgbackrest", "pgbackrest").map(drop)
 }
 
 /// Returns the section of `cluster.yaml`.
@@ -49,12 +50,12 @@ pub(super) fn add_files(
 
 impl Lab {
     /// Makes the first backup, which also creates the repository.
-    pub(crate) fn back_up(&self) -> Result<(), LabError> {
+    pub fn back_up(&self) -> Result<(), LabError> {
         self.as_operator(&["backup", "run"])
     }
 
     /// Starts the jobs of all clusters. Before the first backups, one could collide with them or fail.
-    pub(crate) fn start_schedules(&self) -> Result<(), LabError> {
+    pub fn start_schedules(&self) -> Result<(), LabError> {
         std::fs::write(self.dir().join("schedules.yaml"), SCHEDULES)
             .map_err(io("schedules.yaml"))?;
         let reload = ["reload", "--only", "plane", "--reason", "start the lab's jobs"];

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_os as os;
+use quorate_pgdata::programs::Programs;
 use rustix::process::Signal;
 use tokio_postgres::{Client, NoTls};
 
-use super::client::USER;
-use super::layout::User;
-use super::load::{self, Report};
-use super::measure::{Event, reach};
-use super::ports::{Block, Ports};
-use super::workload::Workload;
-use super::{LabError, Target, process};
-use crate::agent::adapter::postgres::Programs;
-use crate::os;
+use crate::client::USER;
+use crate::layout::User;
+use crate::load::{self, Report};
+use crate::measure::{Event, reach};
+use crate::ports::{Block, Ports};
+use crate::workload::Workload;
+use crate::{LabError, Target, process};
 
 const PRIMARY: &str = "node-1";
 const STANDBYS: [&str; 2] = ["node-2", "node-3"];

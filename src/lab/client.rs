@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_adapter::sim::database::{Answer, Request};
+use quorate_adapter::sim::log::Write;
+use quorate_wire::redis;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
-use super::redis::{RedisTarget, Writer};
-use crate::agent::adapter::sim::database::{Answer, Request};
-use crate::agent::adapter::sim::log::Write;
-use crate::wire::redis;
+use crate::redis::{RedisTarget, Writer};
 
 /// The databases that a load writes to.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl Target {
         let (client, mut connection) = attempt.await.ok()?.ok()?;
         let warned = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&warned);
-        crate::os::tasks::spawn(async move {
+        quorate_os::tasks::spawn(async move {
             while let Some(Ok(message)) =
                 std::future::poll_fn(|cx| connection.poll_message(cx)).await
             {

@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use quorate_fencing::guard;
+use quorate_model::{ClusterId, DatabaseKind};
+use quorate_os as os;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::client::{self, Target};
-use super::engine::Engine;
-use super::layout::{self, Options, User};
-use super::load::Report;
-use super::measure::Event;
-use super::ports::{Block, Ports};
-use super::redis::RedisTarget;
-use super::{baseline, net, process};
-use crate::agent::fencing::guard;
-use crate::model::{ClusterId, DatabaseKind};
-use crate::os;
+use crate::client::{self, Target};
+use crate::engine::Engine;
+use crate::layout::{self, Options, User};
+use crate::load::Report;
+use crate::measure::Event;
+use crate::ports::{Block, Ports};
+use crate::redis::RedisTarget;
+use crate::{baseline, net, process};
 
 /// A lab error, as a message for the user.
 #[derive(Debug, thiserror::Error)]
@@ -81,27 +81,27 @@ pub struct NodeState {
     /// The node's name.
     pub node_id: String,
     /// The state of its database: `primary`, `standby` (`replica` for Redis), `stopped` or `witness`.
-    pub(crate) role: String,
+    pub role: String,
     /// The address that its database listens on.
-    pub(crate) host: String,
+    pub host: String,
     /// The database's TCP port.
-    pub(crate) postgres_port: u16,
+    pub postgres_port: u16,
     /// The TCP port of its Redis, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redis_port: Option<u16>,
     /// The TCP port for Sentinel clients, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) sentinel_port: Option<u16>,
+    pub sentinel_port: Option<u16>,
     /// A superuser that needs no password on loopback.
     pub(crate) user: String,
     /// `host:port` of its agent.
-    pub(crate) agent_address: String,
+    pub agent_address: String,
     /// `host:port` of its HTTP health checks; empty if it has none.
-    pub(crate) http_address: String,
+    pub http_address: String,
     /// The pids of its agent, guard and postmaster.
-    pub pids: crate::model::observation::Pids,
+    pub pids: quorate_model::observation::Pids,
     /// Whether the node is partitioned.
-    pub(crate) cut: bool,
+    pub cut: bool,
 }
 
 /// A handle to a lab in its directory.
@@ -124,7 +124,7 @@ impl Lab {
         program: &Path,
         mut progress: impl FnMut(&str),
     ) -> Result<Self, LabError> {
-        crate::os::require_linux("a lab").map_err(LabError)?;
+        quorate_os::require_linux("a lab").map_err(LabError)?;
         if dir.join("lab.json").exists() {
             return Err(LabError(format!(
                 "a lab already exists in {}; remove it with `quorate lab down --dir {}`",
@@ -133,12 +133,12 @@ impl Lab {
             )));
         }
         if options.planes > 1 {
-            super::planes::etcd_program()?;
+            crate::planes::etcd_program()?;
         }
         options.engine.check_programs(options.postgres.as_deref())?;
         options.check_active_active()?;
         if options.backups {
-            super::backups::check(&options)?;
+            crate::backups::check(&options)?;
         }
         if options.pgbouncer {
             if options.simulated
@@ -146,7 +146,7 @@ impl Lab {
             {
                 return Err(LabError("PgBouncer needs a real PostgreSQL that agents run".into()));
             }
-            super::pgbouncer::program()?;
+            crate::pgbouncer::program()?;
         }
         if options.engine.supervisor().is_some() && options.layout.is_some() {
             return Err(LabError(
@@ -367,7 +367,7 @@ impl Lab {
         Some(os::read_text(file).ok()?.trim().into())
     }
     /// How clients find that password.
-    pub(crate) fn login_hint(&self) -> Option<String> {
+    pub fn login_hint(&self) -> Option<String> {
         let Options { is_private, simulated, engine, .. } = &self.state.options;
         let file = |name| self.identity(name).display().to_string();
         let variables = [
@@ -388,13 +388,13 @@ impl Lab {
     pub(super) async fn floor(
         &self,
         event: Event,
-        workload: super::workload::Workload,
+        workload: crate::workload::Workload,
     ) -> Result<Report, LabError> {
         let target = self.target();
         let settings = if target.simulated {
             String::new()
         } else {
-            super::workload::settings_of(&target).await?
+            crate::workload::settings_of(&target).await?
         };
         let options = &self.state.options;
         baseline::once(
@@ -478,7 +478,7 @@ impl Lab {
         if self.state.ports.agent.contains_key(node) {
             return Ok(node.to_owned());
         }
-        let near = crate::config::problem::nearest(node, self.nodes().map(String::as_str));
+        let near = quorate_config::problem::nearest(node, self.nodes().map(String::as_str));
         let hint = near.map_or_else(String::new, |n| format!(" (did you mean {n:?}?)"));
         let known: Vec<_> = self.nodes().map(String::as_str).collect();
         Err(LabError(format!(
@@ -493,7 +493,7 @@ impl Lab {
     /// The directories that the node's server runs in, even if its data directory was renamed.
     fn folders(&self, node: &str) -> os::Folders {
         let recorded =
-            crate::agent::fencing::managed_server::recorded(&self.dir.join(node).join("state"));
+            quorate_fencing::managed_server::recorded(&self.dir.join(node).join("state"));
         let recorded = recorded.ok().flatten().map(|server| server.folder);
         os::FolderId::of(&self.data_dir(node)).into_iter().chain(recorded).collect()
     }
@@ -642,7 +642,7 @@ impl Lab {
                 user: client::USER.to_owned(),
                 agent_address: format!("127.0.0.1:{}", self.state.ports.agent[node]),
                 http_address: self.http_address(node).unwrap_or_default(),
-                pids: crate::model::observation::Pids {
+                pids: quorate_model::observation::Pids {
                     agent: self.agent_pid(node).unwrap_or(0),
                     guard: self.guard_pid(node),
                     postmaster,
@@ -705,14 +705,14 @@ impl Lab {
                 os::kill_all_in(
                     &self.redis_directories(node),
                     None,
-                    os::now() + crate::model::Span::secs(5),
+                    os::now() + quorate_model::Span::secs(5),
                 )
                 .1,
             );
         }
         for node in &nodes {
             let server = os::postmaster(&self.data_dir(node)).and_then(os::Process::of);
-            let until = os::now() + crate::model::Span::secs(5);
+            let until = os::now() + quorate_model::Span::secs(5);
             let (_, remaining) = os::kill_all_in(&self.folders(node), server, until);
             pids.extend(remaining);
             let _ = std::fs::remove_file(guard::socket(&self.dir.join(node).join("state")));

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use quorate_model::DatabaseKind;
+use quorate_model::supervised::Tool;
+use quorate_os as os;
 use serde::{Deserialize, Serialize};
 
-use super::LabError;
-use crate::model::DatabaseKind;
-use crate::model::supervised::Tool;
-use crate::os;
+use crate::LabError;
 
 /// The database of a lab, and what runs it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -36,7 +36,7 @@ pub(super) fn program(name: &str, package: &str) -> Result<PathBuf, LabError> {
 
 /// The path of `redis-server` or `valkey-server`.
 pub(super) fn redis_program() -> Result<PathBuf, LabError> {
-    crate::agent::adapter::redis::find_program(None).map_err(LabError)
+    quorate_redis::find_program(None).map_err(LabError)
 }
 
 impl Engine {
@@ -50,7 +50,7 @@ impl Engine {
     }
 
     /// The tool that takes the agents' place, if any.
-    pub(crate) fn supervisor(self) -> Option<Tool> {
+    pub fn supervisor(self) -> Option<Tool> {
         match self {
             Self::Patroni => Some(Tool::Patroni),
             Self::Sentinel => Some(Tool::Sentinel),
@@ -61,7 +61,7 @@ impl Engine {
     /// Checks that its programs are installed. PostgreSQL alone can be simulated instead.
     pub(super) fn check_programs(self, postgres: Option<&std::path::Path>) -> Result<(), LabError> {
         if matches!(self, Self::PostgresRedis | Self::Patroni) {
-            let found = crate::agent::adapter::postgres::Programs::find(postgres);
+            let found = quorate_pgdata::programs::Programs::find(postgres);
             found
                 .map_err(|error| LabError(format!("{error}. Hint: apt-get install postgresql")))?;
         }

@@ -4,99 +4,18 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_model::staged_incident::Incident;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
-use super::client::{Server, USER};
-use super::{Lab, What};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Incident {
-    /// Kill the server.
-    Crash,
-    /// Turn on default_transaction_read_only.
-    ReadOnly,
-    /// Create a slot that has no consumer, and write 160 MiB of WAL.
-    AbandonedSlot,
-    /// Misspell a setting, and kill the server.
-    WrongSetting,
-    /// Block a standby's replay with a query; lasts until that is ended.
-    ReplayConflict,
-    /// Make twelve inserts wait for a lock; lasts until its session is ended.
-    LockQueue,
-    /// Run sixty expensive queries; lasts until they are ended.
-    QueryStorm,
-    /// Reach the transaction id limit behind an open transaction; lasts until that is ended.
-    Wraparound,
-    /// Damage a page on disk, and read it.
-    CorruptPage,
-    /// Fill Redis up to a maxmemory that evicts nothing.
-    FullRedis,
-    /// Make one database read-only by default.
-    ReadOnlyDatabase,
-    /// Pause a standby's replay.
-    PausedReplay,
-    /// Make inserts wait for a prepared transaction; needs max_prepared_transactions.
-    PreparedTransaction,
-    /// Take every connection, and leave it idle; lasts until those sessions are ended.
-    ConnectionLeak,
-    /// Fill PgBouncer's pool with idle transactions; lasts until they are ended.
-    IdleTransactions,
-    /// Pause PgBouncer.
-    PausedPooler,
-    /// Run a Redis script that never ends.
-    EndlessScript,
-    /// Freeze the server.
-    Hang,
-}
-
-impl Incident {
-    /// Those that a lab of PostgreSQL can have. The first six end without a shell.
-    pub(crate) const OF_POSTGRES: [Self; 10] = {
-        use Incident::*;
-        [
-            LockQueue,
-            Crash,
-            ReadOnly,
-            ReplayConflict,
-            CorruptPage,
-            ConnectionLeak,
-            AbandonedSlot,
-            QueryStorm,
-            WrongSetting,
-            Wraparound,
-        ]
-    };
-
-    pub(crate) fn title(self) -> &'static str {
-        match self {
-            Self::Crash => "The primary crashes",
-            Self::ReadOnly => "A setting makes the primary read-only",
-            Self::AbandonedSlot => "An abandoned slot retains WAL (shows after a minute)",
-            Self::WrongSetting => "A misspelt setting stops a standby (needs a shell)",
-            Self::ReplayConflict => "A query holds up a standby",
-            Self::LockQueue => "An idle transaction blocks inserts",
-            Self::QueryStorm => "Expensive queries use every CPU (needs psql)",
-            Self::Wraparound => "Transaction ids run out (needs psql)",
-            Self::CorruptPage => "A page checksum fails",
-            Self::FullRedis => "Redis reaches maxmemory",
-            Self::ReadOnlyDatabase => "A setting makes one database read-only",
-            Self::PausedReplay => "A standby's replay is paused",
-            Self::PreparedTransaction => "A prepared transaction blocks inserts",
-            Self::ConnectionLeak => "An application leaks connections",
-            Self::IdleTransactions => "Idle transactions fill the pool",
-            Self::PausedPooler => "PgBouncer is left paused",
-            Self::EndlessScript => "A Redis script never ends",
-            Self::Hang => "The primary hangs",
-        }
-    }
-}
+use crate::client::{Server, USER};
+use crate::{Lab, What};
 
 type Staged<T = ()> = Result<T, String>;
 
 /// The application that the staged sessions claim to be.
 const APPLICATION: &str = "report";
 /// That of the staged prepared transaction.
-pub(crate) const GID: &str = "order-4711";
+pub const GID: &str = "order-4711";
 
 struct Session(Client);
 
@@ -114,7 +33,7 @@ impl Session {
         config.user(user).dbname(database).application_name(name);
         let (client, connection) =
             config.connect(NoTls).await.map_err(|error| error.to_string())?;
-        crate::os::tasks::spawn(connection);
+        quorate_os::tasks::spawn(connection);
         Ok(Self(client))
     }
 
@@ -153,7 +72,7 @@ impl Session {
 
 impl Lab {
     /// Stages an incident on the primary, or on a standby if that is where it happens.
-    pub(crate) async fn stage_anywhere(&self, incident: Incident, primary: &str) -> Staged {
+    pub async fn stage_anywhere(&self, incident: Incident, primary: &str) -> Staged {
         use Incident::{CorruptPage, PausedReplay, ReplayConflict, WrongSetting};
         let is_of_standby =
             matches!(incident, CorruptPage | PausedReplay | ReplayConflict | WrongSetting);
@@ -166,12 +85,7 @@ impl Lab {
 
     /// Stages an incident on a node, and calls `staged` once it has begun. One that needs open sessions
     /// returns when they have been ended.
-    pub(crate) async fn stage(
-        &self,
-        incident: Incident,
-        node: &str,
-        staged: impl FnOnce(),
-    ) -> Staged {
+    pub async fn stage(&self, incident: Incident, node: &str, staged: impl FnOnce()) -> Staged {
         let nodes = self.status();
         let own = nodes.iter().find(|one| one.node_id == node).ok_or("the lab has no such node")?;
         let redis = own.redis_port.ok_or("this node has no Redis");
@@ -361,7 +275,7 @@ async fn fill_pool(server: Server<'_>, staged: impl FnOnce()) -> Staged {
 async fn endless_script(server: Server<'_>, staged: impl FnOnce()) -> Staged {
     let mut server = server.redis().await?;
     match server.call::<()>(&["EVAL", "while true do end", "0"]).await {
-        Err(crate::wire::redis::Error::Unreachable(_)) => {
+        Err(quorate_wire::redis::Error::Unreachable(_)) => {
             staged();
             Ok(())
         }

@@ -3,18 +3,18 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use quorate_access::ApprovalKey;
+use quorate_model::DatabaseKind;
+use quorate_model::observation::SIMULATED;
+use quorate_model::topology::Strategy;
+use quorate_setup::authority::Usage;
+use quorate_setup::{Authority, FileSet};
 use serde::{Deserialize, Serialize};
 
-use super::engine::Engine;
-use super::ports::{PlanePorts, Ports};
-use super::regions::Layout;
-use super::supervisors;
-use crate::access::ApprovalKey;
-use crate::model::DatabaseKind;
-use crate::model::observation::SIMULATED;
-use crate::model::topology::Strategy;
-use crate::setup::authority::Usage;
-use crate::setup::{Authority, FileSet};
+use crate::engine::Engine;
+use crate::ports::{PlanePorts, Ports};
+use crate::regions::Layout;
+use crate::supervisors;
 
 /// The options of a lab.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ pub(crate) const SCRIPTED_APPROVER: &str = "scripted-approver";
 impl Options {
     /// The identities besides `operator` that can approve. There is always one, because overrides
     /// take two users.
-    pub(crate) fn approvers(&self) -> impl Iterator<Item = &'static str> {
+    pub fn approvers(&self) -> impl Iterator<Item = &'static str> {
         let second = if self.scripted_approver { SCRIPTED_APPROVER } else { "second" };
         let names = [second, "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth"];
         names.into_iter().take(self.approvals.max(1))
@@ -243,16 +243,16 @@ pub(super) fn write(dir: &Path, options: &Options, nodes: &[String], all: &[Port
     };
     let signers: Vec<&str> = std::iter::once("operator").chain(options.approvers()).collect();
     add_access(&mut files, options, nodes, &signers)?;
-    let password = options.is_private.then(crate::setup::bundle::password).transpose()?;
+    let password = options.is_private.then(quorate_setup::bundle::password).transpose()?;
     if let Some(password) = &password {
         files.add_secret(PASSWORD.into(), format!("{password}\n"));
         files.add_secret(PASSFILE.into(), format!("*:*:*:*:{password}\n"));
     }
     for (index, ports) in all.iter().enumerate() {
-        let link = super::active_active::section(dir, &options.of_cluster(index), all);
+        let link = crate::active_active::section(dir, &options.of_cluster(index), all);
         add_topology(&mut files, (dir, &options.of_cluster(index)), nodes, (index, ports), link)?;
         if let Some(port) = ports.pgbouncer {
-            super::pgbouncer::add_files(&mut files, (dir, &home(index)), port, password.as_deref());
+            crate::pgbouncer::add_files(&mut files, (dir, &home(index)), port, password.as_deref());
         }
         match options.engine.supervisor() {
             Some(tool) => supervisors::add_files(&mut files, (dir, tool), options, ports)?,
@@ -358,10 +358,10 @@ fn add_topology(
     if let Some(port) = ports.pgbouncer {
         let hosts = options.proxy_host().map_or(nodes.to_vec(), |host| vec![host]);
         let password = options.is_private.then(|| dir.join(PASSWORD));
-        cluster += &super::pgbouncer::section(&dir.join(home(index)), &hosts, port, password);
+        cluster += &crate::pgbouncer::section(&dir.join(home(index)), &hosts, port, password);
     }
     if options.backups {
-        cluster += &super::backups::add_files(files, (dir, &home(index)), nodes, &regions[0]);
+        cluster += &crate::backups::add_files(files, (dir, &home(index)), nodes, &regions[0]);
     }
     cluster.extend(link);
     let mut policy = format!(
@@ -405,8 +405,8 @@ fn add_access(
         )?;
     }
     writeln!(allowlist, "  - {{name: auditor, roles: [auditor, viewer]}}")?;
-    let token = crate::config::token::generate()?;
-    let hash = crate::config::token::hash(&token);
+    let token = quorate_config::token::generate()?;
+    let hash = quorate_config::token::hash(&token);
     writeln!(allowlist, "  - {{name: service, roles: [service], token_hash: \"{hash}\"}}")?;
     files.add_secret("service/token".into(), token);
     files.add("allowlist.yaml".into(), allowlist);
@@ -474,7 +474,7 @@ fn add_agents(
             )?;
         }
         if let Some(port) = ports.sentinel.get(node).filter(|_| !is_witness) {
-            let program = super::engine::redis_program()?;
+            let program = crate::engine::redis_program()?;
             writeln!(
                 servers,
                 "redis:\n  data_dir: redis\n  config_file: redis.conf\n  program: {}",

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_model::Timestamp;
+use quorate_os as os;
 use serde::Serialize;
 
-use super::client::{Target, Wrote};
-use crate::model::Timestamp;
-use crate::os;
+use crate::client::{Target, Wrote};
 
 /// The results of a load run.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -27,9 +27,9 @@ pub struct Report {
     /// Longest time between two acknowledgements, in ms.
     pub longest_outage_ms: f64,
     /// When the longest outage began, in ms after the start.
-    pub outage_began_ms: f64,
+    pub(crate) outage_began_ms: f64,
     /// The duration of the run, in ms.
-    pub ran_ms: f64,
+    pub(crate) ran_ms: f64,
     /// Times that a node acknowledged after another had taken over from it; must be 0.
     pub overlaps: u64,
     /// Acknowledged inserts by node.

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NodeId;
+use quorate_model::finding::{Code, Finding};
+use quorate_model::observation::ResourceState;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::view::{ClusterState, ClusterView, NodeView, Phase, Verdict};
+use quorate_wire::Client;
 use serde::Serialize;
 
-use super::load::{self, Report};
-use super::workload::Workload;
-use super::{Lab, LabError, What};
-use crate::config::Identity;
-use crate::engine::PersonOrder;
-use crate::model::NodeId;
-use crate::model::finding::{Code, Finding};
-use crate::model::observation::ResourceState;
-use crate::model::plan::Proposal;
-use crate::model::view::{ClusterState, ClusterView, NodeView, Phase, Verdict};
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::load::{self, Report};
+use crate::workload::Workload;
+use crate::{Lab, LabError, What};
 
 /// Longer than a kill or a switchover takes.
 const UNDISTURBED: Duration = Duration::from_millis(600);
@@ -61,17 +61,17 @@ pub struct Figures {
     /// Acknowledged inserts that were lost, over all runs.
     pub lost: u64,
     /// Rejected inserts, over all runs.
-    pub(crate) failed: u64,
+    pub failed: u64,
     /// Inserts with an unknown result, over all runs.
-    pub(crate) unknown: u64,
+    pub unknown: u64,
     /// Acknowledgements by a former primary after its successor's first, over all runs.
-    pub(crate) overlaps: u64,
+    pub overlaps: u64,
     /// Runs in which the final rows could not be counted.
-    pub(crate) unverified: u64,
+    pub unverified: u64,
     /// The outages of the baseline runs in ms, sorted; empty if no baseline was requested.
-    pub(crate) floors_ms: Vec<f64>,
+    pub floors_ms: Vec<f64>,
     /// The median of `floors_ms`; 0 without a baseline.
-    pub(crate) floor_median_ms: f64,
+    pub floor_median_ms: f64,
 }
 
 fn lab_error(error: impl std::fmt::Display) -> LabError {
@@ -158,7 +158,7 @@ pub fn is_calm(view: &ClusterView) -> bool {
 }
 
 /// Waits until a new lab with a layout is healthy. It accepts writes earlier, in fallback.
-pub(crate) async fn await_protection(lab: &Lab) -> Result<(), LabError> {
+pub async fn await_protection(lab: &Lab) -> Result<(), LabError> {
     if lab.state.options.layout.is_none() || !lab.state.options.plane {
         return Ok(());
     }
@@ -204,7 +204,7 @@ async fn once_under(
     target.prepare(Duration::from_secs(20)).await.map_err(LabError)?;
     let workload = workload.start(&target).await?;
     let (stop, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let running = crate::os::tasks::spawn({
+    let running = quorate_os::tasks::spawn({
         let stop = Arc::clone(&stop);
         let count = Arc::clone(&count);
         async move { load::run(&target, stop, count).await }
@@ -216,7 +216,7 @@ async fn once_under(
     let node = primary.as_str();
     let home = lab.state.options.region_of(node);
     let elsewhere = steady.nodes.iter().find(|other| {
-        other.region() != home && other.declared != crate::model::topology::Role::Witness
+        other.region() != home && other.declared != quorate_model::topology::Role::Witness
     });
     let region = match (event, elsewhere) {
         (Event::Region | Event::StandbyRegion | Event::RegionSwitchover, None) => {
@@ -299,8 +299,8 @@ async fn switchover_to(
         CallReply::Plan { digest, .. } => digest,
         other => return Err(LabError(format!("no plan: {other:?}"))),
     };
-    let key = crate::access::ApprovalKey::of(identity).map_err(LabError)?;
-    let expires = crate::model::WallTime(crate::os::wall().0 + 60_000);
+    let key = quorate_access::ApprovalKey::of(identity).map_err(LabError)?;
+    let expires = quorate_model::WallTime(quorate_os::wall().0 + 60_000);
     let approval =
         key.approve(digest.clone(), &identity.name, "measured", expires).map_err(LabError)?;
     match client
@@ -341,7 +341,7 @@ pub async fn run(
     run_under(Workload::default(), lab, event, runs, floor, progress).await
 }
 
-pub(crate) async fn run_under(
+pub async fn run_under(
     workload: Workload,
     lab: &mut Lab,
     event: Event,
@@ -350,11 +350,11 @@ pub(crate) async fn run_under(
     mut progress: impl FnMut(usize, &Report),
 ) -> Result<Figures, LabError> {
     let is_redis =
-        matches!(lab.state.options.engine, super::Engine::Redis | super::Engine::Sentinel);
+        matches!(lab.state.options.engine, crate::Engine::Redis | crate::Engine::Sentinel);
     if workload != Workload::default() && (is_redis || lab.target().simulated) {
         return Err(LabError("--sessions and --pgbench need a lab with PostgreSQL".into()));
     }
-    if floor && lab.state.options.engine != super::Engine::Postgres {
+    if floor && lab.state.options.engine != crate::Engine::Postgres {
         return Err(LabError("the baseline is for --engine postgres".into()));
     }
     if floor && lab.state.options.is_private {
@@ -363,7 +363,7 @@ pub(crate) async fn run_under(
         ));
     }
     if floor {
-        super::baseline::is_for(event)?;
+        crate::baseline::is_for(event)?;
     }
     let identity = Identity::read(&lab.identity("operator")).map_err(lab_error)?;
     let client = Client::of(&identity).map_err(lab_error)?.about(lab.cluster().as_ref());

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Duration, Instant};
 
-use super::ports::Link;
+use crate::ports::Link;
 
 /// The partitioned nodes, regions, and pairs of regions as `A/B`. `true` means that only a node's replication is affected.
 type Cuts = BTreeMap<String, bool>;
@@ -28,12 +28,12 @@ pub(crate) fn socket(dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// If a port or the control socket cannot be bound.
-pub(crate) async fn run(dir: &Path, links: Vec<Link>) -> std::io::Result<()> {
+pub async fn run(dir: &Path, links: Vec<Link>) -> std::io::Result<()> {
     let cut = Arc::new(watch::channel(Cuts::new()).0);
     for link in links {
         let listener = TcpListener::bind(("127.0.0.1", link.listen)).await?;
         let cut = cut.subscribe();
-        crate::os::tasks::spawn(serve(listener, link, cut));
+        quorate_os::tasks::spawn(serve(listener, link, cut));
     }
     let path = socket(dir);
     let _ = std::fs::remove_file(&path);
@@ -64,7 +64,7 @@ async fn serve(listener: TcpListener, link: Link, cut: watch::Receiver<Cuts>) {
     while let Ok((inward, _)) = listener.accept().await {
         let link = link.clone();
         let mut cut = cut.clone();
-        crate::os::tasks::spawn(async move {
+        quorate_os::tasks::spawn(async move {
             if open(&link, &mut cut).await.is_err() {
                 return;
             }

@@ -3,17 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use super::cluster::{Lab, LabError, io};
-use super::process;
-use crate::setup::FileSet;
+use quorate_setup::FileSet;
+
+use crate::cluster::{Lab, LabError, io};
+use crate::process;
 
 /// The path of `pgbouncer`. Debian installs it outside an ordinary user's `PATH`.
-pub(crate) fn program() -> Result<PathBuf, LabError> {
+pub fn program() -> Result<PathBuf, LabError> {
     let usual = Path::new("/usr/sbin/pgbouncer");
     if usual.is_file() {
         Ok(usual.into())
     } else {
-        super::engine::program("pgbouncer", "pgbouncer")
+        crate::engine::program("pgbouncer", "pgbouncer")
     }
 }
 
@@ -48,7 +49,7 @@ pub(super) fn add_files(
          pool_mode = transaction\nserver_login_retry = 0.05\nlog_connections = 0\nlog_disconnections = 0\n{2}\n",
         dir.join(&own).display(),
         password.map_or("trust", |_| "scram-sha-256"),
-        crate::agent::routing::session_reset::lines().join("\n")
+        quorate_routing::session_reset::lines().join("\n")
     );
     files.add(own.join("pgbouncer.ini"), text);
     files
@@ -96,7 +97,7 @@ impl Lab {
     pub fn kill_pgbouncer(&self) -> Result<(), LabError> {
         let pid =
             self.pgbouncer_pid().ok_or_else(|| LabError("PgBouncer is not running".into()))?;
-        crate::os::signal(pid, rustix::process::Signal::KILL);
-        super::cluster::wait_gone(&[pid], super::cluster::KILLED)
+        quorate_os::signal(pid, rustix::process::Signal::KILL);
+        crate::cluster::wait_gone(&[pid], crate::cluster::KILLED)
     }
 }

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use quorate_os as os;
 use rustix::process::Signal;
 use serde::Serialize;
 
-use super::cluster::{KILLED, Lab, LabError, io, wait_gone};
-use super::{layout, process};
-use crate::os;
+use crate::cluster::{KILLED, Lab, LabError, io, wait_gone};
+use crate::{layout, process};
 
 /// How long a new plane or etcd may take to open its port, and an election to end.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -22,9 +22,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Serialize)]
 pub struct PlaneState {
     /// `plane-1` and so on.
-    pub(crate) name: String,
+    pub name: String,
     /// Its `host:port`.
-    pub(crate) address: String,
+    pub address: String,
     /// `None` if it is not running.
     pub pid: Option<u32>,
     /// Whether it manages the clusters.
@@ -65,7 +65,7 @@ impl Lab {
         self.planes().into_iter().find(|plane| plane.leads)?.pid
     }
     /// The pid of etcd, while it runs.
-    pub(crate) fn etcd_pid(&self) -> Option<u32> {
+    pub fn etcd_pid(&self) -> Option<u32> {
         self.state.etcd.filter(|pid| process::is_own_process(*pid, self.dir()))
     }
 
@@ -81,7 +81,7 @@ impl Lab {
     /// The current state of every plane.
     pub fn planes(&self) -> Vec<PlaneState> {
         let all = self.state.ports.planes();
-        let state = |(index, ports): (usize, &super::ports::PlanePorts)| {
+        let state = |(index, ports): (usize, &crate::ports::PlanePorts)| {
             let pid = self.pid_of_plane(index);
             let is_leader = || ports.monitoring.is_some_and(|port| leads(port).unwrap_or(false));
             PlaneState {

@@ -112,23 +112,23 @@ pub(super) struct PlanePorts {
 
 /// A one-way route through the proxy, from a node to another node or the plane.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Link {
+pub struct Link {
     /// The node that connects.
-    pub from: String,
+    pub(crate) from: String,
     /// The destination node, or `plane`.
-    pub to: String,
+    pub(crate) to: String,
     /// `agent`, `postgres`, `redis` or `plane`.
-    pub what: String,
+    pub(crate) what: String,
     /// The port that the proxy listens on.
-    pub listen: u16,
+    pub(crate) listen: u16,
     /// The port that the proxy forwards to.
-    pub target: u16,
+    pub(crate) target: u16,
     /// The regions of its ends, if they differ.
     #[serde(default)]
-    pub crosses: Option<(String, String)>,
+    pub(crate) crosses: Option<(String, String)>,
     /// The round trip that the proxy adds, in milliseconds.
     #[serde(default)]
-    pub delay_ms: u64,
+    pub(crate) delay_ms: u64,
 }
 
 impl Ports {
@@ -227,7 +227,7 @@ impl Ports {
     }
 
     /// Marks the links between regions.
-    pub(super) fn place_links(&mut self, options: &super::Options) {
+    pub(super) fn place_links(&mut self, options: &crate::Options) {
         for link in &mut self.links {
             let to = if link.what == "plane" {
                 options.plane_region()

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use process_wrap::std::{CommandWrap, ProcessSession};
+use quorate_os as os;
 
-use super::layout::User;
-use crate::os;
+use crate::layout::User;
 
 /// Gives the process that `start` starts the packaged agent's CPU priority, if this user may. All of
 /// a lab's daemons get it, or those of a busy lab would starve the others.

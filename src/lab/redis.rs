@@ -5,10 +5,11 @@ use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Lab;
-use super::client::{Server, Wrote};
-use crate::os;
-use crate::wire::redis::{Connection, Error};
+use quorate_os as os;
+use quorate_wire::redis::{Connection, Error};
+
+use crate::Lab;
+use crate::client::{Server, Wrote};
 
 /// The set that the test client adds its numbers to.
 const KEY: &str = "load";

@@ -2,13 +2,13 @@
 
 use std::str::FromStr;
 
+use quorate_model::estimate::LagLimits;
+use quorate_os as os;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{KILLED, wait_gone};
-use super::{Lab, LabError, Options, What};
-use crate::model::estimate::LagLimits;
-use crate::os;
+use crate::cluster::{KILLED, wait_gone};
+use crate::{Lab, LabError, Options, What};
 
 /// The most nodes that a lab's block of ports holds.
 const NODES_MAX: usize = 9;
@@ -93,7 +93,7 @@ impl Options {
 
     /// The keys of `cluster.yaml` with which the layout survives the most.
     pub(super) fn protection(&self) -> String {
-        if let Some(max_lag) = self.accept_loss_ms.map(crate::model::Span::millis) {
+        if let Some(max_lag) = self.accept_loss_ms.map(quorate_model::Span::millis) {
             return LagLimits { max_lag, ..LagLimits::DEFAULT }.line();
         }
         let databases = self.names().filter(|node| self.layout.is_some() && !self.is_witness(node));
@@ -117,7 +117,7 @@ impl Lab {
         if nodes.is_empty() {
             let all: std::collections::BTreeSet<_> =
                 self.nodes().map(|node| options.region_of(node)).collect();
-            let all = crate::model::words::joined(all, ", ");
+            let all = quorate_model::words::joined(all, ", ");
             return Err(LabError(format!(
                 "there is no region {region:?} in this lab; it has {all}"
             )));

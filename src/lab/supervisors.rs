@@ -4,14 +4,15 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use super::cluster::{Lab, LabError, io};
-use super::engine::{program, redis_program};
-use super::layout::Options;
-use super::ports::Ports;
-use super::process;
-use crate::agent::adapter::postgres::Programs;
-use crate::model::supervised::Tool;
-use crate::setup::FileSet;
+use quorate_model::supervised::Tool;
+use quorate_pgdata::programs::Programs;
+use quorate_setup::FileSet;
+
+use crate::cluster::{Lab, LabError, io};
+use crate::engine::{program, redis_program};
+use crate::layout::Options;
+use crate::ports::Ports;
+use crate::process;
 
 /// The `supervisor` section of the lab's `cluster.yaml`.
 pub(super) fn section(tool: Tool, id: &str, ports: &Ports) -> String {
@@ -128,7 +129,7 @@ impl Lab {
     pub(super) fn start_supervised_redis(&self, node: &str) -> Result<(), LabError> {
         if self.redis_pid(node).is_none() {
             let pid = self.start_program(&redis_program()?, node, ("redis/redis.conf", None))?;
-            super::planes::wait_listening(pid, self.state.ports.redis[node]);
+            crate::planes::wait_listening(pid, self.state.ports.redis[node]);
         }
         Ok(())
     }

@@ -5,12 +5,12 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use quorate_pgdata::programs::Programs;
 use tokio::process::{Child, Command};
 use tokio_postgres::{Client, NoTls};
 
-use super::client::USER;
-use super::{LabError, Target};
-use crate::agent::adapter::postgres::Programs;
+use crate::client::USER;
+use crate::{LabError, Target};
 
 const PGBENCH_CLIENTS: i64 = 8;
 /// pgbench runs this long before the event, so that there are dirty buffers and WAL to replay.
@@ -22,7 +22,7 @@ const RUNNING: &str = "SELECT count(*) FILTER (WHERE application_name = 'workloa
     count(*) FILTER (WHERE application_name = 'pgbench' AND state_change > now() - interval '5 s') FROM pg_stat_activity";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, clap::Args)]
-pub(crate) struct Workload {
+pub struct Workload {
     /// Keep this many idle sessions open on the primary; `max_connections` must allow them.
     #[arg(long, value_name = "N", default_value_t = 0)]
     sessions: u16,
@@ -52,7 +52,7 @@ async fn connect(target: &Target, address: &str) -> Result<Client, LabError> {
     let password = target.password.as_deref().unwrap_or_default();
     let address = format!("{address} password='{password}' application_name=workload");
     let (client, connection) = tokio_postgres::connect(&address, NoTls).await.map_err(failed)?;
-    crate::os::tasks::spawn(connection);
+    quorate_os::tasks::spawn(connection);
     Ok(client)
 }
 
@@ -95,7 +95,7 @@ impl Workload {
         if self == Self::default() {
             return Ok(None);
         }
-        crate::os::raise_file_limit();
+        quorate_os::raise_file_limit();
         let observer = connect(target, &primary_of(target)).await?;
         // Every run then has the same amount of WAL since the last checkpoint.
         observer.batch_execute("CHECKPOINT").await.map_err(failed)?;

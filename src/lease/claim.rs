@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::loss::{Account, list};
-use super::message::{ClaimRequest, Grant};
-use crate::model::epoch_history::EpochSync;
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::{Capabilities, Epoch, Member, NodeId, Position, Timestamp, VoterSet};
+use quorate_model::epoch_history::EpochSync;
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::{Capabilities, Epoch, Member, NodeId, Position, Timestamp, VoterSet};
+
+use crate::loss::{Account, list};
+use crate::message::{ClaimRequest, Grant};
 
 /// A claim under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,12 +42,12 @@ pub struct Win {
     /// The weakest fence among all former primaries.
     pub fence: FenceRung,
     /// The fence of the last primary alone. Earlier ones were assessed when their successor won.
-    pub(crate) last_fence: FenceRung,
+    pub last_fence: FenceRung,
     /// Former primaries that have not been seen stopped, and how each is fenced.
-    pub(crate) loose: Vec<(Member, FenceRung)>,
+    pub loose: Vec<(Member, FenceRung)>,
     /// Roles and databases that the policy lets commit asynchronously, which detaching the standbys
     /// does not fence.
-    pub(crate) not_fenced: Vec<String>,
+    pub not_fenced: Vec<String>,
     /// A voter that has more WAL than the claimant, and the end of that WAL.
     pub fetch: Option<(NodeId, Position)>,
     /// What would be lost once that is fetched.
@@ -58,7 +59,7 @@ const UNSTOPPED_PRIMARIES_MAX: usize = 16;
 
 impl Win {
     /// Describes the fence, and names the nodes if it concerns others than the last primary.
-    pub(crate) fn fence_words(&self) -> String {
+    pub fn fence_words(&self) -> String {
         let but = match &self.not_fenced[..] {
             [] => String::new(),
             names => format!(", except for {}", names.join(", ")),
@@ -84,7 +85,7 @@ impl Claim {
 
     /// A claim for a database with these capabilities, instead of PostgreSQL's.
     #[must_use]
-    pub(crate) fn of_database(self, database: Capabilities) -> Self {
+    pub fn of_database(self, database: Capabilities) -> Self {
         Self { assessment: self.assessment.of_database(database), ..self }
     }
 
@@ -93,7 +94,7 @@ impl Claim {
         &self.request
     }
     /// The voter set of this claim.
-    pub(crate) fn voters(&self) -> &VoterSet {
+    pub fn voters(&self) -> &VoterSet {
         self.assessment.voters()
     }
     /// When it was first sent: the claimant's lease counts from here.
@@ -114,7 +115,7 @@ impl Claim {
     }
 
     /// Another node that may have written in an epoch above `held`, the claimant's own.
-    pub(crate) fn overtakes(&self, held: Epoch) -> Option<Member> {
+    pub fn overtakes(&self, held: Epoch) -> Option<Member> {
         let others = |e: &EpochSync| e.epoch > held && e.holder != self.request.candidate;
         let written = |e: &EpochSync| !self.assessment.is_unwritten(e);
         let newer = self.assessment.open_epochs().into_iter().find(|e| others(e) && written(e));
@@ -238,7 +239,7 @@ impl Claim {
     }
 
     /// The end of the claimant's WAL, as reported in its own grant.
-    pub(crate) fn own_position(&self) -> Option<Position> {
+    pub fn own_position(&self) -> Option<Position> {
         self.assessment.own_position()
     }
 }

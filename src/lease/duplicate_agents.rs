@@ -5,8 +5,8 @@
 //! sends again. So a message from a process *after* another replaced it shows that there are two.
 //! Neither then counts until only one has been seen for the length of a lease grant.
 
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::{Member, Span, Timestamp};
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::{Member, Span, Timestamp};
 
 /// The agent processes seen for one holder, newest last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -73,9 +73,8 @@ impl AgentProcesses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lease::{Holder, Terms, Voter, VoterRecord};
-    use crate::model::injected_bugs;
-    use crate::model::{Epoch, SyncStage, VoterSet};
+    use crate::{Holder, Terms, Voter, VoterRecord};
+    use quorate_model::{Epoch, SyncStage, VoterSet, injected_bugs};
 
     fn send(speakers: &mut AgentProcesses, at: u64, process: u64) -> bool {
         speakers.receive(Timestamp(at), &Member::new("n1", "a"), process, Span(100))

@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Terms;
-use super::message::{Ack, Renew};
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::loss::{Doubt, FenceRung, Suspicion};
-use crate::model::{
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::loss::{Doubt, FenceRung, Suspicion};
+use quorate_model::{
     Epoch, Lsn, Member, NodeId, Span, SyncSet, SyncStage, TimelineHistory, Timestamp, VoterSet,
 };
+
+use crate::Terms;
+use crate::message::{Ack, Renew};
 
 /// Rounds remembered while their answers are outstanding.
 const ROUNDS_MAX: usize = 64;
@@ -96,7 +97,7 @@ impl Holder {
     /// Updates the durability warning, and returns whether it changed. `backed` means that enough
     /// standbys have the WAL from before this epoch. `late_in_boot` is the host's boot id
     /// if `found` is only a late poll.
-    pub(crate) fn warn(
+    pub fn warn(
         &mut self,
         found: Option<&Suspicion>,
         late_in_boot: Option<&str>,
@@ -131,7 +132,7 @@ impl Holder {
     }
     /// Warns that commits from before this epoch may exist only on this node. `until` is the end of
     /// the local WAL, if it is known and this epoch's commits are synchronous.
-    pub(crate) fn inherits(&mut self, why: String, until: Option<Lsn>) {
+    pub fn inherits(&mut self, why: String, until: Option<Lsn>) {
         if self.doubt.why.is_none() {
             (self.doubt.why, self.doubt.own_log) = (Some(why.as_str().into()), false);
         }
@@ -139,7 +140,7 @@ impl Holder {
         self.doubt.number += 1;
     }
     /// Records the former primaries that had not been seen stopped when this epoch was won.
-    pub(crate) fn keep_loose(&mut self, loose: Vec<(Member, FenceRung)>) {
+    pub fn keep_loose(&mut self, loose: Vec<(Member, FenceRung)>) {
         if self.doubt.loose != loose {
             (self.doubt.loose, self.doubt.number) = (loose, self.doubt.number + 1);
         }
@@ -147,14 +148,14 @@ impl Holder {
     /// Continues the same epoch from the state on disk after an agent restart. Voters may have seen
     /// newer state, so numbering continues from a `number` that no earlier process used.
     #[must_use]
-    pub(crate) fn resumed(mut self, warning: Doubt, number: u64) -> Self {
+    pub fn resumed(mut self, warning: Doubt, number: u64) -> Self {
         self.sync.number = number.max(self.sync.number + 1);
         (self.doubt, self.unsaid) = (warning, Some(number));
         self
     }
     /// Carries the durability warning over an epoch bump. Voters forget the old epoch's warning, so
     /// any that an earlier process may have sent without saving it has to be assumed.
-    pub(crate) fn goes_on(&mut self, before: &Holder) {
+    pub fn goes_on(&mut self, before: &Holder) {
         self.doubt = before.doubt.clone();
         if before.unsaid.is_some() {
             let why = "the agent restarted and may not have saved an earlier durability warning";
@@ -163,12 +164,12 @@ impl Holder {
         }
     }
     /// Restores this holder's earlier warning, from this epoch or the one that it resumes from.
-    pub(crate) fn keep_doubt(&mut self, warning: Doubt) {
+    pub fn keep_doubt(&mut self, warning: Doubt) {
         self.doubt = warning;
     }
     /// Merges in the warning that was sent with the claim. It stands until a health check clears
     /// it.
-    pub(crate) fn foresaw(&mut self, claimed: &Doubt) {
+    pub fn foresaw(&mut self, claimed: &Doubt) {
         if claimed.number == 0 {
             return;
         }
@@ -182,7 +183,7 @@ impl Holder {
         }
     }
     /// The current durability warning.
-    pub(crate) fn doubt(&self) -> &Doubt {
+    pub fn doubt(&self) -> &Doubt {
         &self.doubt
     }
 
@@ -208,7 +209,7 @@ impl Holder {
         self.next.as_ref().map(|next| &next.set)
     }
     /// Since when a change is under way.
-    pub(crate) fn changing_since(&self) -> Option<Timestamp> {
+    pub fn changing_since(&self) -> Option<Timestamp> {
         self.next.as_ref().map(|next| next.since)
     }
     /// Whether this holder has put a voter set of its own into force. From then on, no set that
@@ -298,7 +299,7 @@ impl Holder {
     }
 
     /// When a round was sent, while its answers are outstanding.
-    pub(crate) fn sent(&self, round: u64) -> Option<Timestamp> {
+    pub fn sent(&self, round: u64) -> Option<Timestamp> {
         self.sent.get(&round).copied()
     }
 
@@ -339,7 +340,7 @@ impl Holder {
     }
 
     /// Whether this voter's grant is still valid at `now`.
-    pub(crate) fn is_promised_by(&self, voter: &Member, now: Timestamp) -> bool {
+    pub fn is_promised_by(&self, voter: &Member, now: Timestamp) -> bool {
         self.grants.get(voter).is_some_and(|until| now < *until)
     }
 

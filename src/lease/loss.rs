@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
-use crate::model::estimate::LagEstimate;
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::loss::LossAccount;
-use crate::model::words::{Basis, Excluded};
-use crate::model::{Capabilities, Epoch, Lsn, Member, NodeId, Position, SyncSet, VoterSet};
+use quorate_model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
+use quorate_model::estimate::LagEstimate;
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::loss::LossAccount;
+use quorate_model::words::{Basis, Excluded};
+use quorate_model::{Capabilities, Epoch, Lsn, Member, NodeId, Position, SyncSet, VoterSet};
 
 /// A final position is the start of the shutdown checkpoint record. A standby that received the
 /// record is at most this many bytes further (a `CheckPoint` of 88 bytes, plus headers).
@@ -66,7 +66,7 @@ impl Account {
 
     /// An empty assessment for a candidate that has not claimed yet. `known` lists the known
     /// epochs, including those reported by voters that are now unreachable.
-    pub(crate) fn forecast(
+    pub fn forecast(
         voters: VoterSet,
         candidate: Member,
         has_data: bool,
@@ -77,18 +77,18 @@ impl Account {
 
     /// Adds the primary's count of commits whose synchronous wait was cancelled; `None` if unknown.
     #[must_use]
-    pub(crate) fn counting(self, cancelled: Option<u32>) -> Self {
+    pub fn counting(self, cancelled: Option<u32>) -> Self {
         Self { unsynchronised: Excluded::Counted { cancelled }, ..self }
     }
 
     /// Assesses a database with these capabilities, instead of PostgreSQL's.
     #[must_use]
-    pub(crate) fn of_database(self, database: Capabilities) -> Self {
+    pub fn of_database(self, database: Capabilities) -> Self {
         Self { database, ..self }
     }
 
     /// Adds a voter's evidence. Non-members are ignored.
-    pub(crate) fn hear(&mut self, voter: Member, reply: Testimony) {
+    pub fn hear(&mut self, voter: Member, reply: Testimony) {
         if self.voters.contains(&voter) {
             self.testimonies.insert(voter, reply);
         }
@@ -100,7 +100,7 @@ impl Account {
     }
 
     /// Each voter's evidence.
-    pub(crate) fn said(&self) -> &BTreeMap<Member, Testimony> {
+    pub fn said(&self) -> &BTreeMap<Member, Testimony> {
         &self.testimonies
     }
 
@@ -128,7 +128,7 @@ impl Account {
     /// The minimum number of members of `set` that have every commit that was acknowledged, or that
     /// becomes visible once the candidate is promoted. A commit that was still waiting when its
     /// server stopped is in the WAL, so a client that checks again finds it. `None` if unknown.
-    pub(crate) fn confirmed_on(&self, set: &SyncSet) -> Option<usize> {
+    pub fn confirmed_on(&self, set: &SyncSet) -> Option<usize> {
         if self.is_incomplete() || self.testimonies.values().any(|g| g.history_signed) {
             return None;
         }
@@ -270,7 +270,7 @@ impl Account {
 
     /// The data-loss assessment from the voters' evidence alone: the worst over all epochs that may
     /// have had writes.
-    pub(crate) fn loss(&self) -> LossAccount {
+    pub fn loss(&self) -> LossAccount {
         let reply = self.testimonies.len();
         let needed = self.voters.majority();
         if reply < needed {
@@ -300,7 +300,7 @@ impl Account {
 
     /// Whether the candidate may resume although its data loss is unknown: its own late polls since its
     /// host booted are the only reason, and no granter has more WAL.
-    pub(crate) fn lacks_only_polls(&self, boot: &str) -> bool {
+    pub fn lacks_only_polls(&self, boot: &str) -> bool {
         let Some(own) = self.own_position() else { return false };
         let mut positions = self.testimonies.values().filter_map(|reply| reply.position);
         let excused = Self { excused_boot: Some(boot.into()), ..self.clone() };
@@ -309,7 +309,7 @@ impl Account {
     }
 
     /// [`Self::loss`], with an estimate that also covers the WAL that these positions prove was written.
-    pub(crate) fn loss_knowing(&self, written: impl Iterator<Item = Position>) -> LossAccount {
+    pub fn loss_knowing(&self, written: impl Iterator<Item = Position>) -> LossAccount {
         let loss = self.loss();
         let (Some(mut estimate), Some((_, reached)), Some(last)) =
             (loss.estimate(), self.best(), self.written_epochs().pop())

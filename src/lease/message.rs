@@ -1,13 +1,12 @@
 //! Messages between voters, holders and claimants.
 
-use serde::{Deserialize, Serialize};
-
-use crate::model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
-use crate::model::loss::Doubt;
-use crate::model::plan::Approval;
-use crate::model::{
+use quorate_model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
+use quorate_model::loss::Doubt;
+use quorate_model::plan::Approval;
+use quorate_model::{
     Digest, Epoch, Member, NodeId, Position, Span, SyncStage, TimelineHistory, VoterSet,
 };
+use serde::{Deserialize, Serialize};
 
 /// A holder's request to renew its lease.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -48,12 +47,12 @@ pub struct Renew {
     pub doubt: Doubt,
     /// With `accept_estimated_loss`: how far the primary has written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trail: Option<crate::model::estimate::WalTrail>,
+    pub trail: Option<quorate_model::estimate::WalTrail>,
 }
 
 impl Renew {
     /// The history entry that a voter keeps. It is marked as won, because only a winner renews.
-    pub(crate) fn won(&self) -> EpochSync {
+    pub fn won(&self) -> EpochSync {
         EpochSync {
             epoch: self.epoch,
             holder: self.holder.clone(),
@@ -84,20 +83,20 @@ pub struct Ack {
     /// The granting voter.
     pub voter: Member,
     /// The holder. An acknowledgement for another incarnation does not count.
-    pub(crate) holder: Member,
+    pub holder: Member,
     /// The holder's epoch.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// Which round is answered.
-    pub(crate) round: u64,
+    pub round: u64,
     /// The granted lease duration, D.
-    pub(crate) duration: Span,
+    pub duration: Span,
     /// The write count of the voter's store. A decrease shows that the store was restored.
     #[serde(default)]
-    pub(crate) writes: u64,
+    pub writes: u64,
     /// Whether the voter's server is running on the data that its record describes. A winner may
     /// fetch WAL only from such a server. `None` if not reported.
     #[serde(default)]
-    pub(crate) serves: Option<bool>,
+    pub serves: Option<bool>,
 }
 
 /// A claim for an epoch. It is also sent as an ask, a dry run that binds no voter.
@@ -137,16 +136,16 @@ pub struct ClaimRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Answer {
     /// The answering voter.
-    pub(crate) voter: Member,
+    pub voter: Member,
     /// The highest epoch it knows.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// The node that it voted for in that epoch.
-    pub(crate) holder: Option<Member>,
+    pub holder: Option<Member>,
     /// Why it would refuse the claim, and for how long; `None` if it would grant it now.
     pub refusal: Option<Refusal>,
     /// The evidence that it would send with its grant.
     #[serde(default)]
-    pub(crate) said: Testimony,
+    pub said: Testimony,
 }
 
 /// A voter's durable grant of a claim. It guarantees that the voter no longer supports the old
@@ -154,16 +153,16 @@ pub struct Answer {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
     /// The granting voter.
-    pub(crate) voter: Member,
+    pub voter: Member,
     /// The granted epoch.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// The member that the epoch is granted to.
-    pub(crate) candidate: Member,
+    pub candidate: Member,
     /// The voter's evidence. The end of its WAL was read after it detached from its upstream.
-    pub(crate) said: Testimony,
+    pub said: Testimony,
     /// The write count of the voter's store. A decrease shows that the store was restored.
     #[serde(default)]
-    pub(crate) writes: u64,
+    pub writes: u64,
 }
 
 /// Why a voter refuses a claim or a renewal.

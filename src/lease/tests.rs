@@ -1,11 +1,10 @@
 //! Unit tests of the lease protocol. The exhaustive check is in `tests/lease_model`.
 
+use quorate_model::injected_bugs::{self, Bug};
+use quorate_model::loss::{Doubt, FenceRung, LossAccount};
+use quorate_model::{Epoch, Lsn, Member, Position, SyncSet, TimelineHistory, Timestamp, VoterSet};
+
 use super::*;
-use crate::model::injected_bugs::Bug;
-use crate::model::loss::{Doubt, FenceRung, LossAccount};
-use crate::model::{
-    Epoch, Lsn, Member, Position, SyncSet, TimelineHistory, Timestamp, VoterSet, injected_bugs,
-};
 
 fn member(n: u8) -> Member {
     Member::new(format!("n{n}").as_str(), "a")
@@ -731,7 +730,7 @@ fn a_hundred_thousand_claims_that_were_never_won_leave_nothing_behind() {
     let mut voters: Vec<Voter> = (1..=3).map(voter).collect();
     for v in &mut voters {
         assert!(v.claim(Timestamp(0), &claim(1, 1, sync(&[2, 3], 1)), at(0)).reply.is_ok());
-        let promoted = Some(crate::model::TimelineHistory { timeline: 1, left: vec![] });
+        let promoted = Some(quorate_model::TimelineHistory { timeline: 1, left: vec![] });
         assert!(v.renew(Timestamp(1), &Renew { promoted, ..renew(1, 1) }).reply.is_ok());
         let end = ReleaseNotice {
             epoch: Epoch(1),
@@ -835,7 +834,7 @@ fn a_later_epoch_does_not_prove_earlier_asynchronous_commits() {
     let mut holder = new();
     holder.inherits("not on 1 of its standbys yet".into(), Some(Lsn(40)));
     assert!(!holder.warn(None, None, &[], false) && holder.doubt().why.is_some());
-    let wrong = crate::model::loss::Suspicion { why: "fsync = off".into(), own_log: true };
+    let wrong = quorate_model::loss::Suspicion { why: "fsync = off".into(), own_log: true };
     assert!(holder.warn(Some(&wrong), None, &[], false) && holder.doubt().own_log);
     assert!(holder.warn(None, None, &[], false) && holder.doubt().why.is_some(), "still");
     assert!(holder.warn(None, None, &[], true) && holder.doubt().why.is_none());

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::upgrade::{Choice, UpgradeState};
-use crate::model::{Member, VoterSet};
+use quorate_model::upgrade::{Choice, UpgradeState};
+use quorate_model::{Member, VoterSet};
 
 /// The decision that these votes prove; `None` while it is unknown.
-pub(crate) fn decide<'a>(
+pub fn decide<'a>(
     upgrade: &'a UpgradeState,
     voters: &VoterSet,
     mut votes: BTreeMap<&'a Member, &'a Choice>,
@@ -34,8 +34,8 @@ pub(crate) fn decide<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::upgrade::{Stage, Upgrade};
-    use crate::model::{Digest, Epoch, NodeId, WallTime};
+    use quorate_model::upgrade::{Stage, Upgrade};
+    use quorate_model::{Digest, Epoch, NodeId, WallTime};
 
     const COMMIT: Choice = Choice::Commit { system: 2 };
     const ABORT: Choice = Choice::Abort { why: String::new() };
@@ -91,8 +91,8 @@ mod tests {
 
     #[test]
     fn a_stored_vote_opens_whole() {
-        let text = std::fs::read("tests/formats/0.13.0/voter-after-upgrade.json").unwrap();
-        let record: crate::lease::voter::VoterRecord = serde_json::from_slice(&text).unwrap();
+        let text = std::fs::read("../../tests/formats/0.13.0/voter-after-upgrade.json").unwrap();
+        let record: crate::voter::VoterRecord = serde_json::from_slice(&text).unwrap();
         let stored: serde_json::Value = serde_json::from_slice(&text).unwrap();
         assert!(stored["upgrade"]["vote"]["commit"].is_object());
         assert_eq!(serde_json::json!(record)["upgrade"], stored["upgrade"]);

@@ -6,16 +6,18 @@
 //! - A claim is granted only if every older grant has expired, was released, or is the claimant's.
 //! - After a restart, the voter assumes that the longest lease it ever granted is still running.
 
+use quorate_model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::share::Shares;
+use quorate_model::upgrade::UpgradeState;
+use quorate_model::{
+    DataMark, Epoch, Member, Position, Span, TimelineHistory, Timestamp, VoterSet,
+};
 use serde::{Deserialize, Serialize};
 
-use super::Terms;
-use super::duplicate_agents::AgentProcesses;
-use super::message::{Ack, Answer, ClaimRequest, Grant, Refusal, Renew, VoterChange};
-use crate::model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::share::Shares;
-use crate::model::upgrade::UpgradeState;
-use crate::model::{DataMark, Epoch, Member, Position, Span, TimelineHistory, Timestamp, VoterSet};
+use crate::Terms;
+use crate::duplicate_agents::AgentProcesses;
+use crate::message::{Ack, Answer, ClaimRequest, Grant, Refusal, Renew, VoterChange};
 
 /// A voter's durable state. It is fsynced before any reply that depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -103,7 +105,7 @@ impl VoterRecord {
         }
     }
     /// The highest write count seen from this peer; 0 if none.
-    pub(crate) fn known_writes(&self, peer: &Member) -> u64 {
+    pub fn known_writes(&self, peer: &Member) -> u64 {
         self.known.iter().find(|(m, _)| m == peer).map_or(0, |(_, n)| *n)
     }
     /// Records a peer's write count, keeping the highest. Returns whether the record changed.
@@ -134,7 +136,7 @@ impl VoterRecord {
         self.holder.as_ref().and_then(|holder| self.released_by(self.epoch, holder))
     }
     /// The notice with which `holder` released `epoch`, if any.
-    pub(crate) fn released_by(&self, epoch: Epoch, holder: &Member) -> Option<&ReleaseNotice> {
+    pub fn released_by(&self, epoch: Epoch, holder: &Member) -> Option<&ReleaseNotice> {
         let exact = self.released.iter().find(|r| r.epoch == epoch && r.holder == *holder);
         let entry = |h: &&EpochSync| h.epoch == epoch && h.holder == *holder;
         let written = || self.history.iter().find(entry).is_some_and(|h| h.promoted);
@@ -154,7 +156,7 @@ impl VoterRecord {
         reply && !entry.promoted
     }
     /// The highest epoch that this node has released. Epoch numbers are never reused.
-    pub(crate) fn given_back(&self) -> Epoch {
+    pub fn given_back(&self) -> Epoch {
         let own = self.released.iter().filter(|r| r.holder == self.me);
         own.map(|r| r.epoch).max().unwrap_or_default()
     }
@@ -174,7 +176,7 @@ impl VoterRecord {
         self.history.iter().rev().find(|h| h.won && !self.is_unwritten(h))
     }
     /// The timeline that a winner is known to have created, because it reported so or is this node.
-    pub(crate) fn won_line(&self) -> Option<&TimelineHistory> {
+    pub fn won_line(&self) -> Option<&TimelineHistory> {
         let reply = |epoch| self.history.iter().any(|h| h.promoted && h.epoch == epoch);
         let opened = |line: &&TimelineHistory| {
             let epoch = Epoch(line.timeline.into());
@@ -183,7 +185,7 @@ impl VoterRecord {
         self.data.line.as_ref().filter(opened)
     }
     /// Whether `member` won `epoch`, and so owns the timeline with that number.
-    pub(crate) fn is_opened_by(&self, member: &Member, epoch: Epoch) -> bool {
+    pub fn is_opened_by(&self, member: &Member, epoch: Epoch) -> bool {
         self.history.iter().any(|h| h.epoch == epoch && h.won && h.holder == *member)
     }
     /// Installs a voter set. A node that rejoins is evidently running, so its attested power-off is
@@ -313,7 +315,7 @@ impl Voter {
         &self.record
     }
     /// Time until its lease grant expires; zero if the lease was released.
-    pub(crate) fn lease_left(&self, now: Timestamp) -> Span {
+    pub fn lease_left(&self, now: Timestamp) -> Span {
         if self.record.is_released() { Span::ZERO } else { now.until(self.lease_until) }
     }
     /// When its lease grant expires.
@@ -322,14 +324,14 @@ impl Voter {
     }
 
     /// Stores newer shares, and returns the record to persist.
-    pub(crate) fn keep_shares(&mut self, shares: Shares) -> VoterRecord {
+    pub fn keep_shares(&mut self, shares: Shares) -> VoterRecord {
         self.record.shares = Some(shares);
         self.record.clone()
     }
 
     /// Installs the first voter set. Refused if another set is installed (use `change`), or if this
     /// incarnation is not in it.
-    pub(crate) fn install(&mut self, set: VoterSet) -> DurableReply<Result<(), Refusal>> {
+    pub fn install(&mut self, set: VoterSet) -> DurableReply<Result<(), Refusal>> {
         if self.record.voters.as_ref() == Some(&set) {
             return DurableReply { persist: None, reply: Ok(()) };
         }
@@ -439,7 +441,7 @@ impl Voter {
 
     /// Records a renewal on a node that has no vote, so that it can follow the holder. It grants nothing.
     /// Returns whether the renewal is of the newest epoch.
-    pub(crate) fn observe(&mut self, now: Timestamp, renew: &Renew) -> DurableReply<bool> {
+    pub fn observe(&mut self, now: Timestamp, renew: &Renew) -> DurableReply<bool> {
         let before = self.record.clone();
         let is_same = (renew.epoch, Some(&renew.holder)) == (before.epoch, before.holder.as_ref());
         let is_current = (is_same || renew.epoch > before.epoch)
@@ -677,19 +679,19 @@ impl Voter {
     }
 
     /// Stores the data's identity and high-water mark. Only a rebuild lowers the mark.
-    pub(crate) fn note_data(&mut self, mark: DataMark) -> VoterRecord {
+    pub fn note_data(&mut self, mark: DataMark) -> VoterRecord {
         self.record.data = mark;
         self.record.clone()
     }
 
-    pub(crate) fn note_upgrade(&mut self, state: UpgradeState) -> VoterRecord {
+    pub fn note_upgrade(&mut self, state: UpgradeState) -> VoterRecord {
         self.record.upgrade = Some(Box::new(state));
         self.record.clone()
     }
 
     /// Records that a manual promotion created this timeline. `None` if the number is already too
     /// low for a future epoch.
-    pub(crate) fn note_taken(&mut self, number: Epoch) -> Option<VoterRecord> {
+    pub fn note_taken(&mut self, number: Epoch) -> Option<VoterRecord> {
         let news = number > self.record.taken.max(self.record.epoch);
         if news {
             self.record.taken = number;
@@ -699,26 +701,26 @@ impl Voter {
 
     /// Records that this node is about to claim `epoch`. Persist the record before sending the
     /// claim.
-    pub(crate) fn begin_claim(&mut self, epoch: Epoch) -> VoterRecord {
+    pub fn begin_claim(&mut self, epoch: Epoch) -> VoterRecord {
         self.record.claimed = Some(epoch);
         self.record.clone()
     }
 
     /// Records that this node is about to stop for a switchover. Persist the record before
     /// stopping.
-    pub(crate) fn begin_hand_over(&mut self, epoch: Epoch) -> VoterRecord {
+    pub fn begin_hand_over(&mut self, epoch: Epoch) -> VoterRecord {
         self.record.handing = Some(epoch);
         self.record.clone()
     }
 
     /// Cancels the handover, because this node stays primary. `None` if none was in progress.
-    pub(crate) fn end_hand_over(&mut self) -> Option<VoterRecord> {
+    pub fn end_hand_over(&mut self) -> Option<VoterRecord> {
         self.record.handing.take().map(|_| self.record.clone())
     }
 
     /// Records two operators' declaration of the history, which also accepts unknown data loss.
     /// `over` is the last epoch that it covers, if known.
-    pub(crate) fn take_history(&mut self, mark: DataMark, over: Option<Epoch>) -> VoterRecord {
+    pub fn take_history(&mut self, mark: DataMark, over: Option<Epoch>) -> VoterRecord {
         self.record.data = mark;
         self.record.history_signed = true;
         self.record.signed_over = over;
@@ -728,19 +730,19 @@ impl Voter {
 
     /// Records a peer's write count, and returns whether it changed. This alone need not be
     /// persisted.
-    pub(crate) fn know_writes(&mut self, peer: &Member, writes: u64) -> bool {
+    pub fn know_writes(&mut self, peer: &Member, writes: u64) -> bool {
         self.record.know_writes(peer, writes)
     }
 
     /// Increments the write count, and returns the record to persist.
-    pub(crate) fn count_write(&mut self) -> VoterRecord {
+    pub fn count_write(&mut self) -> VoterRecord {
         self.record.writes += 1;
         self.record.clone()
     }
 
     /// Learns won epochs from another voter. This grants nothing, but keeps a former primary from
     /// assuming that it was the last one.
-    pub(crate) fn learn(&mut self, history: &[EpochSync]) -> DurableReply<()> {
+    pub fn learn(&mut self, history: &[EpochSync]) -> DurableReply<()> {
         let before = self.record.clone();
         for entry in history.iter().filter(|e| e.won && !planted(Bug::ReclaimsAtAnyLoss)) {
             let closed = self.record.history.iter().any(|h| h.promoted && h.epoch > entry.epoch)
@@ -767,7 +769,7 @@ impl Voter {
     /// Learns the timeline that an epoch's winner created, from any node that the winner told. From
     /// then on, WAL with that timeline and those switch points counts as the winner's, whatever its
     /// source.
-    pub(crate) fn learn_line(&mut self, line: &TimelineHistory) -> DurableReply<()> {
+    pub fn learn_line(&mut self, line: &TimelineHistory) -> DurableReply<()> {
         let known = self.record.data.line.as_ref().is_some_and(|l| l.timeline >= line.timeline);
         // The operators' history declaration stands until a later winner has written.
         let news = !known && !self.record.history_signed;

@@ -1,16 +1,16 @@
 //! What a problem keeps its node from doing, and what that means for the writes after a step.
 
-use super::NodeId;
-use super::finding::Code;
-use super::message::{Message, message};
-use super::words::joined;
+use crate::NodeId;
+use crate::finding::Code;
+use crate::message::{Message, message};
+use crate::words::joined;
 
 /// The start of a signed plan's first impact, if that is so.
-pub(crate) const NO_RETURN: &str = "writes will not return";
+pub const NO_RETURN: &str = "writes will not return";
 
 /// What a step may need of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ability {
+pub enum Ability {
     /// Its server comes back after a stop.
     Restart,
     Promote,
@@ -24,18 +24,18 @@ pub(crate) enum Ability {
 
 /// A lasting problem of one node.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Impairment {
-    pub(crate) code: Code,
-    pub(crate) node: NodeId,
+pub struct Impairment {
+    pub code: Code,
+    pub node: NodeId,
     /// What its code keeps a node from doing, or a part of that.
-    pub(crate) keeps_from: &'static [Ability],
+    pub keeps_from: &'static [Ability],
     /// It names the node.
-    pub(crate) message: Message,
+    pub message: Message,
 }
 
 impl Impairment {
     /// The finding's own summary and remedy stand where `message` has none.
-    pub(crate) fn new(code: Code, node: &NodeId, message: impl Into<Message>) -> Self {
+    pub fn new(code: Code, node: &NodeId, message: impl Into<Message>) -> Self {
         let rule = code.rule();
         let [summary, remedy] =
             [rule.summary, rule.remedy].map(|it| it.replace("{}", node.as_str()));
@@ -44,14 +44,14 @@ impl Impairment {
         Self { code, node: node.clone(), keeps_from: code.keeps_from(), message }
     }
 
-    pub(crate) fn prevents(&self, ability: Ability) -> bool {
+    pub fn prevents(&self, ability: Ability) -> bool {
         self.keeps_from.contains(&ability)
     }
 }
 
 /// Whether writes work after a step, and when.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Aftermath {
+pub enum Aftermath {
     Works,
     /// Commits wait until these nodes stream, which they come to do by themselves.
     After(Vec<NodeId>),
@@ -66,7 +66,7 @@ pub(crate) enum Aftermath {
 
 impl Aftermath {
     /// `causes` are the problems of the nodes that commits on `primary` would wait for, the easiest to fix first.
-    pub(crate) fn without_standbys(primary: &NodeId, causes: &[&Impairment]) -> Self {
+    pub fn without_standbys(primary: &NodeId, causes: &[&Impairment]) -> Self {
         let wait = message!("commits on {primary} would wait for a standby");
         let facts = joined(causes.iter().map(|one| one.message.summary()), "; ");
         let remedies = joined(causes.iter().filter_map(|one| one.message.advice()).take(1), "");
@@ -76,7 +76,7 @@ impl Aftermath {
     }
 
     /// The warning for a step that goes ahead although writes do not return.
-    pub(crate) fn warning(&self) -> Option<Message> {
+    pub fn warning(&self) -> Option<Message> {
         let Self::Never { why, .. } = self else { return None };
         Some(message!("{NO_RETURN}").because(why))
     }

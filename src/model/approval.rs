@@ -4,18 +4,18 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::invocation::PendingCommand;
-use super::plan::Approval;
-use super::{Digest, NodeId, WallTime};
+use crate::invocation::PendingCommand;
+use crate::plan::Approval;
+use crate::{Digest, NodeId, WallTime};
 
 /// What a rejection of `plan` signs. It differs from the plan's digest, so that a rejection cannot
 /// pass as an approval.
-pub(crate) fn rejection_digest(plan: &Digest) -> Digest {
+pub fn rejection_digest(plan: &Digest) -> Digest {
     prefixed("reject", plan)
 }
 
 /// What a break-glass execution of `plan` signs.
-pub(crate) fn break_glass_digest(plan: &Digest) -> Digest {
+pub fn break_glass_digest(plan: &Digest) -> Digest {
     prefixed("break-glass", plan)
 }
 
@@ -47,7 +47,7 @@ pub enum ApprovalRequest {
 
 impl ApprovalRequest {
     /// A description for the audit log.
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         match self {
             Self::Approve(approval) => format!("the approval of plan {}", approval.plan.short()),
             Self::Reject { plan, .. } => format!("the rejection of plan {}", plan.short()),
@@ -60,7 +60,7 @@ impl ApprovalRequest {
 
 /// Who requested, approved and executed a plan that an operator executed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Authority {
+pub struct Authority {
     /// The operator who requested the plan, or who took up the policy's proposal.
     pub requested_by: String,
     /// The approvers whose signatures counted; empty if no approval was required.
@@ -90,24 +90,24 @@ impl std::fmt::Display for Authority {
 #[serde(default)]
 pub struct ApprovalsView {
     /// Whether the control plane has any approval workflow.
-    pub(crate) configured: bool,
+    pub configured: bool,
     /// The request for the pending plan, if there is one.
     pub request: Option<RequestView>,
     /// Break-glass executions that no approver has reviewed yet.
-    pub(crate) reviews: Vec<Review>,
+    pub reviews: Vec<Review>,
     /// The most recent requests that have ended, oldest first.
-    pub(crate) history: Vec<PastRequest>,
+    pub history: Vec<PastRequest>,
     /// Users who may execute a failover without approvers.
-    pub(crate) break_glass: Vec<String>,
+    pub break_glass: Vec<String>,
     /// Nodes whose agents enforce other workflows or approver keys than the control plane.
-    pub(crate) mismatched: Vec<NodeId>,
+    pub mismatched: Vec<NodeId>,
     /// The runbooks' commands that wait for approvers or for an operator.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) commands: Vec<PendingCommand>,
+    pub commands: Vec<PendingCommand>,
 }
 
 impl ApprovalsView {
-    pub(crate) fn noun_for(&self, digest: &Digest) -> &'static str {
+    pub fn noun_for(&self, digest: &Digest) -> &'static str {
         if self.commands.iter().any(|command| command.digest == *digest) {
             "command"
         } else {
@@ -115,7 +115,7 @@ impl ApprovalsView {
         }
     }
 
-    pub(crate) fn command_of(&self, run: u64) -> Option<&PendingCommand> {
+    pub fn command_of(&self, run: u64) -> Option<&PendingCommand> {
         self.commands.iter().find(|command| command.invocation.at.run == run)
     }
 }
@@ -124,27 +124,27 @@ impl ApprovalsView {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RequestView {
     /// The plan's digest.
-    pub(crate) plan: Digest,
+    pub plan: Digest,
     /// The name of the workflow that covers it; `None` if it needs no approval.
-    pub(crate) workflow: Option<String>,
+    pub workflow: Option<String>,
     /// How many approvals it needs, besides the executor's own signature.
-    pub(crate) required: usize,
+    pub required: usize,
     /// Who requested it; `None` while it is only the policy's proposal.
-    pub(crate) requested_by: Option<String>,
+    pub requested_by: Option<String>,
     /// The requester's reason, or what made the policy propose it.
-    pub(crate) reason: String,
+    pub reason: String,
     /// When the plan expires.
-    pub(crate) expires: WallTime,
+    pub expires: WallTime,
     /// The approvals that count so far.
-    pub(crate) approvals: Vec<Remark>,
+    pub approvals: Vec<Remark>,
     /// Users who may still approve or reject it.
-    pub(crate) eligible: Vec<String>,
+    pub eligible: Vec<String>,
     /// What has changed on the target since the plan was made.
-    pub(crate) changes: Vec<Change>,
+    pub changes: Vec<Change>,
     /// Why the plan could not be executed now even with its approvals.
     pub blocked: Option<String>,
     /// The approved plan that this one replaced. Its approvals did not carry over.
-    pub(crate) replaces: Option<PastRequest>,
+    pub replaces: Option<PastRequest>,
 }
 
 impl RequestView {
@@ -154,14 +154,14 @@ impl RequestView {
     }
 
     /// How many more it needs if `executor` executes it, whose own approval does not count.
-    pub(crate) fn missing_for(&self, executor: &str) -> usize {
+    pub fn missing_for(&self, executor: &str) -> usize {
         self.required.saturating_sub(self.approvals.iter().filter(|a| a.by != executor).count())
     }
 }
 
 /// Something a user wrote: the reason of an approval, or a note.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Remark {
+pub struct Remark {
     /// The name of the user who wrote it.
     pub by: String,
     /// When the control plane recorded it.
@@ -172,7 +172,7 @@ pub(crate) struct Remark {
 
 /// A measurement that differs from the one in the plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Change {
+pub struct Change {
     /// What was measured, such as `node-2 lag`.
     pub what: String,
     /// Its value in the plan.
@@ -185,7 +185,7 @@ pub(crate) struct Change {
 
 /// A break-glass execution that another approver has to review.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Review {
+pub struct Review {
     /// The plan that was executed.
     pub plan: Digest,
     /// The plan in one line.
@@ -197,7 +197,7 @@ pub(crate) struct Review {
 
 /// A request that has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PastRequest {
+pub struct PastRequest {
     /// The plan's digest.
     pub plan: Digest,
     /// The plan in one line.
@@ -226,7 +226,7 @@ impl std::fmt::Display for PastRequest {
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Ending {
+pub enum Ending {
     /// An operator executed the plan.
     Executed,
     /// An approver rejected it.

@@ -3,10 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeId;
-use super::unlogged::Obstacle;
-use super::words::joined;
-use crate::model::message::{Message, display_message, message};
+use crate::NodeId;
+use crate::message::{Message, display_message, message};
+use crate::unlogged::Obstacle;
+use crate::words::joined;
 
 /// What `--accept-loss` names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -26,7 +26,7 @@ pub enum LossKind {
 
 impl LossKind {
     /// The option that accepts it.
-    pub(crate) fn option(self) -> String {
+    pub fn option(self) -> String {
         let name = clap::ValueEnum::to_possible_value(&self).unwrap_or_default();
         format!("--accept-loss {}", name.get_name())
     }
@@ -34,9 +34,9 @@ impl LossKind {
 
 /// `unlogged_tables` in `policy.yaml`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum UnloggedPolicy {
+pub enum UnloggedPolicy {
     /// A planned change keeps them, or is refused.
     #[default]
     Keep,
@@ -55,12 +55,12 @@ impl UnloggedPolicy {
 #[serde(default)]
 pub struct Unlogged {
     /// The largest, each with its database and its bytes.
-    pub(crate) largest: Vec<(String, String, u64)>,
-    pub(crate) count: u64,
+    pub largest: Vec<(String, String, u64)>,
+    pub count: u64,
     /// An unlogged relation whose access method is not built in, and that method. While there is one, no
     /// unlogged table outlasts a restart.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unsupported: Option<(String, String)>,
+    pub unsupported: Option<(String, String)>,
 }
 
 impl std::fmt::Display for Unlogged {
@@ -68,7 +68,7 @@ impl std::fmt::Display for Unlogged {
         let named = self.largest.iter().map(|(name, database, _)| format!("{name} in {database}"));
         let more = self.count.saturating_sub(self.largest.len() as u64);
         let all = joined(named.chain((more > 0).then(|| format!("and {more} more"))), ", ");
-        f.write_str(&super::text::visible(&all))
+        f.write_str(&crate::text::visible(&all))
     }
 }
 
@@ -108,7 +108,7 @@ pub enum AvoidableLoss {
 }
 
 impl AvoidableLoss {
-    pub(crate) fn kind(&self) -> LossKind {
+    pub fn kind(&self) -> LossKind {
         match self {
             Self::Unlogged(_) | Self::UnloggedNotMoved { .. } | Self::UnloggedAtRestart(_) => {
                 LossKind::UnloggedTables
@@ -120,7 +120,7 @@ impl AvoidableLoss {
     }
 
     /// The unlogged tables that it empties.
-    pub(crate) fn tables(&self) -> Option<&Unlogged> {
+    pub fn tables(&self) -> Option<&Unlogged> {
         match self {
             Self::Unlogged(tables)
             | Self::UnloggedNotMoved { tables, .. }
@@ -130,13 +130,13 @@ impl AvoidableLoss {
     }
 
     /// What a restart of a primary with these tables loses.
-    pub(crate) fn at_restart(tables: &Unlogged) -> Option<Self> {
+    pub fn at_restart(tables: &Unlogged) -> Option<Self> {
         (tables.count > 0 && tables.unsupported.is_some())
             .then(|| Self::UnloggedAtRestart(tables.clone()))
     }
 
     /// The loss, with its fix and the option that accepts it.
-    pub(crate) fn refusal(&self) -> String {
+    pub fn refusal(&self) -> String {
         const DISPOSABLE: &str = "set unlogged_tables: disposable in policy.yaml";
         let fix = match self {
             Self::UnloggedNotMoved { why, .. } if let Some(fix) = why.fix() => {
@@ -166,7 +166,7 @@ impl AvoidableLoss {
             Self::UnloggedAtRestart(tables) => {
                 let (name, method) = tables.unsupported.clone().unwrap_or_default();
                 let cause = format!("{name} uses the access method {method}");
-                let cause = super::text::visible(&cause);
+                let cause = crate::text::visible(&cause);
                 message!("the restart would empty unlogged tables, because {cause}: {tables}")
             }
             Self::Slots { node, names, why } => {

@@ -1,10 +1,10 @@
 //! The pauses between the attempts of an agent's task. `docs/reference/postgresql.md` lists the tasks.
 
-use super::{Span, Timestamp};
+use crate::{Span, Timestamp};
 
 /// A pause that doubles with the number of failures, up to a limit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     first: Span,
     most: Span,
     /// How many failures double it.
@@ -13,17 +13,17 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     /// For attempts that cost another node a checkpoint or a copy: each failure doubles the pause.
-    pub(crate) const fn steep(first: Span, most: Span) -> Self {
+    pub const fn steep(first: Span, most: Span) -> Self {
         Self { first, most, step: 1 }
     }
 
     /// For cheap attempts, whose cause often ends soon: every tenth failure doubles the pause.
-    pub(crate) const fn gentle(first: Span, most: Span) -> Self {
+    pub const fn gentle(first: Span, most: Span) -> Self {
         Self { first, most, step: 10 }
     }
 
     /// The pause after this many failures in a row.
-    pub(crate) fn pause(self, failures: u32) -> Span {
+    pub fn pause(self, failures: u32) -> Span {
         let doublings = failures.saturating_sub(1) / self.step;
         Span(self.first.0.saturating_mul(1 << doublings.min(32))).min(self.most)
     }
@@ -31,14 +31,14 @@ impl Backoff {
 
 /// The attempts of one task since it last succeeded as a whole. A step that succeeds resets nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Attempts {
+pub struct Attempts {
     count: u32,
     next: Timestamp,
 }
 
 impl Attempts {
     /// Counts an attempt that ended at `now`, and returns the pause before the next.
-    pub(crate) fn count(&mut self, backoff: Backoff, now: Timestamp) -> Span {
+    pub fn count(&mut self, backoff: Backoff, now: Timestamp) -> Span {
         self.count = self.count.saturating_add(1);
         let pause = backoff.pause(self.count);
         self.next = now + pause;
@@ -46,16 +46,16 @@ impl Attempts {
     }
 
     /// What is left of the pause; `None` if an attempt is due.
-    pub(crate) fn wait(&self, now: Timestamp) -> Option<Span> {
+    pub fn wait(&self, now: Timestamp) -> Option<Span> {
         (now < self.next).then(|| now.until(self.next))
     }
 
-    pub(crate) fn is_due(&self, now: Timestamp) -> bool {
+    pub fn is_due(&self, now: Timestamp) -> bool {
         self.wait(now).is_none()
     }
 
     /// Call it after the whole task's success, for a new upstream, or at an operator's request.
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         *self = Self::default();
     }
 }

@@ -4,56 +4,56 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::restore::RestoreReport;
-use super::{NodeId, Span, WallTime};
-use crate::model::message::{Message, message};
+use crate::message::{Message, message};
+use crate::restore::RestoreReport;
+use crate::{NodeId, Span, WallTime};
 
 /// What a verification runs, unless `cluster.yaml` has its own query.
-pub(crate) const VERIFY_QUERY: &str = "SELECT count(*) FROM pg_catalog.pg_class";
+pub const VERIFY_QUERY: &str = "SELECT count(*) FROM pg_catalog.pg_class";
 
 /// The `backup` section of `cluster.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSettings {
     /// pgBackRest's name for the cluster.
-    pub(crate) stanza: String,
+    pub stanza: String,
     /// pgBackRest's configuration file; `None` for its default.
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// The newest backup may be this old.
-    pub(crate) max_age: Span,
+    pub max_age: Span,
     /// The newest archived WAL may be this old.
-    pub(crate) max_wal_age: Span,
+    pub max_wal_age: Span,
     /// What a verification runs on the restored copy.
-    pub(crate) verify_query: String,
+    pub verify_query: String,
     /// The database for that query; `None` for the agent's.
-    pub(crate) verify_database: Option<String>,
+    pub verify_database: Option<String>,
     /// Where a verification restores to; `None` for beside the data directory.
-    pub(crate) scratch_dir: Option<PathBuf>,
+    pub scratch_dir: Option<PathBuf>,
     /// Standbys are created and rebuilt from the repository.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) rebuilds_standbys: bool,
+    pub rebuilds_standbys: bool,
     /// The number and the declared region of each repository.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) regions: Vec<(u32, String)>,
+    pub regions: Vec<(u32, String)>,
 }
 
 /// One backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     /// pgBackRest's name for it.
-    pub(crate) label: String,
+    pub label: String,
     /// `full`, `diff` or `incr`.
-    pub(crate) kind: String,
+    pub kind: String,
     /// When it was completed.
-    pub(crate) ended: WallTime,
+    pub ended: WallTime,
     /// The size of the database that it restores.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 impl Repository {
     /// Whether a backup is of the database that a major upgrade has replaced.
-    pub(crate) fn precedes_upgrade(&self, backup: &Backup) -> bool {
+    pub fn precedes_upgrade(&self, backup: &Backup) -> bool {
         match self.oldest {
-            Some(oldest) => backup.ended + super::Span::secs(1) < oldest,
+            Some(oldest) => backup.ended + crate::Span::secs(1) < oldest,
             // A first backup may be newer than this reading.
             None => self.count > 0 && self.newest.is_none(),
         }
@@ -66,25 +66,25 @@ pub struct Repository {
     /// The number of backups.
     pub count: usize,
     /// The last one; `None` if there is none.
-    pub(crate) newest: Option<Backup>,
+    pub newest: Option<Backup>,
     /// The earliest and the latest time that can be restored; `None` without a backup.
-    pub(crate) recoverable: Option<(WallTime, WallTime)>,
+    pub recoverable: Option<(WallTime, WallTime)>,
     /// Whether the end of that range comes from the primary's archiver, and not only from the last backup.
-    pub(crate) has_wal_time: bool,
+    pub has_wal_time: bool,
     /// The timeline of the newest archived WAL.
-    pub(crate) timeline: Option<u32>,
+    pub timeline: Option<u32>,
     /// The end of the first backup since the last upgrade. Earlier times than `recoverable` may restore, if their WAL is there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) oldest: Option<WallTime>,
+    pub oldest: Option<WallTime>,
     /// The archive lacks WAL after the start of the newest backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_gap: bool,
+    pub has_gap: bool,
     /// What is missing, damaged or unreadable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) fault: Option<Message>,
+    pub fault: Option<Message>,
     /// Each of pgBackRest's repositories.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) repos: Vec<RepoReport>,
+    pub repos: Vec<RepoReport>,
 }
 
 /// What an operator can ask an agent to do.
@@ -103,12 +103,12 @@ pub enum BackupTask {
 
 impl BackupTask {
     /// What was taken, by pgBackRest's label: without an earlier backup, it takes a full one.
-    pub(crate) fn as_taken(self, label: &str) -> Self {
+    pub fn as_taken(self, label: &str) -> Self {
         if self != Self::Verify && label.ends_with('F') { Self::Full } else { self }
     }
 
     /// A noun phrase for messages.
-    pub(crate) fn words(self) -> &'static str {
+    pub fn words(self) -> &'static str {
         match self {
             Self::Full => "a full backup",
             Self::Diff => "a differential backup",
@@ -120,7 +120,7 @@ impl BackupTask {
 
 /// An agent's current or last task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TaskReport {
+pub struct TaskReport {
     /// The id of the command that started it.
     pub id: String,
     /// What it does.
@@ -140,20 +140,20 @@ pub(crate) struct TaskReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupReport {
     /// The repository as last read; `None` before that, and on a witness.
-    pub(crate) repository: Option<Result<Repository, String>>,
+    pub repository: Option<Result<Repository, String>>,
     /// When that began, by the agent's clock; `None` from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) read_at: Option<WallTime>,
+    pub read_at: Option<WallTime>,
     /// On a standby: why it could not write to the repository when it last tried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unwritable: Option<String>,
+    pub unwritable: Option<String>,
     /// Its current or last task.
-    pub(crate) task: Option<TaskReport>,
+    pub task: Option<TaskReport>,
     /// Its part in the current or last restore.
     pub restore: Option<RestoreReport>,
     /// The read-only copy on this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) copy: Option<CopyReport>,
+    pub copy: Option<CopyReport>,
 }
 
 /// The state of a cluster's backups.
@@ -162,7 +162,7 @@ pub struct BackupStatus {
     /// The repository; `None` if no agent could read it.
     pub repository: Option<Repository>,
     /// The node that read it, or failed to; `None` if no node has reported on it.
-    pub(crate) node: Option<NodeId>,
+    pub node: Option<NodeId>,
     /// What is too old or missing, or why the repository cannot be read.
     pub problem: Option<Message>,
     /// Why the last backup and the last verification failed, if they did.
@@ -178,11 +178,11 @@ impl BackupStatus {
 }
 
 /// The hint for most problems of a repository.
-pub(crate) const TAKE_ONE: &str = "run quorate backup run";
+pub const TAKE_ONE: &str = "run quorate backup run";
 
 impl Repository {
     /// What is missing, damaged or too old at `now`.
-    pub(crate) fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<Message> {
+    pub fn problem(&self, settings: &BackupSettings, now: WallTime) -> Option<Message> {
         if self.fault.is_some() {
             return self.fault.clone();
         }
@@ -217,22 +217,22 @@ impl Repository {
 
 /// A read-only copy of the cluster at an earlier time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CopyReport {
+pub struct CopyReport {
     /// The id of the command that started it.
-    pub(crate) id: String,
-    pub(crate) to_time: WallTime,
+    pub id: String,
+    pub to_time: WallTime,
     /// How to connect, or why there is no copy; `None` while it is being restored.
-    pub(crate) result: Option<Result<String, String>>,
+    pub result: Option<Result<String, String>>,
 }
 
 /// One of the repositories that pgBackRest is configured with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RepoReport {
-    pub(crate) number: u32,
+pub struct RepoReport {
+    pub number: u32,
     /// Such as `aes-256-cbc` or `none`; `None` if the repository cannot be read.
-    pub(crate) cipher: Option<String>,
+    pub cipher: Option<String>,
     /// When its last undamaged backup ended.
-    pub(crate) last_backup: Option<WallTime>,
+    pub last_backup: Option<WallTime>,
 }
 
 #[cfg(test)]

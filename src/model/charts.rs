@@ -7,52 +7,52 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::view::{ClusterView, NodeView};
-use super::vitals::{Vital, Vitals};
-use super::writes::Writes;
-use super::{Span, WallTime};
+use crate::view::{ClusterView, NodeView};
+use crate::vitals::{Vital, Vitals};
+use crate::writes::Writes;
+use crate::{Span, WallTime};
 
 /// The time between two samples.
-pub(crate) const STEP_MS: i64 = 5_000;
+pub const STEP_MS: i64 = 5_000;
 pub(crate) const MINUTE_MS: i64 = 60_000;
-pub(crate) const DAY_MS: i64 = 86_400_000;
+pub const DAY_MS: i64 = 86_400_000;
 /// As many as the widest chart shows.
 const KEPT: usize = 240;
 
 /// A value that is unknown is absent. All but `lag_bytes` and `pool_waiting` are the primary's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sample {
-    pub(crate) at: WallTime,
+pub struct Sample {
+    pub at: WallTime,
     /// Commits a second, or Redis's commands.
-    pub(crate) rate: Option<u64>,
+    pub rate: Option<u64>,
     /// That of the test write.
-    pub(crate) latency_us: Option<u64>,
+    pub latency_us: Option<u64>,
     /// The mean time of clients' statements.
-    pub(crate) statement_us: Option<u64>,
+    pub statement_us: Option<u64>,
     /// Both a second.
-    pub(crate) errors: Option<u64>,
-    pub(crate) rollbacks: Option<u64>,
+    pub errors: Option<u64>,
+    pub rollbacks: Option<u64>,
     /// The highest of any standby.
-    pub(crate) lag_bytes: Option<u64>,
-    pub(crate) sessions: Option<u64>,
-    pub(crate) lock_waiting: Option<u64>,
-    pub(crate) pool_waiting: Option<u64>,
-    pub(crate) cpu_percent: Option<u64>,
-    pub(crate) disk_percent: Option<u64>,
-    pub(crate) memory_percent: Option<u64>,
+    pub lag_bytes: Option<u64>,
+    pub sessions: Option<u64>,
+    pub lock_waiting: Option<u64>,
+    pub pool_waiting: Option<u64>,
+    pub cpu_percent: Option<u64>,
+    pub disk_percent: Option<u64>,
+    pub memory_percent: Option<u64>,
     /// The worst of the interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) writes: Option<Writes>,
+    pub writes: Option<Writes>,
     /// The sessions that run, wait for a lock, wait for I/O, and are idle in a transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) busy: Option<[u64; 4]>,
-    pub(crate) epoch: Option<u64>,
+    pub busy: Option<[u64; 4]>,
+    pub epoch: Option<u64>,
     /// The length of the audit log.
-    pub(crate) records: Option<u64>,
+    pub records: Option<u64>,
 }
 
 impl Sample {
-    pub(crate) fn of(view: &ClusterView) -> Self {
+    pub fn of(view: &ClusterView) -> Self {
         let vitals = view.primary_vitals();
         let get = |vital| vitals?.get(vital);
         let primary = view.nodes.iter().find(|node| Some(&node.node) == view.primary.as_ref());
@@ -77,7 +77,7 @@ impl Sample {
             pool_waiting: view.vitals().filter_map(|(_, own)| own.sum(Vital::PoolWaiting)).max(),
             cpu_percent: get(Vital::CpuPressure),
             disk_percent: vitals.and_then(Vitals::disk_percent),
-            memory_percent: memory.map(|(used, limit)| super::vitals::percent(used, limit)),
+            memory_percent: memory.map(|(used, limit)| crate::vitals::percent(used, limit)),
             writes: writes(view),
             busy: vitals.and_then(busy),
         }
@@ -113,7 +113,7 @@ impl Sample {
         })
     }
 
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 }
@@ -139,11 +139,11 @@ pub(crate) fn step(at: WallTime) -> i64 {
 
 /// Samples, oldest first, at most one in each interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Samples(pub(crate) VecDeque<Sample>);
+pub struct Samples(pub VecDeque<Sample>);
 
 impl Samples {
     /// Takes a sample if one is due, and returns whether it did.
-    pub(crate) fn note(&mut self, view: &ClusterView) -> bool {
+    pub fn note(&mut self, view: &ClusterView) -> bool {
         // The plane's own view lists no incidents, so only the samples show that the cluster has served.
         let has_served =
             self.0.iter().rev().any(|one| one.writes.is_some_and(|it| it != Writes::Unknown));
@@ -160,7 +160,7 @@ impl Samples {
     }
 
     /// The minute before that of the newest sample, if that is its minute's first.
-    pub(crate) fn finished_minute(&self) -> Option<Sample> {
+    pub fn finished_minute(&self) -> Option<Sample> {
         let minute = |sample: &Sample| sample.at.0.div_euclid(MINUTE_MS);
         let mut newest_first = self.0.iter().rev().peekable();
         let newest = minute(newest_first.next()?);
@@ -170,21 +170,21 @@ impl Samples {
     }
 
     /// For the samples of a day.
-    pub(crate) fn add_minute(&mut self, minute: Sample) {
+    pub fn add_minute(&mut self, minute: Sample) {
         self.0.retain(|sample| sample.at < minute.at && minute.at.0 - sample.at.0 < DAY_MS);
         self.0.push_back(minute);
     }
 
     /// Adds the samples of the intervals that have none.
-    pub(crate) fn merge(&mut self, others: impl IntoIterator<Item = Sample>) {
+    pub fn merge(&mut self, others: impl IntoIterator<Item = Sample>) {
         let mut all = Vec::from_iter(self.0.drain(..).chain(others));
         all.sort_by_key(|sample| step(sample.at));
         all.dedup_by_key(|sample| step(sample.at));
         self.0 = all.into();
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let text = super::text::decoded(text.as_bytes());
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let text = crate::text::decoded(text.as_bytes());
         let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
         let read = |(number, line)| {
             serde_json::from_str(line).map_err(|why| format!("line {number}: {why}"))
@@ -195,7 +195,7 @@ impl Samples {
     }
 
     /// One value for each of the last `count` intervals up to `end`.
-    pub(crate) fn series<T: Clone>(
+    pub fn series<T: Clone>(
         &self,
         end: WallTime,
         count: usize,
@@ -218,15 +218,15 @@ fn column(at: WallTime, end: WallTime, count: usize) -> Option<usize> {
 
 /// The time that a chart shows, in columns of equal length.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Window {
-    pub(crate) from: WallTime,
+pub struct Window {
+    pub from: WallTime,
     length_ms: i64,
     columns: i64,
 }
 
 impl Window {
     /// It ends with the interval of `last`, and begins with the one that is `reach` before that.
-    pub(crate) fn ending(last: WallTime, reach: Span, columns: usize) -> Self {
+    pub fn ending(last: WallTime, reach: Span, columns: usize) -> Self {
         let reach_ms = reach.as_millis().min(30 * DAY_MS.unsigned_abs()).cast_signed();
         let first = step(WallTime(last.0.saturating_sub(reach_ms)));
         Self {
@@ -236,17 +236,17 @@ impl Window {
         }
     }
 
-    pub(crate) fn length(self) -> Span {
+    pub fn length(self) -> Span {
         Span::millis(self.length_ms.unsigned_abs())
     }
 
     /// The start of its last interval.
-    pub(crate) fn last(self) -> WallTime {
+    pub fn last(self) -> WallTime {
         WallTime(self.from.0.saturating_add(self.length_ms - STEP_MS))
     }
 
     /// The time from one column, or one sample, to the next.
-    pub(crate) fn stride(self) -> i64 {
+    pub fn stride(self) -> i64 {
         (self.length_ms / self.columns).max(STEP_MS)
     }
 
@@ -263,17 +263,13 @@ impl Window {
     }
 
     /// The column in the middle of a moment's interval.
-    pub(crate) fn column(self, at: WallTime) -> Option<usize> {
+    pub fn column(self, at: WallTime) -> Option<usize> {
         let own = self.columns_of(WallTime(step(at).saturating_mul(STEP_MS)), STEP_MS);
         (!own.is_empty()).then_some((own.start + own.end) / 2)
     }
 
     /// One sample for each column. `minutes` fill the time before the first of `recent`.
-    pub(crate) fn samples(
-        self,
-        recent: &Samples,
-        minutes: Option<&Samples>,
-    ) -> Vec<Option<Sample>> {
+    pub fn samples(self, recent: &Samples, minutes: Option<&Samples>) -> Vec<Option<Sample>> {
         let mut columns = vec![vec![]; self.columns as usize];
         let is_earlier = |one: &&Sample| recent.0.front().is_none_or(|first| one.at < first.at);
         let earlier = minutes.into_iter().flat_map(|all| &all.0).filter(is_earlier);
@@ -318,7 +314,7 @@ mod tests {
 
     #[test]
     fn the_first_version_opens_and_a_gap_stays_a_gap() {
-        let text = std::fs::read_to_string("tests/formats/0.13.0/inc-1.charts").unwrap();
+        let text = std::fs::read_to_string("../../tests/formats/0.13.0/inc-1.charts").unwrap();
         let samples = Samples::parse(&text).unwrap();
         let rates = |end| samples.series(WallTime(end), 4, |sample| sample.rate);
         assert_eq!(rates(1_798_761_615_000), [Some(40), None, None, Some(0)]);

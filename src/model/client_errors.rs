@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 const REPEATED: u64 = 5;
 const INTERVALS: usize = 6;
 /// Stands for any other error, because its text may have a row's values.
-pub(crate) const OTHER: &str = "see the server's log for the error";
+pub const OTHER: &str = "see the server's log for the error";
 
 /// Stands for the SQLSTATE of an error that the log does not give, and whose message is not a common one.
-pub(crate) const UNKNOWN_STATE: &str = "other";
+pub const UNKNOWN_STATE: &str = "other";
 
 const TIMEOUT: &str = "canceling statement due to ";
 
@@ -147,7 +147,7 @@ fn has_form(message: &str, form: &str) -> bool {
 }
 
 /// The error if every user may read it, and otherwise [`OTHER`].
-pub(crate) fn quotable(error: &str) -> &str {
+pub fn quotable(error: &str) -> &str {
     let error = error.split_once(" at character ").map_or(error, |(message, _)| message);
     match QUOTABLE.iter().any(|form| has_form(error, form)) {
         true => error,
@@ -158,17 +158,17 @@ pub(crate) fn quotable(error: &str) -> &str {
 }
 
 /// Whether a client gets it because it has waited too long.
-pub(crate) fn is_of_waiting(error: &str) -> bool {
+pub fn is_of_waiting(error: &str) -> bool {
     error.starts_with(TIMEOUT)
 }
 
 /// Whether a sequence, or its column, has run out.
-pub(crate) fn is_of_range(error: &str) -> bool {
+pub fn is_of_range(error: &str) -> bool {
     matches!(sqlstate(error), Some("2200H" | "22003"))
 }
 
 /// The SQLSTATE of a common message. PostgreSQL does not log it by default.
-pub(crate) fn sqlstate(error: &str) -> Option<&'static str> {
+pub fn sqlstate(error: &str) -> Option<&'static str> {
     #[rustfmt::skip]
     const STATES: &[(&str, &str, &str)] = &[
         ("nextval: reached", "", "2200H"), ("integer out of range", "", "22003"), ("smallint out of range", "", "22003"),
@@ -191,16 +191,16 @@ pub(crate) fn sqlstate(error: &str) -> Option<&'static str> {
     STATES.iter().find(fits).map(|(.., state)| *state)
 }
 
-pub(crate) fn remedy(error: &str) -> Option<&'static str> {
+pub fn remedy(error: &str) -> Option<&'static str> {
     kind(error).map(|kind| kind.remedy)
 }
 
 /// How often each error came in one interval.
-pub(crate) type Counts = BTreeMap<String, u64>;
+pub type Counts = BTreeMap<String, u64>;
 
 /// Tells an error that lasts from one that a single client provoked.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats {
+pub struct Repeats {
     /// Newest first.
     recent: VecDeque<Counts>,
     lasting: Option<String>,
@@ -208,9 +208,9 @@ pub(crate) struct Repeats {
 
 impl Repeats {
     /// Takes in one interval, and returns the error that lasts.
-    pub(crate) fn see(&mut self, mut errors: Counts, successes: u64) -> Option<String> {
+    pub fn see(&mut self, mut errors: Counts, successes: u64) -> Option<String> {
         errors.retain(|error, count| {
-            let share = super::vitals::percent(*count, successes.saturating_add(*count));
+            let share = crate::vitals::percent(*count, successes.saturating_add(*count));
             *count > 0 && kind(error).is_some_and(|kind| share >= kind.least_percent)
         });
         self.recent.push_front(errors);
@@ -237,7 +237,7 @@ impl Repeats {
 const WRONG_PASSWORD: &[&str] = &["password authentication failed", "WRONGPASS", "NOAUTH"];
 
 /// Whether a server's error says that a password is wrong.
-pub(crate) fn is_wrong_password(error: &str) -> bool {
+pub fn is_wrong_password(error: &str) -> bool {
     WRONG_PASSWORD.iter().any(|phrase| error.contains(phrase))
 }
 

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::{Approval, Plan, digest_of};
-use super::{ClusterId, Digest, Epoch, Member, VoterSet};
+use crate::plan::{Approval, Plan, digest_of};
+use crate::{ClusterId, Digest, Epoch, Member, VoterSet};
 
 /// A command to an agent. Commands are idempotent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Command {
     /// Identifies the command across resends: `cluster/epoch/plan/step/attempt`.
-    pub(crate) id: String,
+    pub id: String,
     /// What the agent is to do.
     pub order: Order,
 }
@@ -27,7 +27,7 @@ pub enum Order {
         /// The terms for unlogged tables that were found after the plan was made. They only prevent a loss, so
         /// they need no signature.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        late_transfer: Option<super::unlogged::Transfer>,
+        late_transfer: Option<crate::unlogged::Transfer>,
     },
     /// Step down as primary, according to this plan.
     Demote {
@@ -58,7 +58,7 @@ pub enum Order {
     /// Make or verify a backup.
     Backup {
         /// Which of those.
-        task: super::backup::BackupTask,
+        task: crate::backup::BackupTask,
     },
     /// Take a step of a restore.
     Restore {
@@ -67,7 +67,7 @@ pub enum Order {
         /// Signatures over it, which are checked at the first step.
         approvals: Vec<Approval>,
         /// The step to take.
-        step: super::restore::RestoreStep,
+        step: crate::restore::RestoreStep,
     },
     /// Discard a restore that has not fenced this node.
     CancelRestore {
@@ -86,7 +86,7 @@ pub enum Order {
         /// The plan's digest.
         plan: Digest,
         /// The stage to reach.
-        stage: super::maintenance::Stage,
+        stage: crate::maintenance::Stage,
     },
     /// Cancel a plan that has not started.
     Disarm {
@@ -140,7 +140,7 @@ pub enum Order {
     /// Start a read-only copy from the backups, or remove it.
     Copy {
         /// The time to recover to; `None` removes the copy.
-        to_time: Option<super::WallTime>,
+        to_time: Option<crate::WallTime>,
     },
     /// Pause the diverted poolers for a switchover of the peer that they lead to.
     PauseForPeer {
@@ -159,7 +159,7 @@ pub enum Order {
         /// The plan's digest.
         plan: Digest,
         /// The step to take.
-        step: super::upgrade::UpgradeStep,
+        step: crate::upgrade::UpgradeStep,
     },
     /// Kill the primary, whose data volume is frozen, because a failover can follow.
     EndLease {
@@ -177,24 +177,24 @@ pub enum Order {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterOrder {
     /// The cluster that it applies to.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// The version of the voter set it was made for.
-    pub(crate) from_version: u64,
+    pub from_version: u64,
     /// The voter to remove, if any.
-    pub(crate) remove: Option<Member>,
+    pub remove: Option<Member>,
     /// The voter to add, if any.
-    pub(crate) add: Option<Member>,
+    pub add: Option<Member>,
     /// The operator's reason.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 impl VoterOrder {
     /// The digest that operators sign.
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         match (&self.remove, &self.add) {
             (Some(old), Some(new)) if old.node == new.node => format!("readmit {}", new.node),
             (Some(old), Some(new)) => format!("replace {} with {}", old.node, new.node),
@@ -209,21 +209,21 @@ impl VoterOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AloneOrder {
     /// The cluster that it applies to.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// The primary's epoch.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// The number of the primary's synchronous stage.
-    pub(crate) stage: u64,
+    pub stage: u64,
     /// The operator's reason.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 impl AloneOrder {
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         digest_of(self)
     }
 
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         format!("commits without a standby in epoch {}", self.epoch)
     }
 }
@@ -232,27 +232,27 @@ impl AloneOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverrideOrder {
     /// The cluster that it applies to.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// The resulting voter set.
-    pub(crate) left: VoterSet,
+    pub left: VoterSet,
     /// The voters that are powered off.
-    pub(crate) remove: Vec<Member>,
+    pub remove: Vec<Member>,
     /// What the removed voters acknowledged is unknown. If set, a former primary among the
     /// remaining nodes may resume anyway. Otherwise an operator must request a plan that accepts
     /// the loss.
     #[serde(default)]
-    pub(crate) accept_unknown_loss: bool,
+    pub accept_unknown_loss: bool,
     /// The operator's reason, including how the power-off was verified.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 impl OverrideOrder {
     /// The digest that operators sign.
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         let names: Vec<&str> = self.remove.iter().map(|m| m.node.as_str()).collect();
         let accepts = if self.accept_unknown_loss { "; unknown data loss accepted" } else { "" };
         format!("{} removed as powered off (attested){accepts}: {}", names.join(", "), self.reason)
@@ -265,28 +265,28 @@ impl OverrideOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryOrder {
     /// The cluster that it applies to.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// The node whose data is accepted.
-    pub(crate) member: Member,
+    pub member: Member,
     /// The system identifier of that data.
-    pub(crate) system: u64,
+    pub system: u64,
     /// The newest timeline in its WAL.
-    pub(crate) timeline: u32,
+    pub timeline: u32,
     /// The last epoch before this declaration. Enough voters were reachable that no later epoch
     /// could have been won without one of them. `None` if too few were reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) over: Option<Epoch>,
+    pub over: Option<Epoch>,
     /// How the operators verified it, for the audit log.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 impl HistoryOrder {
     /// The digest that operators sign.
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         format!(
             "the data on {} (system {}, timeline {}) is the history of {}: {}",
             self.member.node, self.system, self.timeline, self.cluster, self.reason
@@ -298,7 +298,7 @@ impl HistoryOrder {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommandReply {
     /// The command's id.
-    pub(crate) id: String,
+    pub id: String,
     /// `Ok` if the command was accepted, or the reason why it was refused.
-    pub(crate) outcome: Result<(), String>,
+    pub outcome: Result<(), String>,
 }

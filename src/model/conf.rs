@@ -2,7 +2,7 @@
 
 /// Reads a value that follows its opening quote. Its escapes may stand for any bytes. Also returns what follows
 /// the closing quote; `None` if there is none.
-pub(crate) fn unquote(text: &str) -> (Vec<u8>, Option<&str>) {
+pub fn unquote(text: &str) -> (Vec<u8>, Option<&str>) {
     let mut value = vec![];
     let mut bytes = text.bytes().peekable();
     let is_octal = |byte: &u8| (b'0'..b'8').contains(byte);
@@ -30,7 +30,7 @@ pub(crate) fn unquote(text: &str) -> (Vec<u8>, Option<&str>) {
 }
 
 /// How many standbys a value of `synchronous_standby_names` makes each commit wait for.
-pub(crate) fn standbys_waited_for(setting: &str) -> usize {
+pub fn standbys_waited_for(setting: &str) -> usize {
     let count =
         setting.split_once('(').filter(|(start, _)| !start.contains('"')).and_then(|(start, _)| {
             start.trim().trim_start_matches(char::is_alphabetic).trim().parse().ok()

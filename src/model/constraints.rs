@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, Span, WallTime};
+use crate::{NodeId, Span, WallTime};
 
 /// The `constraints` section of `policy.yaml`. `Default` gives the values for an empty section.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Constraints {
+pub struct Constraints {
     /// Latency limits of the three health checks.
     pub health: HealthLimits,
     /// Health scores at which the plane acts.
@@ -70,7 +70,7 @@ impl Default for Constraints {
 
 /// Latency limits of the health checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HealthLimits {
+pub struct HealthLimits {
     /// Time to answer a query.
     pub live: Span,
     /// Time to confirm that the server is ready in its role.
@@ -87,7 +87,7 @@ impl Default for HealthLimits {
 
 /// Health-score thresholds, in thousandths.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DecisionClasses {
+pub struct DecisionClasses {
     /// A primary below this score is replaced immediately.
     pub immediate_below: u64,
     /// A primary that stays below this score for `graceful_after` is replaced by a switchover.
@@ -112,7 +112,7 @@ impl Default for DecisionClasses {
 /// What to do about a primary, by its score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum DecisionClass {
+pub enum DecisionClass {
     /// Replace it immediately.
     Immediate,
     /// Switch over while it still works.
@@ -123,7 +123,7 @@ pub(crate) enum DecisionClass {
 
 impl DecisionClasses {
     /// The class of a score.
-    pub(crate) fn of(&self, score: u64) -> DecisionClass {
+    pub fn of(&self, score: u64) -> DecisionClass {
         match score {
             s if s < self.immediate_below => DecisionClass::Immediate,
             s if s < self.graceful_below => DecisionClass::Graceful,
@@ -134,9 +134,9 @@ impl DecisionClasses {
 
 /// Whether a node should become primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Promotion {
+pub enum Promotion {
     /// Rank it before all other nodes.
     Prefer,
     /// Rank it by region, site and priority.
@@ -161,7 +161,7 @@ impl Promotion {
 
 /// One node's promotion rule and its expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PromotionRule {
+pub struct PromotionRule {
     /// Whether the node is preferred, avoided or excluded.
     pub rule: Promotion,
     /// When the node becomes neutral again; `None` if the rule does not expire.
@@ -175,7 +175,7 @@ pub(crate) struct PromotionRule {
 
 impl PromotionRule {
     /// The rule that applies at this time, or else the one that expired last.
-    pub(crate) fn at(&self, now: WallTime) -> &Self {
+    pub fn at(&self, now: WallTime) -> &Self {
         let next = self.then.as_ref().filter(|_| self.until.is_some_and(|until| until <= now));
         next.map_or(self, |next| next.at(now))
     }
@@ -185,16 +185,16 @@ impl PromotionRule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutomationOff {
     /// The operator responsible for it.
-    pub(crate) owner: String,
+    pub owner: String,
     /// The operator's reason.
-    pub(crate) reason: String,
+    pub reason: String,
     /// When it ends. A suspension cannot be indefinite.
-    pub(crate) until: WallTime,
+    pub until: WallTime,
 }
 
 /// A weekly maintenance window, in UTC.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Window {
+pub struct Window {
     /// Days on which it opens; Monday is 0.
     pub days: Vec<u8>,
     /// Start, in minutes after midnight.
@@ -207,7 +207,7 @@ const MINUTES_A_DAY: i64 = 1_440;
 
 impl Window {
     /// Whether `now` is inside the window.
-    pub(crate) fn contains(&self, now: WallTime) -> bool {
+    pub fn contains(&self, now: WallTime) -> bool {
         let minutes = now.0.div_euclid(60_000);
         // Day 0 of the epoch was a Thursday.
         let day = (minutes.div_euclid(MINUTES_A_DAY) + 3).rem_euclid(7);
@@ -232,7 +232,7 @@ impl Window {
 
 /// The regions where each class of data may reside.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Residency {
+pub struct Residency {
     /// Allowed regions by data class.
     pub classes: BTreeMap<String, Vec<String>>,
     /// Time-limited exceptions for transfers to other regions.
@@ -247,21 +247,21 @@ pub(crate) struct Residency {
 
 /// What a country demands of the data classes that name it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Country {
-    pub(crate) regions: Vec<String>,
-    pub(crate) classes: Vec<String>,
-    pub(crate) retention_years: Option<u64>,
-    pub(crate) encryption_required: bool,
-    pub(crate) keys_in_jurisdiction: bool,
-    pub(crate) no_transfer: bool,
-    pub(crate) localisation: bool,
+pub struct Country {
+    pub regions: Vec<String>,
+    pub classes: Vec<String>,
+    pub retention_years: Option<u64>,
+    pub encryption_required: bool,
+    pub keys_in_jurisdiction: bool,
+    pub no_transfer: bool,
+    pub localisation: bool,
     /// The policy does not define it.
-    pub(crate) is_built_in: bool,
+    pub is_built_in: bool,
 }
 
 /// Permission to transfer a class of data outside its allowed regions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TransferException {
+pub struct TransferException {
     /// The data class.
     pub class: String,
     /// The destination region.
@@ -276,9 +276,9 @@ pub(crate) struct TransferException {
 
 /// The legal basis of a data transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum TransferBasis {
+pub enum TransferBasis {
     /// The data subjects gave explicit consent.
     ExplicitConsent,
     /// Standard contractual clauses.
@@ -289,7 +289,7 @@ pub(crate) enum TransferBasis {
 
 impl TransferBasis {
     /// The words for screens.
-    pub(crate) fn words(self) -> &'static str {
+    pub fn words(self) -> &'static str {
         match self {
             TransferBasis::ExplicitConsent => "explicit consent",
             TransferBasis::StandardContractualClauses => "standard contractual clauses",
@@ -300,7 +300,7 @@ impl TransferBasis {
 
 /// Whether data of one class may be in a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Resides {
+pub enum Resides {
     /// The class allows it.
     Allowed,
     /// Allowed only under this exception, which is recorded with the role change.
@@ -312,7 +312,7 @@ pub(crate) enum Resides {
 impl Residency {
     /// Whether data of `class` may be in `region` at `now`. A class without a rule is allowed
     /// nowhere.
-    pub(crate) fn of(&self, class: &str, region: &str, now: WallTime) -> Resides {
+    pub fn of(&self, class: &str, region: &str, now: WallTime) -> Resides {
         let allowed = self.classes.get(class).cloned().unwrap_or_default();
         if allowed.iter().any(|r| r == region) {
             return Resides::Allowed;
@@ -325,7 +325,7 @@ impl Residency {
 
     /// The built-in country that allowed `region` up to 0.18.0, unless the class allows it in another way. A node
     /// there is a violation, but an upgrade must not take a cluster's failover away.
-    pub(crate) fn formerly_allowing(&self, class: &str, region: &str) -> Option<&str> {
+    pub fn formerly_allowing(&self, class: &str, region: &str) -> Option<&str> {
         const FORMER: [(&str, &str); 3] =
             [("germany", "eu-west-1"), ("france", "eu-west-1"), ("france", "eu-south-1")];
         let is_excepted = self.exceptions.iter().any(|e| e.class == class && e.to == region);
@@ -337,7 +337,7 @@ impl Residency {
     }
 
     /// Why no clone or backup of these classes may be made in `region`.
-    pub(crate) fn refusal_of_copy(
+    pub fn refusal_of_copy(
         &self,
         classes: &[String],
         region: &str,
@@ -350,14 +350,14 @@ impl Residency {
     }
 
     /// The countries whose rules bind a class.
-    pub(crate) fn countries_of(&self, class: &str) -> impl Iterator<Item = (&String, &Country)> {
+    pub fn countries_of(&self, class: &str) -> impl Iterator<Item = (&String, &Country)> {
         self.countries
             .iter()
             .filter(move |(_, country)| country.classes.iter().any(|own| own == class))
     }
 
     /// Like [`Residency::of`], for the primary. No exception lets it leave a country with localisation.
-    pub(crate) fn of_primary(&self, class: &str, region: &str, now: WallTime) -> Resides {
+    pub fn of_primary(&self, class: &str, region: &str, now: WallTime) -> Resides {
         let is_left = |country: &&Country| {
             country.localisation && country.regions.iter().all(|own| own != region)
         };
@@ -369,7 +369,7 @@ impl Residency {
     }
 
     /// Whether two regions are in different countries; `None` if the policy does not say.
-    pub(crate) fn crosses_border(&self, from: &String, to: &String) -> Option<bool> {
+    pub fn crosses_border(&self, from: &String, to: &String) -> Option<bool> {
         let has = |country: &Country| {
             [from, to].iter().filter(|region| country.regions.contains(region)).count()
         };
@@ -383,13 +383,13 @@ impl Residency {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failback {
     /// Whether to fail back without an operator.
-    pub(crate) automatic: bool,
+    pub automatic: bool,
     /// How long the preferred node must have been healthy.
-    pub(crate) healthy_for: Span,
+    pub healthy_for: Span,
     /// The health score that it needs throughout that time, in thousandths.
-    pub(crate) score_at_least: u64,
+    pub score_at_least: u64,
     /// The confidence that the verification afterwards must reach, 0 to 100.
-    pub(crate) verified_at_least: u64,
+    pub verified_at_least: u64,
 }
 
 impl Default for Failback {

@@ -2,53 +2,53 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::avoidable_loss::Unlogged;
-use super::{ClusterId, Digest, NodeId, Span};
+use crate::avoidable_loss::Unlogged;
+use crate::{ClusterId, Digest, NodeId, Span};
 
 /// A transaction or statement counts as long from this age.
-pub(crate) const LONG_WORK: Span = Span::secs(10);
+pub const LONG_WORK: Span = Span::secs(10);
 
 /// The plane's request for a node's [`Workload`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WorkloadRequest {
-    pub(crate) plan: Digest,
+pub struct WorkloadRequest {
+    pub plan: Digest,
     /// The size is costly to measure, and only a clone needs it.
-    pub(crate) has_size: bool,
+    pub has_size: bool,
 }
 
 /// An agent's reading of its PostgreSQL server. It has no query text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Workload {
+pub struct Workload {
     /// Client sessions, without quorate's own.
-    pub(crate) sessions: u64,
-    pub(crate) max_connections: u64,
+    pub sessions: u64,
+    pub max_connections: u64,
     /// The connections that ordinary roles may not use.
-    pub(crate) reserved: u64,
+    pub reserved: u64,
     /// The work that is most costly to repeat comes first.
-    pub(crate) work: Vec<Work>,
+    pub work: Vec<Work>,
     /// How much there is, including what `work` omits.
-    pub(crate) work_count: u64,
+    pub work_count: u64,
     /// The bytes in the data directory, without WAL and tablespaces.
-    pub(crate) bytes: Option<u64>,
+    pub bytes: Option<u64>,
 }
 
-pub(crate) type WorkloadReply = (Digest, Result<Workload, String>);
+pub type WorkloadReply = (Digest, Result<Workload, String>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Work {
-    pub(crate) kind: WorkKind,
-    pub(crate) pid: i32,
-    pub(crate) user: String,
-    pub(crate) database: String,
-    pub(crate) age: Span,
+pub struct Work {
+    pub kind: WorkKind,
+    pub pid: i32,
+    pub user: String,
+    pub database: String,
+    pub age: Span,
     /// Of an index build's current phase, or of a base backup.
-    pub(crate) percent: Option<u64>,
+    pub percent: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum WorkKind {
+pub enum WorkKind {
     ConcurrentIndexBuild,
     IndexBuild,
     Backup,
@@ -60,7 +60,7 @@ pub(crate) enum WorkKind {
 
 /// One answer of a plan's assessment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Cost {
+pub enum Cost {
     Work {
         node: NodeId,
         work: Work,
@@ -115,7 +115,7 @@ pub(crate) enum Cost {
 
 /// A question for which there is no evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Gap {
+pub enum Gap {
     /// Its running work.
     Server(NodeId),
     Connections(NodeId),
@@ -125,28 +125,28 @@ pub(crate) enum Gap {
 
 /// The assessment as it is shown and audited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Costs {
-    pub(crate) plan: Digest,
-    pub(crate) warnings: Vec<Warning>,
+pub struct Costs {
+    pub plan: Digest,
+    pub warnings: Vec<Warning>,
     /// Some agents have been asked, and may still answer.
     #[serde(default)]
-    pub(crate) is_reading: bool,
+    pub is_reading: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Warning {
+pub struct Warning {
     /// `work`, `clients`, `emptied`, `destination`, `meanwhile`, `abort` or `not_checked`.
-    pub(crate) topic: String,
-    pub(crate) text: String,
+    pub topic: String,
+    pub text: String,
 }
 
-impl super::view::ClusterView {
+impl crate::view::ClusterView {
     /// The assessment of this plan, if it is the pending one.
-    pub(crate) fn costs(&self, plan: &Digest) -> Option<&Costs> {
+    pub fn costs(&self, plan: &Digest) -> Option<&Costs> {
         self.assessment.as_ref()?.costs.as_ref().filter(|costs| costs.plan == *plan)
     }
 
-    pub(crate) fn warnings(&self, plan: &Digest) -> &[Warning] {
+    pub fn warnings(&self, plan: &Digest) -> &[Warning] {
         self.costs(plan).map_or(&[], |costs| &costs.warnings)
     }
 }

@@ -7,9 +7,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::injected_bugs::{Bug, planted};
-use super::{Epoch, Lsn, Position, TimelineHistory};
-use crate::model::message::{Message, display_message, message};
+use crate::injected_bugs::{Bug, planted};
+use crate::message::{Message, display_message, message};
+use crate::{Epoch, Lsn, Position, TimelineHistory};
 
 /// A fingerprint of the WAL just before a position. It distinguishes WAL of equal length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct LogPrint {
     /// A record boundary.
     pub at: Position,
     /// Hash of the preceding WAL. The database adapter chooses how much to include.
-    pub(crate) hash: u64,
+    pub hash: u64,
 }
 
 /// The identity and high-water mark of a voter's data, stored in its durable record.
@@ -25,23 +25,23 @@ pub struct LogPrint {
 pub struct DataMark {
     /// The cluster's system identifier; `None` until an epoch's winner has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) system: Option<u64>,
+    pub system: Option<u64>,
     /// The history of the newest timeline that a winner is known to have written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) line: Option<TimelineHistory>,
+    pub line: Option<TimelineHistory>,
     /// The high-water mark: local WAL was flushed up to this record boundary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) high: Option<Position>,
+    pub high: Option<Position>,
     /// A fingerprint of the local WAL at or before the high-water mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) print: Option<LogPrint>,
+    pub print: Option<LogPrint>,
     /// Two operators declared this data to be the history, and no later epoch has had writes. The
     /// data counts even if it was made writable without a lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) pardoned: bool,
+    pub pardoned: bool,
     /// The newest timeline that this node wrote, or won the right to write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) own: Option<u32>,
+    pub own: Option<u32>,
 }
 
 /// What is found on the disk of a node.
@@ -49,22 +49,22 @@ pub struct DataMark {
 pub struct DataFound {
     /// The system identifier in its control file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) system: Option<u64>,
+    pub system: Option<u64>,
     /// The history of the newest timeline for which it has a WAL segment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) line: Option<TimelineHistory>,
+    pub line: Option<TimelineHistory>,
     /// It was found writable without a lease, and has not been rewound or cloned since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) stray: bool,
+    pub stray: bool,
     /// A record boundary up to which the WAL is flushed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) flushed: Option<Position>,
+    pub flushed: Option<Position>,
     /// A fingerprint of the WAL at or before `flushed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub print: Option<LogPrint>,
     /// Clones and rewinds completed by this process. Each one replaces the data.
     #[serde(default)]
-    pub(crate) rebuilt: u64,
+    pub rebuilt: u64,
 }
 
 /// Why a node's data has no valid position. None of the data is deleted.
@@ -140,7 +140,7 @@ impl DataMark {
     /// Why the local data has no valid position; `None` if it is valid. `position` is the end of
     /// the WAL, if known for certain. `may_be_won` tells whether this voter knows of a node that
     /// may have won an epoch.
-    pub(crate) fn fault(
+    pub fn fault(
         &self,
         found: &DataFound,
         position: Option<Position>,
@@ -180,7 +180,7 @@ impl DataMark {
     }
 
     /// Whether `found` is the timeline of the newest epoch with writes, or one of its ancestors.
-    pub(crate) fn accepts(&self, found: &TimelineHistory) -> bool {
+    pub fn accepts(&self, found: &TimelineHistory) -> bool {
         self.line.as_ref().is_none_or(|accepted| accepts(accepted, found))
     }
 }

@@ -5,13 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::loss::LossAccount;
-use super::observation::{ResourceFacts, ResourceState};
-use super::{Position, TimelineHistory};
+use crate::loss::LossAccount;
+use crate::observation::{ResourceFacts, ResourceState};
+use crate::{Position, TimelineHistory};
 
 /// The database of a cluster: `engine` in `cluster.yaml`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum DatabaseKind {
     /// PostgreSQL, or the simulated database.
@@ -32,16 +32,16 @@ pub struct Capabilities {
     /// A write is on the primary's disk before it is acknowledged, so a restarted server has it.
     pub durable_writes: bool,
     /// A detached standby can send another one the data that it lacks.
-    pub(crate) fetches: bool,
+    pub fetches: bool,
     /// A primary becomes a standby without a restart. It needs no checkpoint first.
-    pub(crate) demotes_in_place: bool,
+    pub demotes_in_place: bool,
     /// A second database follows this one's role changes, and reports as a [`Companion`].
     pub has_companion: bool,
 }
 
 /// The words that a database's own manual uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Vocabulary {
+pub struct Vocabulary {
     /// The product's name.
     pub product: &'static str,
     /// A server that replicates from the primary.
@@ -59,7 +59,7 @@ impl DatabaseKind {
     }
 
     /// The value in `cluster.yaml`.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
             Self::Redis => "redis",
@@ -85,7 +85,7 @@ impl DatabaseKind {
     }
 
     /// Its terms.
-    pub(crate) fn vocabulary(self) -> Vocabulary {
+    pub fn vocabulary(self) -> Vocabulary {
         match self {
             Self::Postgres | Self::PostgresRedis => Vocabulary {
                 product: "PostgreSQL",
@@ -120,38 +120,38 @@ impl Default for Capabilities {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationId {
     /// `master_replid` in `INFO`.
-    pub(crate) id: String,
+    pub id: String,
     /// A random number, chosen at bootstrap, that identifies the cluster's data.
-    pub(crate) system: u64,
+    pub system: u64,
     /// The epoch of the promotion as a timeline, and the offsets at which the earlier ones ended.
-    pub(crate) history: TimelineHistory,
+    pub history: TimelineHistory,
     /// In a cluster's first epoch, the ID that the data had before. Redis itself forgets it when the
     /// first replica connects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) adopted: Option<String>,
+    pub adopted: Option<String>,
 }
 
 /// The Redis that runs beside a node's PostgreSQL.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Companion {
     /// Its state. The position's timeline is 0 if it has none of the cluster's data.
-    pub(crate) facts: ResourceFacts,
+    pub facts: ResourceFacts,
     /// Its process, while it runs.
-    pub(crate) pid: Option<u32>,
+    pub pid: Option<u32>,
     /// Its final position as primary, until it follows another node.
-    pub(crate) demoted: Option<Position>,
+    pub demoted: Option<Position>,
     /// On the primary, once that is decided: whether it is promoted too.
-    pub(crate) promotion: Option<RedisPromotion>,
+    pub promotion: Option<RedisPromotion>,
 }
 
 impl Companion {
     /// Whether it accepts writes.
-    pub(crate) fn is_primary(&self) -> bool {
+    pub fn is_primary(&self) -> bool {
         self.facts.state == ResourceState::Primary
     }
 
     /// Whether two reports differ in more than figures.
-    pub(crate) fn differs(a: Option<&Self>, b: Option<&Self>) -> bool {
+    pub fn differs(a: Option<&Self>, b: Option<&Self>) -> bool {
         let Some((a, b)) = a.zip(b) else { return a.is_some() != b.is_some() };
         let (x, y) = (&a.facts, &b.facts);
         (a.demoted, &a.promotion, x.state.word(), x.restarted)
@@ -163,14 +163,14 @@ impl Companion {
     }
 
     /// Why it is not promoted on the primary; `None` if it is, or that is not decided.
-    pub(crate) fn withheld(&self) -> Option<&str> {
+    pub fn withheld(&self) -> Option<&str> {
         self.promotion.as_ref()?.withheld.as_deref()
     }
 }
 
 /// What happened to Redis when the PostgreSQL beside it was promoted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RedisPromotion {
+pub struct RedisPromotion {
     /// The writes that it loses.
     pub loss: LossAccount,
     /// Why it stays read-only; `None` if it is promoted.
@@ -188,7 +188,7 @@ pub struct Losses {
 
 impl Losses {
     /// The worse of the two, with the grounds of both.
-    pub(crate) fn overall(&self) -> LossAccount {
+    pub fn overall(&self) -> LossAccount {
         use LossAccount::{AtMost, None, Unknown};
         let of = |loss: &LossAccount| match loss {
             None { .. } => "none".to_owned(),

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterId;
-use super::notification::Severity;
+use crate::ClusterId;
+use crate::notification::Severity;
 
 /// One setting's value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Setting {
+pub enum Setting {
     /// The value itself.
     Text(String),
     /// 16 bits of the hash of a value that may contain a secret: enough to notice a difference, and
@@ -22,41 +22,41 @@ pub(crate) enum Setting {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// By section (`policy`, `postgresql` and so on), and then by key.
-    pub(crate) sections: BTreeMap<String, BTreeMap<String, Setting>>,
+    pub sections: BTreeMap<String, BTreeMap<String, Setting>>,
     /// A PostgreSQL server's rules for network connections, in order; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) hba: Option<Vec<HbaRule>>,
+    pub hba: Option<Vec<HbaRule>>,
     /// Why a section could not be read.
-    pub(crate) unknown: Option<String>,
+    pub unknown: Option<String>,
 }
 
 /// A line of `pg_hba.conf`, without its options, which may hold secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HbaRule {
+pub struct HbaRule {
     /// `host`, `hostssl` and so on.
-    pub(crate) kind: String,
-    pub(crate) databases: Vec<String>,
-    pub(crate) users: Vec<String>,
+    pub kind: String,
+    pub databases: Vec<String>,
+    pub users: Vec<String>,
     /// A network as `ADDRESS/BITS`, a host name, or a keyword such as `all`.
-    pub(crate) address: String,
-    pub(crate) method: String,
+    pub address: String,
+    pub method: String,
     /// The entries of its map in `pg_ident.conf`; `None` if it has no map, or if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) map: Option<Vec<String>>,
+    pub map: Option<Vec<String>>,
 }
 
 /// What one server has and another lacks, although replication does not carry it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    pub(crate) from: super::NodeId,
-    pub(crate) to: super::NodeId,
+    pub from: crate::NodeId,
+    pub to: crate::NodeId,
     /// One line for each thing that `to` lacks.
-    pub(crate) lacking: Vec<String>,
+    pub lacking: Vec<String>,
 }
 
 /// A setting that differs between two processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Drift {
+pub struct Drift {
     /// Their cluster.
     pub cluster: ClusterId,
     /// The section and the key, such as `postgresql.max_connections`.
@@ -75,4 +75,14 @@ pub(crate) struct Drift {
     pub value_b: Option<String>,
     /// How much it matters.
     pub severity: Severity,
+}
+
+/// The most rules or users that are named.
+pub(crate) const NAMED_MAX: usize = 3;
+
+impl Difference {
+    pub fn named(&self) -> String {
+        let (first, rest) = self.lacking.split_at(self.lacking.len().min(NAMED_MAX));
+        first.join(", ") + if rest.is_empty() { "" } else { ", and more" }
+    }
 }

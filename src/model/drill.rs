@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Span, WallTime};
+use crate::{Span, WallTime};
 
 /// What a drill's runner reports to the control plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,25 +36,25 @@ pub enum DrillRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveDrill {
     /// The drill's id.
-    pub(crate) drill: String,
+    pub drill: String,
     /// The drill's title.
-    pub(crate) title: String,
+    pub title: String,
     /// The runbook that it exercises.
-    pub(crate) runbook: String,
+    pub runbook: String,
     /// The operator who started it.
-    pub(crate) by: String,
+    pub by: String,
     /// When it started.
-    pub(crate) started: WallTime,
+    pub started: WallTime,
     /// When the plane ends it if its runner has not.
-    pub(crate) deadline: WallTime,
+    pub deadline: WallTime,
     /// Whether its runbook may be started.
-    pub(crate) ready: bool,
+    pub ready: bool,
 }
 
 /// The state of an objective.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ObjectiveState {
+pub enum ObjectiveState {
     /// Not decided yet.
     Open,
     /// Met in full.
@@ -67,7 +67,7 @@ pub(crate) enum ObjectiveState {
 
 /// An objective and its result so far.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ObjectiveResult {
+pub struct ObjectiveResult {
     /// What the participant has to achieve.
     pub title: String,
     /// Its state.
@@ -90,16 +90,16 @@ pub struct LoadResult {
     /// Writes that the database acknowledged.
     pub acknowledged: u64,
     /// Acknowledged writes that are missing; `None` if the rows could not be counted.
-    pub(crate) lost: Option<u64>,
+    pub lost: Option<u64>,
     /// Times that two nodes acknowledged writes at once; `None` if that is unknown.
-    pub(crate) overlaps: Option<u64>,
+    pub overlaps: Option<u64>,
     /// The longest gap between acknowledged writes, in milliseconds.
-    pub(crate) outage_ms: u64,
+    pub outage_ms: u64,
 }
 
 /// A fault that was injected or healed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Injected {
+pub struct Injected {
     /// The drill's clock, in milliseconds.
     pub at_ms: u64,
     /// What was done.
@@ -108,7 +108,7 @@ pub(crate) struct Injected {
 
 /// One step of the debrief: what the runbook expects, and what the participant did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DebriefStep {
+pub struct DebriefStep {
     /// The step's id.
     pub step: String,
     /// The step's title.
@@ -128,69 +128,69 @@ pub(crate) struct DebriefStep {
 #[serde(default)]
 pub struct DrillReport {
     /// The drill's id.
-    pub(crate) drill: String,
+    pub drill: String,
     /// The drill's title.
-    pub(crate) title: String,
+    pub title: String,
     /// What the drill sets out to show.
-    pub(crate) hypothesis: String,
+    pub hypothesis: String,
     /// The runbook that it exercises.
-    pub(crate) runbook: String,
+    pub runbook: String,
     /// The operator who took part.
-    pub(crate) participant: String,
+    pub participant: String,
     /// Whether a script played the participant.
-    pub(crate) scripted: bool,
+    pub scripted: bool,
     /// Whether the databases were simulated.
-    pub(crate) simulated: bool,
+    pub simulated: bool,
     /// When it started.
-    pub(crate) started: WallTime,
+    pub started: WallTime,
     /// The time since the first fault, in milliseconds; `None` before it.
-    pub(crate) clock_ms: Option<u64>,
+    pub clock_ms: Option<u64>,
     /// Why it ended; empty while it runs.
-    pub(crate) ending: String,
+    pub ending: String,
     /// The points earned, less the penalties and 5 for each hint.
-    pub(crate) score: u32,
+    pub score: u32,
     /// The score needed to pass.
-    pub(crate) pass: u32,
+    pub pass: u32,
     /// Whether it passed.
-    pub(crate) passed: bool,
+    pub passed: bool,
     /// Why it did not pass.
-    pub(crate) failures: Vec<String>,
+    pub failures: Vec<String>,
     /// The objectives, in the file's order.
-    pub(crate) objectives: Vec<ObjectiveResult>,
+    pub objectives: Vec<ObjectiveResult>,
     /// The hints that were shown.
-    pub(crate) hints: Vec<String>,
+    pub hints: Vec<String>,
     /// The mistakes that cost points, each with its cost.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) penalties: Vec<String>,
+    pub penalties: Vec<String>,
     /// The faults so far. The participant sees them only at the end.
-    pub(crate) injects: Vec<Injected>,
+    pub injects: Vec<Injected>,
     /// What the write load counted; `None` without a lab, or until the end.
-    pub(crate) load: Option<LoadResult>,
+    pub load: Option<LoadResult>,
     /// The runbook's steps, compared with those that the drill expects.
-    pub(crate) debrief: Vec<DebriefStep>,
+    pub debrief: Vec<DebriefStep>,
     /// The participant's requests that were refused.
-    pub(crate) refusals: Vec<String>,
+    pub refusals: Vec<String>,
     /// The faults that could not be healed, and why the steady state does not hold.
-    pub(crate) left: Vec<String>,
+    pub left: Vec<String>,
 }
 
 /// What the participant's console shows. It has no future faults and no answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrillProgress {
     /// The results so far.
-    pub(crate) report: DrillReport,
+    pub report: DrillReport,
     /// The longest that the clock runs.
-    pub(crate) duration: Span,
+    pub duration: Span,
     /// What the exercise is about.
-    pub(crate) briefing: String,
+    pub briefing: String,
     /// What to do now.
-    pub(crate) instruction: String,
+    pub instruction: String,
     /// The open question and its options.
-    pub(crate) question: Option<(String, Vec<String>)>,
+    pub question: Option<(String, Vec<String>)>,
     /// How many hints have not been shown.
-    pub(crate) hints_left: usize,
+    pub hints_left: usize,
     /// Commands for a second terminal, each with its purpose.
-    pub(crate) elsewhere: Vec<(String, String)>,
+    pub elsewhere: Vec<(String, String)>,
 }
 
 /// What the participant tells the drill's runner.

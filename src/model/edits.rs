@@ -28,7 +28,7 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
 }
 
 /// The edits that turn `old` into `new`.
-pub(crate) fn between(mut old: &str, mut new: &str) -> String {
+pub fn between(mut old: &str, mut new: &str) -> String {
     let mut edits = vec![];
     while !new.is_empty() {
         let copied = new.floor_char_boundary(common_prefix(old.as_bytes(), new.as_bytes()));
@@ -47,7 +47,7 @@ pub(crate) fn between(mut old: &str, mut new: &str) -> String {
 }
 
 /// The edited text, which is never longer than both arguments together. `None` if the edits do not fit.
-pub(crate) fn apply(mut old: &str, edits: &str) -> Option<String> {
+pub fn apply(mut old: &str, edits: &str) -> Option<String> {
     let mut new = String::with_capacity(old.len() + edits.len());
     for Edit(copied, skipped, inserted) in serde_json::from_str::<Vec<Edit<'_>>>(edits).ok()? {
         new.extend([old.get(..copied)?, &inserted]);

@@ -1,7 +1,8 @@
 //! How far a node is with the encryption of its replication.
 
-use crate::model::message::Message;
 use serde::{Deserialize, Serialize};
+
+use crate::message::Message;
 
 /// What an agent reports, unless the owner has declined TLS or the cluster is on one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

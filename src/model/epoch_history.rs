@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::loss::Doubt;
-use super::{Epoch, Member, Position, SyncStage};
+use crate::loss::Doubt;
+use crate::{Epoch, Member, Position, SyncStage};
 
 /// The synchronous set of an epoch that was, or may have been, won.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct EpochSync {
 impl EpochSync {
     /// Merges another record of the same epoch. The newest stage and durability warning win (each
     /// stage was durable on a majority before the next was used); `won` and `promoted` stay set.
-    pub(crate) fn merge(&mut self, other: &EpochSync) {
+    pub fn merge(&mut self, other: &EpochSync) {
         self.won |= other.won;
         self.promoted |= other.promoted;
         if other.sync.number > self.sync.number {
@@ -65,7 +65,7 @@ pub struct ReleaseNotice {
 
 impl ReleaseNotice {
     /// Whether this notice also releases `epoch`, an older epoch of `holder` that had no writes.
-    pub(crate) fn covers(&self, epoch: Epoch, holder: &Member) -> bool {
+    pub fn covers(&self, epoch: Epoch, holder: &Member) -> bool {
         let after = |since: Epoch| since < epoch && epoch < self.epoch;
         self.holder == *holder && !self.promoted && self.since.is_some_and(after)
     }
@@ -73,7 +73,7 @@ impl ReleaseNotice {
 
 /// The evidence that one voter contributes to a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Testimony {
+pub struct Testimony {
     /// The end of its WAL; `None` for a witness, or if it is not known for certain.
     pub position: Option<Position>,
     /// The synchronous sets of every epoch that may have been won, as far as it knows.
@@ -98,5 +98,5 @@ pub(crate) struct Testimony {
     pub taken: Epoch,
     /// With `accept_estimated_loss`: the last renewal that it granted; `None` if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub renewal: Option<super::estimate::LastRenewal>,
+    pub renewal: Option<crate::estimate::LastRenewal>,
 }

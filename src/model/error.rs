@@ -3,15 +3,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeId;
-use super::text::shortened;
+use crate::NodeId;
+use crate::text::shortened;
 
 /// The most characters of a reason.
 const REASON_MAX: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ErrorKind {
+pub enum ErrorKind {
     LoginRefused,
     NoAccessRule,
     Unreachable,
@@ -33,12 +33,12 @@ use ErrorKind::*;
 /// A classified error of a server, a pooler or a tool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerError {
-    pub(crate) kind: ErrorKind,
+    pub kind: ErrorKind,
     /// The node at fault, if it is not the one that got the error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) host: Option<NodeId>,
+    pub host: Option<NodeId>,
     /// The server's own words, without those of the programs that passed them on.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 /// The texts of errno, which other programs pass on without the number.
@@ -100,23 +100,23 @@ const PREFIXES: [&str; 5] = ["FATAL: ", "ERROR: ", "PANIC: ", "fe_sendauth: ", "
 
 impl ErrorKind {
     /// Whether it keeps a client from connecting.
-    pub(crate) fn is_of_connection(self) -> bool {
+    pub fn is_of_connection(self) -> bool {
         matches!(self, LoginRefused | NoAccessRule | Unreachable | Tls | LimitReached)
     }
 }
 
 /// Whether Redis's reply concerns only the user that sent the command.
-pub(crate) fn is_of_redis_login(reply: &str) -> bool {
+pub fn is_of_redis_login(reply: &str) -> bool {
     matches!(reply.split(' ').next(), Some("NOAUTH" | "WRONGPASS" | "NOPERM"))
 }
 
 impl ServerError {
-    pub(crate) fn new(kind: ErrorKind, reason: &str) -> Self {
+    pub fn new(kind: ErrorKind, reason: &str) -> Self {
         Self { kind, host: None, reason: shortened(reason.trim(), REASON_MAX) }
     }
 
     /// Classifies PostgreSQL's answer, in any language.
-    pub(crate) fn of_sqlstate(code: &str, message: &str) -> Self {
+    pub fn of_sqlstate(code: &str, message: &str) -> Self {
         let kind = match code {
             "28000" if message.contains("pg_hba.conf") => NoAccessRule,
             "28000" | "28P01" => LoginRefused,
@@ -130,7 +130,7 @@ impl ServerError {
     }
 
     /// Classifies Redis's reply by its prefix.
-    pub(crate) fn of_redis(reply: &str) -> Self {
+    pub fn of_redis(reply: &str) -> Self {
         match reply.split([' ', ':']).next() {
             Some("BUSY") => Self::new(BusyScript, reply),
             Some("NOPERM") => Self::new(PermissionDenied, reply),
@@ -140,12 +140,12 @@ impl ServerError {
     }
 
     /// Classifies a line of a log, or the output of a tool.
-    pub(crate) fn of_text(text: &str) -> Self {
+    pub fn of_text(text: &str) -> Self {
         Self::read(text).0
     }
 
     /// The same for a program that had connected to `peer`, or tried to.
-    pub(crate) fn of_client(text: &str, peer: &NodeId) -> Self {
+    pub fn of_client(text: &str, peer: &NodeId) -> Self {
         let (error, is_quoted) = Self::read(text);
         let is_peers = is_quoted || error.kind.is_of_connection();
         Self { host: is_peers.then(|| peer.clone()), ..error }
@@ -165,14 +165,14 @@ impl ServerError {
     }
 
     /// The server's log of a failed start, in short. PostgreSQL names a wrong line before the error that ends it.
-    pub(crate) fn of_start(log: &str) -> String {
+    pub fn of_start(log: &str) -> String {
         let message = ["LOG:", "FATAL:", "PANIC:"].iter().find_map(|level| log.split_once(level));
         let first_line = message.and_then(|(_, rest)| rest.split(['\n', ';']).next());
         shortened(first_line.unwrap_or(log).trim(), 160)
     }
 
     /// The reason in the fewest words; `None` if it is not a known one.
-    pub(crate) fn gist(&self) -> Option<&str> {
+    pub fn gist(&self) -> Option<&str> {
         let of_system = OF_SYSTEM.iter().find(|(words, _)| self.reason.contains(words));
         of_system.map(|(words, _)| *words).or((self.kind != Other).then_some(&self.reason))
     }

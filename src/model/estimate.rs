@@ -8,32 +8,32 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::loss::LossAccount;
-use super::{Epoch, Lsn, Position, Span};
+use crate::loss::LossAccount;
+use crate::{Epoch, Lsn, Position, Span};
 
 /// How much older than its renewal the newest sample may be.
-pub(crate) const SAMPLE_AGE_MAX: Span = Span::secs(2);
+pub const SAMPLE_AGE_MAX: Span = Span::secs(2);
 
 /// `accept_estimated_loss` of `cluster.yaml`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LagLimits {
     /// The limit in time.
-    pub(crate) max_lag: Span,
+    pub max_lag: Span,
     /// The limit in bytes of WAL.
-    pub(crate) max_lag_bytes: u64,
+    pub max_lag_bytes: u64,
 }
 
 impl LagLimits {
-    pub(crate) const DEFAULT: Self = Self { max_lag: Span::secs(5), max_lag_bytes: 16 << 20 };
+    pub const DEFAULT: Self = Self { max_lag: Span::secs(5), max_lag_bytes: 16 << 20 };
 
     /// Whether the loss has an estimate within both limits.
-    pub(crate) fn accept(self, loss: &LossAccount) -> bool {
+    pub fn accept(self, loss: &LossAccount) -> bool {
         loss.estimate()
             .is_some_and(|own| own.lag <= self.max_lag && own.bytes <= self.max_lag_bytes)
     }
 
     /// The line for `cluster.yaml`.
-    pub(crate) fn line(self) -> String {
+    pub fn line(self) -> String {
         let lag = humantime::format_duration(self.max_lag.std());
         let bytes = self.max_lag_bytes;
         let bytes = if bytes.is_multiple_of(1 << 20) {
@@ -56,9 +56,9 @@ impl fmt::Display for LagLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LagEstimate {
     /// For how long the primary had written what the standby lacks, rounded up to a sample.
-    pub(crate) lag: Span,
+    pub lag: Span,
     /// The WAL that the standby lacks.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 impl fmt::Display for LagEstimate {
@@ -71,14 +71,14 @@ impl fmt::Display for LagEstimate {
 /// The end of a primary's WAL over time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WalTrail {
-    pub(crate) timeline: u32,
+    pub timeline: u32,
     /// Each end, and its age in milliseconds when the renewal was sent; newest first.
-    pub(crate) samples: Vec<(Lsn, u64)>,
+    pub samples: Vec<(Lsn, u64)>,
 }
 
 impl WalTrail {
     /// The error is why there is no estimate.
-    pub(crate) fn estimate(&self, reached: Position) -> Result<LagEstimate, &'static str> {
+    pub fn estimate(&self, reached: Position) -> Result<LagEstimate, &'static str> {
         let newest = self.samples.first().filter(|(_, age)| *age <= SAMPLE_AGE_MAX.as_millis());
         let (end, age) = newest.ok_or("its position was over 2 s old at its last lease renewal")?;
         let has = |(lsn, _): &&(Lsn, u64)| reached.timeline == self.timeline && *lsn <= reached.lsn;
@@ -94,8 +94,8 @@ impl WalTrail {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LastRenewal {
     /// Its epoch and round, by which renewals are ordered.
-    pub(crate) order: (Epoch, u64),
-    pub(crate) trail: Option<WalTrail>,
+    pub order: (Epoch, u64),
+    pub trail: Option<WalTrail>,
 }
 
 #[cfg(test)]

@@ -2,15 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::loss::LossAccount;
-use super::plan::Approval;
-use super::view::{Outcome, RunView};
-use super::{ClusterId, Digest, NodeId, Span, WallTime};
+use crate::loss::LossAccount;
+use crate::plan::{Approval, Proposal};
+use crate::request::PersonOrder;
+use crate::view::{Outcome, RunView};
+use crate::{ClusterId, Digest, NodeId, Span, WallTime};
 
 /// The kind of fleet plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum FleetKind {
+pub enum FleetKind {
     /// All clusters leave a region, several at a time.
     RegionEvacuation,
     /// A site's clusters switch to a warm standby region one at a time, in dependency order. The
@@ -20,7 +21,7 @@ pub(crate) enum FleetKind {
 
 impl FleetKind {
     /// The label to display.
-    pub(crate) fn words(self) -> &'static str {
+    pub fn words(self) -> &'static str {
         match self {
             FleetKind::RegionEvacuation => "region evacuation",
             FleetKind::WarmStandby => "warm standby",
@@ -30,7 +31,7 @@ impl FleetKind {
 
 /// The goal and limits of a fleet plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Terms {
+pub struct Terms {
     /// The kind of fleet plan.
     pub kind: FleetKind,
     /// The region to leave.
@@ -47,7 +48,7 @@ pub(crate) struct Terms {
 
 /// The role change of one cluster within a fleet plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Move {
+pub struct Move {
     /// The cluster that moves.
     pub cluster: ClusterId,
     /// The current primary, or the nodes that give up their traffic shares.
@@ -63,7 +64,7 @@ pub(crate) struct Move {
 
 impl Terms {
     /// After how many failures no more role changes are started.
-    pub(crate) fn failure_limit(&self) -> usize {
+    pub fn failure_limit(&self) -> usize {
         match self.kind {
             FleetKind::RegionEvacuation => self.failures_max.max(1),
             FleetKind::WarmStandby => 1,
@@ -99,7 +100,7 @@ pub enum Standing {
 
 impl Standing {
     /// The label to display.
-    pub(crate) fn word(&self) -> &'static str {
+    pub fn word(&self) -> &'static str {
         match self {
             Standing::Waiting => "waiting",
             Standing::Running => "running",
@@ -109,7 +110,7 @@ impl Standing {
         }
     }
     /// The result of a plan that has ended; `None` while it runs.
-    pub(crate) fn of(run: &RunView, least_confidence: u64) -> Option<Self> {
+    pub fn of(run: &RunView, least_confidence: u64) -> Option<Self> {
         let (confidence, rto) = (run.confidence, run.rto);
         Some(match run.outcome? {
             Outcome::Verified if confidence >= least_confidence => {
@@ -123,7 +124,7 @@ impl Standing {
         })
     }
     /// Its measurements, or the reason for its failure.
-    pub(crate) fn details(&self) -> String {
+    pub fn details(&self) -> String {
         match self {
             Self::Moved { confidence, rto, loss } => {
                 let rto = rto.map_or("unknown".into(), |rto| rto.to_string());
@@ -143,36 +144,36 @@ impl Standing {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct EvacuationPart {
     /// The digest of the fleet plan, which all its parts have.
-    pub(crate) id: Digest,
+    pub id: Digest,
     /// The goal and limits.
-    pub(crate) terms: Terms,
+    pub terms: Terms,
     /// When the fleet plan was made.
-    pub(crate) made: WallTime,
+    pub made: WallTime,
     /// The operator, who signed each cluster's plan.
-    pub(crate) requested_by: String,
+    pub requested_by: String,
     /// Their reason.
-    pub(crate) reason: String,
+    pub reason: String,
     /// This cluster's wave, from 0.
-    pub(crate) wave: usize,
+    pub wave: usize,
     /// How many clusters the earlier waves have.
-    pub(crate) after: usize,
+    pub after: usize,
     /// How many clusters all waves have.
-    pub(crate) total: usize,
+    pub total: usize,
     /// The role change that was shown.
-    pub(crate) change: Move,
+    pub change: Move,
     /// The cluster's plan for it; empty if none could be made.
-    pub(crate) plan: Digest,
+    pub plan: Digest,
     /// Its progress.
     pub standing: Standing,
     /// What it waits for, once it is its turn.
     pub blocked: Option<String>,
     /// Why the evacuation was stopped before this cluster's turn.
-    pub(crate) stopped: Option<String>,
+    pub stopped: Option<String>,
 }
 
 impl EvacuationPart {
     /// Whether both belong to one evacuation. A user of another cluster cannot add a part to it.
-    pub(crate) fn belongs_with(&self, other: &Self) -> bool {
+    pub fn belongs_with(&self, other: &Self) -> bool {
         self.id == other.id && self.requested_by == other.requested_by
     }
 }
@@ -197,4 +198,20 @@ pub enum EvacuationRequest {
         /// The operator's reason.
         reason: String,
     },
+}
+
+impl Move {
+    /// The request to send to the cluster's control plane.
+    pub fn order(&self, reason: &str) -> PersonOrder {
+        let away =
+            if self.to.is_some() || self.peer.is_some() { vec![] } else { self.from.clone() };
+        PersonOrder::Propose(Proposal {
+            away,
+            to: self.to.clone(),
+            divert: self.peer.as_ref().map(|_| Default::default()),
+            divert_to: self.peer.clone(),
+            reason: reason.to_owned(),
+            ..Proposal::default()
+        })
+    }
 }

@@ -3,17 +3,17 @@
 
 use std::collections::VecDeque;
 
-use super::observation::{NodeReport, ResourceState};
-use super::topology::Cluster;
-use super::view::ClusterView;
-use super::{Lsn, Span, WallTime};
+use crate::observation::{NodeReport, ResourceState};
+use crate::topology::Cluster;
+use crate::view::ClusterView;
+use crate::{Lsn, Span, WallTime};
 
 /// The samples that are kept. Beyond this, every second one is dropped.
 const SAMPLES_MAX: usize = 1_024;
 
 /// The end of the primary's WAL over time, by its own clock, back to the best standby's position.
 #[derive(Debug, Default)]
-pub(crate) struct WalClock {
+pub struct WalClock {
     timeline: u32,
     samples: VecDeque<(Lsn, WallTime)>,
 }
@@ -22,7 +22,7 @@ impl WalClock {
     /// Takes a sample, and estimates from it. `None` without a standby, or if its lag predates the first
     /// sample. After the primary has failed, it covers what the primary last reported. Standbys in its
     /// failure domain do not count.
-    pub(crate) fn estimate(&mut self, cluster: &Cluster, view: &ClusterView) -> Option<Span> {
+    pub fn estimate(&mut self, cluster: &Cluster, view: &ClusterView) -> Option<Span> {
         let is_primary =
             |report: &&NodeReport| Some(&report.member.node) == view.last_primary.as_ref();
         let voters = || view.nodes.iter().filter(|node| !node.non_voting);

@@ -2,26 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::view::{ClusterState, ClusterView, Phase, Verdict};
-use super::{ClusterId, NodeId};
+use crate::view::{ClusterState, ClusterView, Phase, Verdict};
+use crate::{ClusterId, NodeId};
 
 /// One cluster in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSummary {
     /// The cluster's id.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// Its state.
     pub state: ClusterState,
     /// The reason for the state.
-    pub(crate) why: String,
+    pub why: String,
     /// The phase of its role change; `None` if the plane is not managing it.
-    pub(crate) phase: Option<Phase>,
+    pub phase: Option<Phase>,
     /// Its primary, if it has one.
-    pub(crate) primary: Option<NodeId>,
+    pub primary: Option<NodeId>,
     /// How many nodes are healthy.
-    pub(crate) healthy_nodes: usize,
+    pub healthy_nodes: usize,
     /// How many nodes it has; 0 if that is unknown.
-    pub(crate) total_nodes: usize,
+    pub total_nodes: usize,
     /// Its violations of data residency, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) violation: Option<String>,
@@ -32,7 +32,7 @@ pub struct ClusterSummary {
 
 impl ClusterSummary {
     /// The summary of a view.
-    pub(crate) fn of(view: &ClusterView) -> Self {
+    pub fn of(view: &ClusterView) -> Self {
         Self {
             cluster: view.cluster.clone(),
             state: view.state,
@@ -45,13 +45,13 @@ impl ClusterSummary {
                 .filter(|node| node.verdict == Verdict::Healthy)
                 .count(),
             total_nodes: view.nodes.len(),
-            violation: super::residency::describe(&view.residency_violations),
+            violation: crate::residency::describe(&view.residency_violations),
             unrouted: view.is_unrouted(),
         }
     }
 
     /// A cluster that the plane is not managing at the moment.
-    pub(crate) fn unknown(cluster: ClusterId, why: String) -> Self {
+    pub fn unknown(cluster: ClusterId, why: String) -> Self {
         let state = ClusterState::Unknown;
         let why = format!("failover is unavailable: {why}");
         Self {
@@ -72,7 +72,7 @@ impl ClusterSummary {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClustersChange {
     /// The clusters that are new.
-    pub(crate) added: Vec<ClusterId>,
+    pub added: Vec<ClusterId>,
     /// The clusters that are gone.
-    pub(crate) removed: Vec<ClusterId>,
+    pub removed: Vec<ClusterId>,
 }

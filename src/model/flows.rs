@@ -5,32 +5,32 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::constraints::{Country, Resides};
-use super::link::{Link, LinkStatus};
-use super::readiness::Sender;
-use super::residency::Violation;
-use super::topology::{Cluster, Policy};
-use super::view::{ClusterView, Verdict};
-use super::{NodeId, Span};
+use crate::constraints::{Country, Resides};
+use crate::link::{Link, LinkStatus};
+use crate::readiness::Sender;
+use crate::residency::Violation;
+use crate::topology::{Cluster, Policy};
+use crate::view::{ClusterView, Verdict};
+use crate::{NodeId, Span};
 
 /// A place that has the data, or its key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Flow {
+pub struct Flow {
     /// `primary`, `standby`, `repository`, `link`, `receiver`, `key` or `policy`.
-    pub(crate) kind: String,
-    pub(crate) name: String,
-    pub(crate) region: Option<String>,
+    pub kind: String,
+    pub name: String,
+    pub region: Option<String>,
     /// Of a repository's files, or of the connection that feeds a copy; `None` if it is not measured.
-    pub(crate) is_encrypted: Option<bool>,
+    pub is_encrypted: Option<bool>,
     /// The exceptions that allow it.
-    pub(crate) basis: Vec<String>,
-    pub(crate) violations: Vec<Violation>,
+    pub basis: Vec<String>,
+    pub violations: Vec<Violation>,
     /// What a rule asks about, and quorate cannot see.
-    pub(crate) not_measured: BTreeSet<String>,
+    pub not_measured: BTreeSet<String>,
 }
 
 impl Flow {
-    pub(crate) fn new(
+    pub fn new(
         kind: &str,
         name: impl ToString,
         region: Option<&String>,
@@ -57,15 +57,15 @@ fn flow_name(link: &Link) -> String {
 }
 
 /// What the flows are worked out from.
-pub(crate) struct Survey<'a> {
-    pub(crate) cluster: &'a Cluster,
-    pub(crate) policy: &'a Policy,
-    pub(crate) view: &'a ClusterView,
-    pub(crate) links: &'a [LinkStatus],
+pub struct Survey<'a> {
+    pub cluster: &'a Cluster,
+    pub policy: &'a Policy,
+    pub view: &'a ClusterView,
+    pub links: &'a [LinkStatus],
 }
 
 impl Survey<'_> {
-    pub(crate) fn violations(&self) -> Vec<Violation> {
+    pub fn violations(&self) -> Vec<Violation> {
         if self.cluster.data_classes.is_empty() && !self.policy.constraints.backup_in_second_region
         {
             return vec![];
@@ -76,7 +76,7 @@ impl Survey<'_> {
         all
     }
 
-    pub(crate) fn flows(&self) -> Vec<Flow> {
+    pub fn flows(&self) -> Vec<Flow> {
         let sent = self.links.iter().filter(|link| link.from == self.cluster.cluster_id);
         let mut onward = Vec::from_iter(sent.flat_map(|link| link.onward.clone()));
         onward.sort_by(|a, b| a.name.cmp(&b.name));
@@ -97,7 +97,7 @@ impl Survey<'_> {
     }
 
     /// The copies outside the cluster's nodes, named for the report of a cluster that publishes to it.
-    pub(crate) fn outside_copies(&self) -> Vec<Flow> {
+    pub fn outside_copies(&self) -> Vec<Flow> {
         let links = &self.cluster.links;
         let forwards = |link: &&Link| {
             links.iter().any(|own| own.subscribes && own.name != link.name && own.overlaps(link))
@@ -281,7 +281,7 @@ impl Survey<'_> {
 }
 
 /// Whether a recent backup would outlast the region of the primary.
-pub(crate) fn second_region(cluster: &Cluster, view: &ClusterView) -> Flow {
+pub fn second_region(cluster: &Cluster, view: &ClusterView) -> Flow {
     let mut flow = Flow::new("policy", "backup in a second region", None, None);
     let home =
         view.last_primary.as_ref().and_then(|node| cluster.node(node)).map(|node| &node.region);

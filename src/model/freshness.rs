@@ -1,24 +1,24 @@
 //! How long each kind of evidence describes the present.
 
-use super::Span;
+use crate::Span;
 
 /// A report by which a node may be chosen, or a vote counted.
-pub(crate) const DECISION: Span = Span::secs(2);
+pub const DECISION: Span = Span::secs(2);
 /// A peer's report, in the view that an agent gives without a plane.
-pub(crate) const PEER: Span = Span::secs(3);
+pub const PEER: Span = Span::secs(3);
 /// A node's own account of its health, however irregular its heartbeats were.
-pub(crate) const NODE: Span = Span::secs(4);
+pub const NODE: Span = Span::secs(4);
 /// What a primary reports about its links and logical slots.
-pub(crate) const LOGICAL: Span = Span::secs(5);
+pub const LOGICAL: Span = Span::secs(5);
 /// An observation of a supervised cluster.
-pub(crate) const SUPERVISOR: Span = Span::secs(5);
+pub const SUPERVISOR: Span = Span::secs(5);
 /// What the plane has found out about itself.
-pub(crate) const PLANE: Span = Span::secs(5);
+pub const PLANE: Span = Span::secs(5);
 /// What an agent reports beside its server, such as routes and backups.
-pub(crate) const AGENT: Span = Span::secs(10);
+pub const AGENT: Span = Span::secs(10);
 /// A node's vitals.
-pub(crate) const VITALS: Span = Span::secs(30);
+pub const VITALS: Span = Span::secs(30);
 /// An agent's checks of its server's slots, archiver and configuration. An idle one makes them every minute.
-pub(crate) const SURVEY: Span = Span::secs(150);
+pub const SURVEY: Span = Span::secs(150);
 /// A listing of the backup repository. A slow one is read only every few minutes.
-pub(crate) const REPOSITORY: Span = Span::secs(3_600);
+pub const REPOSITORY: Span = Span::secs(3_600);

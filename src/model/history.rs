@@ -2,16 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::drill::DrillReport;
-use super::incident::{Incident, Outage};
-use super::plan::PlanKind;
-use super::topology::{Cluster, Policy};
-use super::view::Outcome;
-use super::{Digest, NodeId, Span, WallTime};
+use crate::drill::DrillReport;
+use crate::incident::{Incident, Outage};
+use crate::plan::PlanKind;
+use crate::topology::{Cluster, Policy};
+use crate::view::Outcome;
+use crate::{Digest, NodeId, Span, WallTime};
 
 /// A plan that was executed, and who authorised it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RoleChange {
+pub struct RoleChange {
     /// The plan's digest.
     pub plan: Digest,
     /// Failover, switchover, failback or resume.
@@ -54,12 +54,12 @@ pub(crate) struct RoleChange {
     pub approval_reasons: std::collections::BTreeMap<String, String>,
     /// The requester's role, region and address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub origin: Option<super::record::Origin>,
+    pub origin: Option<crate::record::Origin>,
 }
 
 /// A request that the control plane refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Refusal {
+pub struct Refusal {
     /// The number of its audit record.
     pub record: u64,
     /// When it was refused.
@@ -70,7 +70,7 @@ pub(crate) struct Refusal {
 
 /// The newest items of a list that may be long.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Newest<T> {
+pub struct Newest<T> {
     /// How many items there are in all.
     pub count: usize,
     /// The newest of them, newest first.
@@ -93,7 +93,7 @@ impl<T> Newest<T> {
 
 impl History {
     /// The end of the period whose summary continues a list that was cut; `None` if none was.
-    pub(crate) fn end_of_missing(&self) -> Option<WallTime> {
+    pub fn end_of_missing(&self) -> Option<WallTime> {
         let ends = [
             self.incidents.cut_at().map(|incident| incident.opened),
             self.role_changes.cut_at().and_then(|change| change.ended),
@@ -103,7 +103,7 @@ impl History {
     }
 
     /// Continues those lists, and returns whether any has grown.
-    pub(crate) fn add_older(&mut self, older: Self) -> bool {
+    pub fn add_older(&mut self, older: Self) -> bool {
         self.incidents.add(older.incidents, |incident| incident.id.clone())
             | self.role_changes.add(older.role_changes, |change| change.record)
             | self.drills.add(older.drills, |drill| drill.started)
@@ -112,7 +112,7 @@ impl History {
 
 /// Availability and recovery times during a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reliability {
+pub struct Reliability {
     /// How much of the period the audit log covers, in milliseconds.
     pub observed_ms: u64,
     /// The time without writes, planned or not, in milliseconds.
@@ -129,93 +129,93 @@ pub(crate) struct Reliability {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     /// The start of the period, or of the audit log if that is later.
-    pub(crate) from: WallTime,
+    pub from: WallTime,
     /// The end of the period, or the present if that is earlier.
-    pub(crate) to: WallTime,
+    pub to: WallTime,
     /// Availability and recovery times.
-    pub(crate) reliability: Reliability,
+    pub reliability: Reliability,
     /// The incidents that overlap the period.
-    pub(crate) incidents: Newest<Incident>,
+    pub incidents: Newest<Incident>,
     /// The plans that ended in it.
-    pub(crate) role_changes: Newest<RoleChange>,
+    pub role_changes: Newest<RoleChange>,
     /// The requests that were refused.
-    pub(crate) refusals: Newest<Refusal>,
+    pub refusals: Newest<Refusal>,
     /// The drills that were started.
-    pub(crate) drills: Newest<DrillReport>,
+    pub drills: Newest<DrillReport>,
     /// How many runbook runs were started.
-    pub(crate) runbook_runs: usize,
+    pub runbook_runs: usize,
     /// How many runs reached their end.
     #[serde(default)]
-    pub(crate) runbooks_completed: usize,
+    pub runbooks_completed: usize,
     /// How many backups were restored as a test, with success.
     #[serde(default)]
-    pub(crate) backups_verified: usize,
+    pub backups_verified: usize,
     /// When and why operators accepted that records were lost, at any time. The lost records may be
     /// of any period.
     #[serde(default)]
-    pub(crate) accepted_losses: Vec<(WallTime, String)>,
+    pub accepted_losses: Vec<(WallTime, String)>,
     /// The occurrences of scheduled jobs that ended, newest first: at most 100 of each job.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) jobs: Vec<super::schedule::JobRun>,
+    pub jobs: Vec<crate::schedule::JobRun>,
     /// What an auditor asks first; `None` from a plane before 0.16.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) overview: Option<Box<Overview>>,
+    pub overview: Option<Box<Overview>>,
 }
 
 /// Every change of a period, and the last tests of any period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Overview {
-    pub(crate) changes: Newest<Change>,
+pub struct Overview {
+    pub changes: Newest<Change>,
     /// When the last drill began, and whether it was passed.
-    pub(crate) last_drill: Option<(WallTime, bool)>,
+    pub last_drill: Option<(WallTime, bool)>,
     /// When the last restore test ended, and whether it passed.
-    pub(crate) last_restore_test: Option<(WallTime, bool)>,
+    pub last_restore_test: Option<(WallTime, bool)>,
     /// How long that test took to recover the data, if it passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) recovery_ms: Option<u64>,
+    pub recovery_ms: Option<u64>,
     /// The availability of the configured error budget, in millionths.
-    pub(crate) objective_ppm: Option<u32>,
+    pub objective_ppm: Option<u32>,
 }
 
 /// A plan, or an operator's change without one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Change {
+pub struct Change {
     /// The number of its last audit record.
-    pub(crate) record: u64,
-    pub(crate) at: WallTime,
-    pub(crate) what: String,
-    pub(crate) by: String,
-    pub(crate) approved_by: Vec<String>,
-    pub(crate) is_break_glass: bool,
-    pub(crate) is_done: bool,
+    pub record: u64,
+    pub at: WallTime,
+    pub what: String,
+    pub by: String,
+    pub approved_by: Vec<String>,
+    pub is_break_glass: bool,
+    pub is_done: bool,
     /// A few words.
-    pub(crate) result: String,
+    pub result: String,
     /// The plan, the reasons and who executed it.
-    pub(crate) detail: String,
+    pub detail: String,
 }
 
 impl Reliability {
     /// `None` if no time is covered.
     #[expect(clippy::cast_precision_loss, reason = "milliseconds")]
-    pub(crate) fn share_down(self) -> Option<f64> {
+    pub fn share_down(self) -> Option<f64> {
         (self.observed_ms > 0).then(|| self.downtime_ms as f64 / self.observed_ms as f64)
     }
 
     /// The mean length of an unplanned outage.
-    pub(crate) fn mttr_ms(self) -> Option<u64> {
+    pub fn mttr_ms(self) -> Option<u64> {
         self.unplanned_downtime_ms.checked_div(self.failures)
     }
 }
 
 impl History {
     /// How many partial outages the period had, and their length in milliseconds.
-    pub(crate) fn partial_outages(&self) -> (usize, u64) {
+    pub fn partial_outages(&self) -> (usize, u64) {
         self.total(self.incidents.items.iter().flat_map(|incident| &incident.partial_outages))
     }
 
     /// The same for the outages in which the database could write, but no route led to it.
-    pub(crate) fn route_outages(&self) -> (usize, u64) {
+    pub fn route_outages(&self) -> (usize, u64) {
         self.total(self.incidents.items.iter().flat_map(Incident::route_outages))
     }
 
@@ -231,7 +231,7 @@ impl History {
 
 /// An identity in the plane's allowlist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RoleHolder {
+pub struct RoleHolder {
     /// The name in its certificate.
     pub name: String,
     /// Its roles.
@@ -244,7 +244,7 @@ pub(crate) struct RoleHolder {
 
 /// An approval workflow of `rbac.yaml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WorkflowSummary {
+pub struct WorkflowSummary {
     /// `manual_failover`, `emergency_override` or `policy_change`.
     pub name: String,
     /// How many approvers a plan needs.
@@ -259,19 +259,19 @@ pub(crate) struct WorkflowSummary {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Configuration {
     /// The declared topology.
-    pub(crate) cluster: Cluster,
+    pub cluster: Cluster,
     /// The failover policy.
-    pub(crate) policy: Policy,
+    pub policy: Policy,
     /// Every identity that may connect.
-    pub(crate) identities: Vec<RoleHolder>,
+    pub identities: Vec<RoleHolder>,
     /// The approval workflows.
-    pub(crate) workflows: Vec<WorkflowSummary>,
+    pub workflows: Vec<WorkflowSummary>,
     /// The roles that may use break-glass.
-    pub(crate) break_glass_roles: Vec<String>,
+    pub break_glass_roles: Vec<String>,
     /// Where the data is now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) flows: Vec<super::flows::Flow>,
+    pub flows: Vec<crate::flows::Flow>,
     /// The ages of the keys and certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) keys: Vec<super::keys::KeyAge>,
+    pub keys: Vec<crate::keys::KeyAge>,
 }

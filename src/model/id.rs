@@ -191,7 +191,7 @@ impl VoterSet {
         Self::floor_of(self.version)
     }
     /// How many overrides came before that version.
-    pub(crate) fn overrides_of(version: u64) -> u64 {
+    pub fn overrides_of(version: u64) -> u64 {
         version >> VERSION_EPOCH_BITS
     }
     /// The override floor encoded in a version; `None` if a holder created that version.
@@ -227,13 +227,13 @@ impl SyncSet {
     /// |S|−k+1: how many members must grant a claim, and so stop streaming, to fence the old
     /// primary. No commit can then get `k` acknowledgements, and the most advanced of those members
     /// has every acknowledged write. `None` with asynchronous commits, which grants cannot fence.
-    pub(crate) fn fence_needs(&self) -> Option<usize> {
+    pub fn fence_needs(&self) -> Option<usize> {
         (self.k > 0 && self.k <= self.members.len()).then(|| self.members.len() - self.k + 1)
     }
     /// How many of `members` standbys must have a write that was acknowledged asynchronously before
     /// every claim is sure to find it: the larger of `k` and the number of grants that a claim
     /// needs.
-    pub(crate) fn settled_by(members: usize, k: usize) -> usize {
+    pub fn settled_by(members: usize, k: usize) -> usize {
         k.max(members + 1 - k.min(members))
     }
 }
@@ -251,7 +251,7 @@ pub struct SyncStage {
 
 impl SyncStage {
     /// Whether its epoch began without a synchronous standby, and has had none since.
-    pub(crate) fn has_had_no_standby(&self) -> bool {
+    pub fn has_had_no_standby(&self) -> bool {
         self.number == 0 && self.sets == [SyncSet::default()]
     }
 }

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::approval::Authority;
-use super::loss::{FenceRung, LossAccount};
-use super::plan::PlanKind;
-use super::view::{ClusterState, Outcome, Times};
-use super::{ClusterId, Digest, NodeId, Span, WallTime};
+use crate::approval::Authority;
+use crate::loss::{FenceRung, LossAccount};
+use crate::plan::PlanKind;
+use crate::view::{ClusterState, Outcome, Times};
+use crate::{ClusterId, Digest, NodeId, Span, WallTime};
 
 /// What an operator asks about an incident. An `id` is `inc-N`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub enum IncidentRequest {
 
 impl IncidentRequest {
     /// A description for the audit log.
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         match self {
             Self::Declare { .. } => "a new incident".into(),
             Self::Note { id, .. } => format!("a note on {id:.32}"),
@@ -54,16 +54,16 @@ impl IncidentRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
     /// The root cause.
-    pub(crate) cause: String,
+    pub cause: String,
     /// The effect on compliance; empty if it was not assessed.
-    pub(crate) compliance_impact: String,
+    pub compliance_impact: String,
     /// What will be done about it.
-    pub(crate) actions: Vec<FollowUp>,
+    pub actions: Vec<FollowUp>,
 }
 
 /// One action from a review.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FollowUp {
+pub struct FollowUp {
     /// Who will do it.
     pub owner: String,
     /// What they will do.
@@ -72,7 +72,7 @@ pub(crate) struct FollowUp {
 
 /// The review that closed an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IncidentReview {
+pub struct IncidentReview {
     /// Who closed it.
     pub by: String,
     /// When they closed it.
@@ -85,7 +85,7 @@ pub(crate) struct IncidentReview {
 /// The stage of an incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum IncidentStatus {
+pub enum IncidentStatus {
     /// The cluster has not been healthy for long enough yet.
     Open,
     /// The cluster has recovered, and the review is outstanding.
@@ -96,7 +96,7 @@ pub(crate) enum IncidentStatus {
 
 impl IncidentStatus {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Open => "open",
             Self::Resolved => "resolved",
@@ -109,19 +109,19 @@ impl IncidentStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Outage {
     /// When it began.
-    pub(crate) from: WallTime,
+    pub from: WallTime,
     /// When it ended; `None` while it lasts.
     pub until: Option<WallTime>,
 }
 
 impl Outage {
     /// Its length at `now`.
-    pub(crate) fn length(self, now: WallTime) -> Span {
+    pub fn length(self, now: WallTime) -> Span {
         self.from.until(self.until.unwrap_or(now))
     }
 
     /// Sorts outages, and joins those that overlap.
-    pub(crate) fn merge(outages: &mut Vec<Self>) {
+    pub fn merge(outages: &mut Vec<Self>) {
         outages.sort();
         outages.dedup_by(|later, earlier| {
             let overlaps = earlier.until.is_none_or(|until| later.from <= until);
@@ -135,7 +135,7 @@ impl Outage {
 
 /// A plan that was executed during an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExecutedPlan {
+pub struct ExecutedPlan {
     /// The plan's digest.
     pub plan: Digest,
     /// Failover, switchover, failback or resume.
@@ -156,7 +156,7 @@ pub(crate) struct ExecutedPlan {
 
 /// The audit records that belong to an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IncidentRecords {
+pub struct IncidentRecords {
     /// The number of the first record.
     pub first: u64,
     /// The number of the last record before it was resolved, or of the newest so far.
@@ -174,73 +174,73 @@ pub struct Incident {
     /// `inc-N`, unique in the cluster.
     pub id: String,
     /// The cluster that it concerns.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// The id of the drill that caused it; `None` for a real incident.
-    pub(crate) drill: Option<String>,
+    pub drill: Option<String>,
     /// Why it was opened.
     pub title: String,
     /// The operator who declared it; `None` if it was opened automatically.
-    pub(crate) declared_by: Option<String>,
+    pub declared_by: Option<String>,
     /// Its stage.
-    pub(crate) status: IncidentStatus,
+    pub status: IncidentStatus,
     /// The worst state of the cluster.
-    pub(crate) severity: ClusterState,
+    pub severity: ClusterState,
     /// Whoever last took it, or else the first operator who responded.
-    pub(crate) commander: Option<String>,
+    pub commander: Option<String>,
     /// Its audit records.
-    pub(crate) records: IncidentRecords,
+    pub records: IncidentRecords,
     /// When it was opened.
-    pub(crate) opened: WallTime,
+    pub opened: WallTime,
     /// When an operator first responded; `None` if none has.
-    pub(crate) acknowledged: Option<WallTime>,
+    pub acknowledged: Option<WallTime>,
     /// When it was resolved; `None` while it is open.
-    pub(crate) resolved: Option<WallTime>,
+    pub resolved: Option<WallTime>,
     /// The periods without writes, oldest first.
     pub outages: Vec<Outage>,
     /// The periods in which applications could not write, oldest first. Each lasts until a write through a
     /// route succeeds, so they include `outages`. Empty in an incident from an earlier release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) application_outages: Vec<Outage>,
+    pub application_outages: Vec<Outage>,
     /// The periods in which only some applications could write, oldest first. They are no part of the outages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) partial_outages: Vec<Outage>,
+    pub partial_outages: Vec<Outage>,
     /// An outage began while no plane was watching, so it was at least as long as recorded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) outage_is_lower_bound: bool,
+    pub outage_is_lower_bound: bool,
     /// The diverged WAL that each node had when it returned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub diverged: Vec<(String, super::observation::Diverged)>,
+    pub diverged: Vec<(String, crate::observation::Diverged)>,
     /// The directory in which each of those nodes has saved it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) saved_wal: Vec<(String, String)>,
+    pub saved_wal: Vec<(String, String)>,
     /// The data loss of its role changes; `None` if there was no role change to assess.
     pub loss: Option<LossAccount>,
     /// The plans that were executed, oldest first.
-    pub(crate) plans: Vec<ExecutedPlan>,
+    pub plans: Vec<ExecutedPlan>,
     /// The numbers of the runbook runs that were active.
-    pub(crate) runs: Vec<u64>,
+    pub runs: Vec<u64>,
     /// Its review; `None` until it is closed.
-    pub(crate) review: Option<IncidentReview>,
+    pub review: Option<IncidentReview>,
 }
 
 impl Incident {
     /// The `N` of an id, which may be written `inc-N` or `N`.
-    pub(crate) fn number_of(id: &str) -> Option<u64> {
+    pub fn number_of(id: &str) -> Option<u64> {
         id.strip_prefix("inc-").unwrap_or(id).parse().ok()
     }
 
     /// The total time without writes at `now`.
-    pub(crate) fn outage(&self, now: WallTime) -> Span {
+    pub fn outage(&self, now: WallTime) -> Span {
         Span(self.outages.iter().map(|outage| outage.length(now).0).sum())
     }
 
     /// The periods in which applications could not write.
-    pub(crate) fn outages_of_applications(&self) -> &[Outage] {
+    pub fn outages_of_applications(&self) -> &[Outage] {
         if self.application_outages.is_empty() { &self.outages } else { &self.application_outages }
     }
 
     /// The applications' outages during which the database had none.
-    pub(crate) fn route_outages(&self) -> impl Iterator<Item = &Outage> {
+    pub fn route_outages(&self) -> impl Iterator<Item = &Outage> {
         self.application_outages.iter().filter(|whole| {
             let is_within = |one: &Outage| {
                 one.from >= whole.from && whole.until.is_none_or(|end| one.from <= end)
@@ -250,21 +250,21 @@ impl Incident {
     }
 
     /// Their total length at `now`.
-    pub(crate) fn application_outage(&self, now: WallTime) -> Span {
+    pub fn application_outage(&self, now: WallTime) -> Span {
         Span(self.outages_of_applications().iter().map(|outage| outage.length(now).0).sum())
     }
 
-    pub(crate) fn partial_outage(&self, now: WallTime) -> Span {
+    pub fn partial_outage(&self, now: WallTime) -> Span {
         Span(self.partial_outages.iter().map(|outage| outage.length(now).0).sum())
     }
 
     /// What goes before the length of its outage.
-    pub(crate) fn at_least(&self) -> &'static str {
+    pub fn at_least(&self) -> &'static str {
         if self.outage_is_lower_bound { "at least " } else { "" }
     }
 
     /// The data loss in a few words.
-    pub(crate) fn loss_text(&self) -> String {
+    pub fn loss_text(&self) -> String {
         let Some(loss) = &self.loss else { return "not assessed (no failover)".into() };
         match (loss.estimate(), &self.diverged[..]) {
             (Some(_), [(_, wal)]) => format!("unknown at first; measured {wal}"),
@@ -276,7 +276,7 @@ impl Incident {
 
 /// The most recent verified failover.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LastFailover {
+pub struct LastFailover {
     /// When it ended.
     pub at: WallTime,
     /// The time without writes.
@@ -295,18 +295,18 @@ pub struct IncidentsView {
     /// The most recent incidents, newest first. Only the first can be open.
     pub recent: Vec<Incident>,
     /// How many resolved incidents have no review yet.
-    pub(crate) unreviewed: usize,
+    pub unreviewed: usize,
     /// When a failover last succeeded; `None` if none is on record.
-    pub(crate) last_failover: Option<LastFailover>,
+    pub last_failover: Option<LastFailover>,
     /// The last outage that began before the plane started.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unwatched: Option<Unwatched>,
+    pub unwatched: Option<Unwatched>,
 }
 
 /// An outage whose measured length is a lower bound.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Unwatched {
+pub enum Unwatched {
     /// No plan is known to have ended it.
     Ongoing,
     /// This plan ended it.
@@ -315,7 +315,7 @@ pub(crate) enum Unwatched {
 
 impl IncidentsView {
     /// What goes before the downtime of an executed plan.
-    pub(crate) fn at_least(&self, plan: &Digest) -> &'static str {
+    pub fn at_least(&self, plan: &Digest) -> &'static str {
         match &self.unwatched {
             Some(Unwatched::EndedBy(other)) if other != plan => "",
             Some(_) => "at least ",

@@ -3,7 +3,7 @@
 
 /// A bug that a test can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bug {
+pub enum Bug {
     /// A former primary resumes regardless of data loss, and never learns that it had a successor.
     ReclaimsAtAnyLoss,
     /// A candidate gives up because of an assessment that outstanding grants would still improve.
@@ -68,10 +68,10 @@ pub(crate) enum Bug {
     TrustsItsOrder,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Bug {
     /// All of them.
-    pub(crate) const ALL: [Bug; 30] = [
+    pub const ALL: [Bug; 30] = [
         Bug::ReclaimsAtAnyLoss,
         Bug::SettlesEarly,
         Bug::KeepsOldEpochs,
@@ -105,26 +105,26 @@ impl Bug {
     ];
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this bug is injected on the current thread.
-#[cfg(test)]
-pub(crate) fn planted(bug: Bug) -> bool {
+#[cfg(any(test, feature = "testing"))]
+pub fn planted(bug: Bug) -> bool {
     PLANTED.with(|p| p.get() == Some(bug))
 }
 /// Always `false` outside tests.
-#[cfg(not(test))]
+#[cfg(not(any(test, feature = "testing")))]
 #[must_use]
-pub(crate) const fn planted(_: Bug) -> bool {
+pub const fn planted(_: Bug) -> bool {
     false
 }
 
 /// Injects a bug on this thread for the duration of `run`.
-#[cfg(test)]
-pub(crate) fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
+#[cfg(any(test, feature = "testing"))]
+pub fn with<T>(bug: Bug, run: impl FnOnce() -> T) -> T {
     PLANTED.with(|p| p.set(Some(bug)));
     let result = run();
     PLANTED.with(|p| p.set(None));

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::sessions::{self, Doing, Grouping, Member, MemberId, Selection};
-use super::{NodeId, WallTime};
+use crate::sessions::{self, Doing, Grouping, Member, MemberId, Selection};
+use crate::{NodeId, WallTime};
 
 /// The most sessions, clients or slots in one answer.
-pub(crate) const ROWS_MAX: usize = 1_000;
+pub const ROWS_MAX: usize = 1_000;
 /// The most prepared transactions in one answer.
 const PREPARED_MAX: usize = 100;
 /// The most lines of a log in one answer.
-pub(crate) const LINES_MAX: usize = 500;
+pub const LINES_MAX: usize = 500;
 /// A longer query or line is cut to this many characters.
-pub(crate) const CHARS_MAX: usize = 1_000;
+pub const CHARS_MAX: usize = 1_000;
 /// The host of a client without one.
 pub(crate) const LOCAL: &str = "local socket";
 
@@ -63,13 +63,13 @@ pub enum Sought {
 /// The members of one group, or those of them that are in one state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupName {
-    pub(crate) by: Grouping,
-    pub(crate) labels: [String; 2],
-    pub(crate) doing: Option<Doing>,
+    pub by: Grouping,
+    pub labels: [String; 2],
+    pub doing: Option<Doing>,
 }
 
 impl Sought {
-    pub(crate) fn includes(&self, member: &impl Member) -> bool {
+    pub fn includes(&self, member: &impl Member) -> bool {
         match self {
             Self::Session(pid) => member.member_id().0 == i64::from(*pid),
             Self::Group(GroupName { by, labels, doing }) => {
@@ -82,7 +82,7 @@ impl Sought {
 
 impl Inspection {
     /// The inquiry that finds `sought`, if this answer may have left some of it out.
-    pub(crate) fn search_for(&self, sought: &Sought) -> Option<Inquiry> {
+    pub fn search_for(&self, sought: &Sought) -> Option<Inquiry> {
         match self {
             Self::Activity(found) => {
                 let is_cut = match sought {
@@ -118,7 +118,7 @@ pub enum LogSource {
 pub enum Inspection {
     Activity(Activity),
     Clients(Clients),
-    Statements(super::statements::Statements),
+    Statements(crate::statements::Statements),
     Replication(Replication),
     Log(LogTail),
 }
@@ -128,95 +128,95 @@ pub enum Inspection {
 #[serde(default)]
 pub struct Activity {
     /// By the server's clock.
-    pub(crate) at: WallTime,
-    pub(crate) connections: u64,
-    pub(crate) max_connections: u64,
+    pub at: WallTime,
+    pub connections: u64,
+    pub max_connections: u64,
     /// The connections that ordinary roles may use.
-    pub(crate) session_limit: Option<u64>,
+    pub session_limit: Option<u64>,
     /// Commits and rollbacks since the statistics were reset.
-    pub(crate) transactions: u64,
+    pub transactions: u64,
     /// Computed by the client, from two answers.
-    pub(crate) transactions_per_second: Option<u64>,
+    pub transactions_per_second: Option<u64>,
     /// The sessions beyond [`ROWS_MAX`]. Idle ones are left out first.
-    pub(crate) omitted: u64,
-    pub(crate) sessions: Vec<Backend>,
+    pub omitted: u64,
+    pub sessions: Vec<Backend>,
     /// Those that block the most come first.
-    pub(crate) prepared: Vec<Prepared>,
-    pub(crate) limits: Vec<RoleLimit>,
+    pub prepared: Vec<Prepared>,
+    pub limits: Vec<RoleLimit>,
 }
 
 /// One row of `pg_prepared_xacts`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Prepared {
-    pub(crate) gid: String,
+pub struct Prepared {
+    pub gid: String,
     /// Tells apart the transactions that have had this gid.
-    pub(crate) xid: u64,
-    pub(crate) owner: String,
-    pub(crate) database: String,
-    pub(crate) age_ms: u64,
+    pub xid: u64,
+    pub owner: String,
+    pub database: String,
+    pub age_ms: u64,
     /// How many sessions wait for an object that it has locked; also 0 if the locks could not be read in time.
-    pub(crate) blocks: u64,
+    pub blocks: u64,
 }
 
 /// The connection limit of a role that has one. As in PostgreSQL, -1 is no limit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RoleLimit {
-    pub(crate) role: String,
-    pub(crate) limit: i32,
+pub struct RoleLimit {
+    pub role: String,
+    pub limit: i32,
     /// What an undo returns to; `None` unless quorate has set the limit.
-    pub(crate) former: Option<i32>,
+    pub former: Option<i32>,
 }
 
 /// How far an index build or a vacuum is.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Progress {
-    pub(crate) command: String,
-    pub(crate) phase: String,
+pub struct Progress {
+    pub command: String,
+    pub phase: String,
     /// Of that phase; `None` if it counts nothing.
-    pub(crate) percent: Option<u64>,
+    pub percent: Option<u64>,
 }
 
 /// Identifies a session, because a pid alone is reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SessionId {
-    pub(crate) pid: i32,
+pub struct SessionId {
+    pub pid: i32,
     /// `backend_start`, in microseconds since 1970.
-    pub(crate) started_us: i64,
+    pub started_us: i64,
 }
 
 /// One row of `pg_stat_activity`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Backend {
+pub struct Backend {
     #[serde(flatten)]
-    pub(crate) id: SessionId,
-    pub(crate) user: String,
-    pub(crate) database: String,
-    pub(crate) application: String,
-    pub(crate) client: String,
-    pub(crate) state: String,
-    pub(crate) wait_event_type: String,
-    pub(crate) wait_event: String,
-    pub(crate) transaction_ms: Option<u64>,
+    pub id: SessionId,
+    pub user: String,
+    pub database: String,
+    pub application: String,
+    pub client: String,
+    pub state: String,
+    pub wait_event_type: String,
+    pub wait_event: String,
+    pub transaction_ms: Option<u64>,
     /// How long it has been in its state.
-    pub(crate) state_ms: Option<u64>,
-    pub(crate) query: String,
+    pub state_ms: Option<u64>,
+    pub query: String,
     /// The query without its values. The reader fills it in.
     #[serde(skip)]
-    pub(crate) statement: String,
+    pub statement: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) progress: Option<Progress>,
+    pub progress: Option<Progress>,
     /// A prepared transaction is pid 0.
-    pub(crate) blocked_by: Vec<i32>,
+    pub blocked_by: Vec<i32>,
     /// Why it may not be terminated.
-    pub(crate) protected: Option<String>,
+    pub protected: Option<String>,
     /// Its level in the tree of who blocks whom, and the number of sessions below it.
-    pub(crate) depth: usize,
-    pub(crate) blocks: usize,
+    pub depth: usize,
+    pub blocks: usize,
 }
 
 impl Backend {
-    pub(crate) fn status(&self) -> &str {
+    pub fn status(&self) -> &str {
         match (&*self.wait_event_type, &*self.wait_event) {
             ("Lock", _) => "waiting for a lock",
             (_, "SyncRep") => "waiting for standby",
@@ -224,12 +224,12 @@ impl Backend {
         }
     }
 
-    pub(crate) fn is_replication(&self) -> bool {
+    pub fn is_replication(&self) -> bool {
         self.protected.is_some() && self.query.starts_with("START_REPLICATION")
     }
 
     /// Its pid, indented as a node of the tree.
-    pub(crate) fn branch(&self) -> String {
+    pub fn branch(&self) -> String {
         match self.depth {
             0 => self.id.pid.to_string(),
             depth => format!("{}└ {}", " ".repeat(depth.min(3) - 1), self.id.pid),
@@ -277,7 +277,7 @@ impl Member for Backend {
 }
 
 /// Puts each waiting session below one that blocks it, and the largest trees first.
-pub(crate) fn lock_tree(sessions: Vec<Backend>) -> Vec<Backend> {
+pub fn lock_tree(sessions: Vec<Backend>) -> Vec<Backend> {
     let index: BTreeMap<i32, usize> = sessions.iter().map(|one| one.id.pid).zip(0..).collect();
     let mut parents = vec![None; sessions.len()];
     let path = |parents: &[Option<usize>], at: usize| {
@@ -304,7 +304,7 @@ pub(crate) fn lock_tree(sessions: Vec<Backend>) -> Vec<Backend> {
 }
 
 impl Activity {
-    pub(crate) fn only(mut self, sought: &Sought) -> Self {
+    pub fn only(mut self, sought: &Sought) -> Self {
         self.sessions.retain(|one| sought.includes(one));
         self.prepared.retain(|one| matches!(sought, Sought::Prepared(gid) if *gid == one.gid));
         self.limits.retain(|one| matches!(sought, Sought::Role(role) if *role == one.role));
@@ -312,7 +312,7 @@ impl Activity {
     }
 
     /// Cuts the lists to the limits of one answer.
-    pub(crate) fn shortened(mut self) -> Self {
+    pub fn shortened(mut self) -> Self {
         self.omitted += self.sessions.len().saturating_sub(ROWS_MAX) as u64;
         self.sessions.truncate(ROWS_MAX);
         self.prepared.truncate(PREPARED_MAX);
@@ -321,26 +321,26 @@ impl Activity {
     }
 
     /// Whether there were too many waiting sessions to look up every blocker.
-    pub(crate) fn lacks_blockers(&self) -> bool {
+    pub fn lacks_blockers(&self) -> bool {
         self.sessions.iter().any(|one| one.wait_event_type == "Lock" && one.blocked_by.is_empty())
     }
 
-    pub(crate) fn derive_statements(&mut self) {
+    pub fn derive_statements(&mut self) {
         self.sessions.iter_mut().for_each(|one| one.statement = sessions::statement(&one.query));
     }
 
-    pub(crate) fn limit_of(&self, role: &str) -> i32 {
+    pub fn limit_of(&self, role: &str) -> i32 {
         self.limits.iter().find(|one| one.role == role).map_or(-1, |one| one.limit)
     }
 
-    pub(crate) fn measure_rate(&mut self, earlier: &Self) {
+    pub fn measure_rate(&mut self, earlier: &Self) {
         let count = self.transactions.checked_sub(earlier.transactions);
         self.transactions_per_second = count.and_then(|count| {
             count.saturating_mul(1_000).checked_div(earlier.at.until(self.at).as_millis())
         });
     }
 
-    pub(crate) fn oldest_transaction(&self) -> Option<(i32, u64)> {
+    pub fn oldest_transaction(&self) -> Option<(i32, u64)> {
         self.sessions
             .iter()
             .filter_map(|one| Some((one.id.pid, one.transaction_ms?)))
@@ -353,28 +353,28 @@ impl Activity {
 pub struct Clients {
     /// By the agent's clock.
     #[serde(default)]
-    pub(crate) at: WallTime,
-    pub(crate) connections: u64,
-    pub(crate) commands_per_second: u64,
-    pub(crate) clients: Vec<RedisClient>,
+    pub at: WallTime,
+    pub connections: u64,
+    pub commands_per_second: u64,
+    pub clients: Vec<RedisClient>,
     /// Newest first.
-    pub(crate) slow_log: Vec<SlowCommand>,
+    pub slow_log: Vec<SlowCommand>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RedisClient {
-    pub(crate) id: u64,
-    pub(crate) address: String,
-    pub(crate) user: String,
-    pub(crate) name: String,
-    pub(crate) idle_s: u64,
-    pub(crate) command: String,
+pub struct RedisClient {
+    pub id: u64,
+    pub address: String,
+    pub user: String,
+    pub name: String,
+    pub idle_s: u64,
+    pub command: String,
     /// As in `CLIENT LIST`.
     #[serde(default)]
-    pub(crate) flags: String,
+    pub flags: String,
     /// Why it may not be disconnected.
     #[serde(default)]
-    pub(crate) protected: Option<String>,
+    pub protected: Option<String>,
 }
 
 impl Member for RedisClient {
@@ -417,62 +417,62 @@ impl Member for RedisClient {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SlowCommand {
-    pub(crate) id: u64,
-    pub(crate) at: WallTime,
-    pub(crate) duration_us: u64,
-    pub(crate) command: String,
+pub struct SlowCommand {
+    pub id: u64,
+    pub at: WallTime,
+    pub duration_us: u64,
+    pub command: String,
 }
 
 /// The replication slots and the archiver of a PostgreSQL server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Replication {
-    pub(crate) slots: Vec<Slot>,
+    pub slots: Vec<Slot>,
     /// Whether `archive_mode` makes this server archive in its current role.
-    pub(crate) archives: bool,
-    pub(crate) files_waiting: u64,
-    pub(crate) last_archived: Option<(String, WallTime)>,
-    pub(crate) last_failed: Option<(String, WallTime)>,
+    pub archives: bool,
+    pub files_waiting: u64,
+    pub last_archived: Option<(String, WallTime)>,
+    pub last_failed: Option<(String, WallTime)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Slot {
-    pub(crate) name: String,
-    pub(crate) kind: String,
-    pub(crate) active: bool,
-    pub(crate) wal_status: String,
-    pub(crate) retained_bytes: Option<u64>,
+pub struct Slot {
+    pub name: String,
+    pub kind: String,
+    pub active: bool,
+    pub wal_status: String,
+    pub retained_bytes: Option<u64>,
 }
 
 /// The end of a log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LogTail {
     /// The file, or the agent's process.
-    pub(crate) origin: String,
+    pub origin: String,
     /// The positions that were searched: bytes of a file, or numbers of the agent's lines.
-    pub(crate) searched: std::ops::Range<u64>,
+    pub searched: std::ops::Range<u64>,
     /// Each line with its position, oldest first.
-    pub(crate) lines: Vec<(u64, String)>,
+    pub lines: Vec<(u64, String)>,
     /// Tells apart the files that have had this name; 0 if it is unknown.
     #[serde(default)]
-    pub(crate) inode: u64,
+    pub inode: u64,
     /// For a rotated file: whether others came between it and the current one.
     #[serde(default)]
-    pub(crate) precedes_gap: bool,
+    pub precedes_gap: bool,
 }
 
 /// A change inside a server, which an operator asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intervention {
-    pub(crate) node: NodeId,
-    pub(crate) remedy: Remedy,
-    pub(crate) reason: String,
+    pub node: NodeId,
+    pub remedy: Remedy,
+    pub reason: String,
 }
 
 /// There is no cancel: cancelling a commit that waits for a standby acknowledges it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Remedy {
+pub enum Remedy {
     Terminate(SessionId),
     ResumeReplay,
     /// Undo a read-only default of this database, or else of the server.
@@ -500,7 +500,7 @@ pub(crate) enum Remedy {
 }
 
 impl Intervention {
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         match &self.remedy {
             Remedy::Terminate(session) => {
                 format!("the termination of session {} on {}", session.pid, self.node)

@@ -2,64 +2,64 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::runbook::StepRef;
-use super::{ClusterId, Digest, WallTime};
+use crate::runbook::StepRef;
+use crate::{ClusterId, Digest, WallTime};
 
 /// Exactly what would run, in one attempt of one step. Approvers sign its digest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Invocation {
-    pub(crate) cluster: ClusterId,
-    pub(crate) at: StepRef,
-    pub(crate) made: WallTime,
+pub struct Invocation {
+    pub cluster: ClusterId,
+    pub at: StepRef,
+    pub made: WallTime,
     /// The command's name in `plane.yaml`.
-    pub(crate) name: String,
-    pub(crate) words: Vec<String>,
+    pub name: String,
+    pub words: Vec<String>,
 }
 
 impl Invocation {
-    pub(crate) fn digest(&self) -> Digest {
-        super::plan::digest_of(&("runbook command", self))
+    pub fn digest(&self) -> Digest {
+        crate::plan::digest_of(&("runbook command", self))
     }
 
     /// Quoted only to show where each argument ends.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         shell_words::join(&self.words)
     }
 }
 
 /// A command that has not been started yet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PendingCommand {
-    pub(crate) invocation: Invocation,
+pub struct PendingCommand {
+    pub invocation: Invocation,
     /// For scripts. Whatever signs computes it from `invocation`.
-    pub(crate) digest: Digest,
-    pub(crate) required: usize,
-    pub(crate) request: Option<CommandRequest>,
-    pub(crate) approved_by: Vec<String>,
+    pub digest: Digest,
+    pub required: usize,
+    pub request: Option<CommandRequest>,
+    pub approved_by: Vec<String>,
     /// The users who may still approve it.
-    pub(crate) eligible: Vec<String>,
+    pub eligible: Vec<String>,
     /// The users who may request it, or run it.
-    pub(crate) permitted: Vec<String>,
+    pub permitted: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct CommandRequest {
-    pub(crate) by: String,
-    pub(crate) reason: String,
-    pub(crate) expires: WallTime,
+pub struct CommandRequest {
+    pub by: String,
+    pub reason: String,
+    pub expires: WallTime,
 }
 
 impl PendingCommand {
     /// What an approver signs, and until when; `None` until it is requested.
-    pub(crate) fn to_sign(&self) -> Option<(Digest, WallTime)> {
+    pub fn to_sign(&self) -> Option<(Digest, WallTime)> {
         Some((self.invocation.digest(), self.request.as_ref()?.expires))
     }
 
-    pub(crate) fn missing(&self) -> usize {
+    pub fn missing(&self) -> usize {
         self.required.saturating_sub(self.approved_by.len())
     }
 
-    pub(crate) fn progress(&self) -> String {
+    pub fn progress(&self) -> String {
         match (&self.request, self.missing()) {
             (None, 0) => "no approval required".into(),
             (None, _) => "not requested yet".into(),
@@ -76,7 +76,7 @@ impl PendingCommand {
 
 /// How a program ended.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Exit {
+pub enum Exit {
     Status(i32),
     NotStarted(String),
     /// It may have done all of its work, part of it, or none.

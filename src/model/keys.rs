@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::observation::Certificate;
-use super::text::counted;
-use super::topology::Policy;
-use super::{Span, WallTime};
+use crate::observation::Certificate;
+use crate::text::counted;
+use crate::topology::Policy;
+use crate::{Span, WallTime};
 
 const DAY: Span = Span::secs(86_400);
 
 /// How long one key has been in use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeyAge {
-    pub(crate) name: String,
+pub struct KeyAge {
+    pub name: String,
     pub(crate) days: u64,
     /// If not, it is at least that old.
     pub(crate) is_exact: bool,
@@ -23,9 +23,9 @@ pub(crate) struct KeyAge {
 }
 
 impl KeyAge {
-    pub(crate) const COLUMNS: [&str; 3] = ["Key", "Age", "Rotation"];
+    pub const COLUMNS: [&str; 3] = ["Key", "Age", "Rotation"];
 
-    pub(crate) fn new(
+    pub fn new(
         name: &str,
         (since, is_exact): (WallTime, bool),
         policy: &Policy,
@@ -36,7 +36,7 @@ impl KeyAge {
         Self { name: name.into(), days: since.until(now).0 / DAY.0, is_exact, period_days }
     }
 
-    pub(crate) fn age(&self) -> String {
+    pub fn age(&self) -> String {
         format!(
             "{}{}",
             if self.is_exact { "" } else { "at least " },
@@ -44,12 +44,12 @@ impl KeyAge {
         )
     }
 
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let period = self.period_days.filter(|period| self.days >= *period)?;
         Some(format!("the {} is {} old; key_rotation_days is {period}", self.name, self.age()))
     }
 
-    pub(crate) fn row(&self) -> [String; 3] {
+    pub fn row(&self) -> [String; 3] {
         let state = match self.period_days {
             None => "before it expires".into(),
             Some(period) if self.days >= period => format!("OVERDUE: due after {period} d"),
@@ -62,7 +62,7 @@ impl KeyAge {
 
 impl Certificate {
     /// When it was issued; `None` if it has no real period of validity, as in a lab.
-    pub(crate) fn issued(&self) -> Option<WallTime> {
+    pub fn issued(&self) -> Option<WallTime> {
         let is_real = (1..36_500 * DAY.0).contains(&self.lifetime.0);
         is_real.then(|| WallTime(self.until.0.saturating_sub_unsigned(self.lifetime.as_millis())))
     }
@@ -71,16 +71,11 @@ impl Certificate {
 /// For each key that carries no date: its name and fingerprint, when the plane first saw it, and
 /// whether it replaced another one then.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FirstSeen(BTreeMap<String, BTreeMap<String, (WallTime, bool)>>);
+pub struct FirstSeen(BTreeMap<String, BTreeMap<String, (WallTime, bool)>>);
 
 impl FirstSeen {
     /// A key that comes back keeps its age.
-    pub(crate) fn note(
-        &mut self,
-        name: &str,
-        fingerprint: &str,
-        now: WallTime,
-    ) -> (WallTime, bool) {
+    pub fn note(&mut self, name: &str, fingerprint: &str, now: WallTime) -> (WallTime, bool) {
         let known = self.0.entry(name.into()).or_default();
         let is_replacement = known.values().any(|(since, _)| *since < now);
         if known.len() >= 8 && !known.contains_key(fingerprint) {

@@ -4,29 +4,29 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Span, WallTime};
+use crate::{Span, WallTime};
 
 /// Fewer checks say nothing about a percentile.
-pub(crate) const CHECKS_MIN: u64 = 20;
+pub const CHECKS_MIN: u64 = 20;
 
 /// What `probes.yaml` asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LatencyBudget {
-    pub(crate) percentile: u64,
-    pub(crate) limit: Span,
-    pub(crate) window: Span,
+pub struct LatencyBudget {
+    pub percentile: u64,
+    pub limit: Span,
+    pub window: Span,
 }
 
 /// How much of a budget is spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BudgetStatus {
+pub struct BudgetStatus {
     #[serde(flatten)]
     pub(crate) budget: LatencyBudget,
     pub(crate) checks: u64,
     /// The checks that were too slow, or failed.
     pub(crate) slow: u64,
     /// `None` until enough checks have run.
-    pub(crate) met: Option<bool>,
+    pub met: Option<bool>,
 }
 
 impl std::fmt::Display for BudgetStatus {
@@ -43,7 +43,7 @@ impl std::fmt::Display for BudgetStatus {
 
 /// The recent checks, and whether each was too slow.
 #[derive(Clone, Debug)]
-pub(crate) struct LatencyWindow(pub(crate) LatencyBudget, pub(crate) VecDeque<(WallTime, bool)>);
+pub struct LatencyWindow(pub LatencyBudget, pub VecDeque<(WallTime, bool)>);
 
 impl LatencyWindow {
     /// Adds a check; `took` is `None` if it failed.

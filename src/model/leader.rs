@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Identifies one period of leadership. A later leader always has a higher token, and a plane that
 /// has never used etcd has the default one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LeaderToken {
+pub struct LeaderToken {
     /// Raised by a migration or a restore of etcd, after which revisions are not comparable.
     pub generation: u64,
     /// The etcd revision at which the leader was elected; 0 with the embedded store.
@@ -15,7 +15,7 @@ pub(crate) struct LeaderToken {
 impl LeaderToken {
     /// The generation after this one. It is at least the Unix time, so that it also exceeds those of
     /// an installation of which nothing is left.
-    pub(crate) fn next_generation(self, now: super::WallTime) -> u64 {
+    pub fn next_generation(self, now: crate::WallTime) -> u64 {
         (self.generation + 1).max(u64::try_from(now.0 / 1_000).unwrap_or(0))
     }
 }
@@ -45,19 +45,19 @@ pub struct PlaneStatus {
     /// How many audit records it lacks.
     pub behind: u64,
     /// Why it cannot take over; `None` if it can.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// The region that it runs in; `None` if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
     /// The id of the key that it has rotated to since it started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
     /// The host that it shares with a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
     /// When one of its certificates expires, if that is soon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) expiring: Option<super::WallTime>,
+    pub expiring: Option<crate::WallTime>,
 }
 
 /// What a plane is doing.
@@ -74,7 +74,7 @@ pub enum PlaneRole {
 
 impl PlaneRole {
     /// The label to display.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Leader => "leader",
             Self::Standby => "standby",

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Digest;
-use super::link::{Diversion, LinkReport};
-use super::observation::{Found, NodeReport};
-use super::readiness::Slot;
-use crate::model::message::Message;
+use crate::Digest;
+use crate::link::{Diversion, LinkReport};
+use crate::message::Message;
+use crate::observation::{Found, NodeReport};
+use crate::readiness::Slot;
 
 /// What happens to logical slots in a role change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SlotPolicy {
     /// Standbys hold a copy of each slot.
@@ -28,30 +28,30 @@ pub enum SlotPolicy {
 #[serde(default)]
 pub struct LogicalReport {
     /// Why this standby lacks a copy of a slot.
-    pub(crate) copy_problem: Option<Message>,
+    pub copy_problem: Option<Message>,
     /// What the agent has changed lately, for the audit log.
-    pub(crate) changes: Vec<Found>,
+    pub changes: Vec<Found>,
     /// This cluster's end of each link, on a primary.
-    pub(crate) links: BTreeMap<String, LinkReport>,
-    pub(crate) diversion: Diversion,
+    pub links: BTreeMap<String, LinkReport>,
+    pub diversion: Diversion,
     /// Why `diversion` is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) diversion_problem: Option<Message>,
+    pub diversion_problem: Option<Message>,
     /// Whether this agent would accept an automatic diversion now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_stranded: bool,
+    pub is_stranded: bool,
     /// The last plan for which it waited for the links, and the result once there is one.
-    pub(crate) drain: Option<(Digest, Option<Result<(), String>>)>,
+    pub drain: Option<(Digest, Option<Result<(), String>>)>,
 }
 
 impl NodeReport {
     /// The logical slots that can still be read.
-    pub(crate) fn logical_slots(&self) -> impl Iterator<Item = &Slot> {
+    pub fn logical_slots(&self) -> impl Iterator<Item = &Slot> {
         let all = self.resource.serving.iter().flat_map(|serving| &serving.slots);
         all.filter(|slot| slot.logical && !slot.lost)
     }
 
-    pub(crate) fn logical_slot(&self, name: &str) -> Option<&Slot> {
+    pub fn logical_slot(&self, name: &str) -> Option<&Slot> {
         self.logical_slots().find(|slot| slot.name == name)
     }
 }

@@ -5,9 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::estimate::LagEstimate;
-use super::{Lsn, Member, NodeId, Span};
-use crate::model::message::Message;
+use crate::estimate::LagEstimate;
+use crate::message::Message;
+use crate::{Lsn, Member, NodeId, Span};
 
 /// Evidence that a former primary cannot acknowledge a write, strongest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl FenceRung {
 
 /// A finding on the primary's server that calls for a durability warning.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Suspicion {
+pub struct Suspicion {
     /// Why acknowledged commits may not be durable.
     pub why: Message,
     /// Whether the primary's own WAL may lack commits too, because they were acknowledged before
@@ -58,16 +58,16 @@ pub(crate) struct Suspicion {
 pub struct Doubt {
     /// Increases with every change; the highest number wins.
     #[serde(default)]
-    pub(crate) number: u64,
+    pub number: u64,
     /// Why acknowledged commits may not be durable; `None` if there is no warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<Message>,
     /// Whether the warning also covers the primary's own WAL ([`Suspicion::own_log`]).
     #[serde(default = "yes")]
-    pub(crate) own_log: bool,
+    pub own_log: bool,
     /// If a late poll is the warning's only cause: the boot id of the primary's host at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) late_in_boot: Option<String>,
+    pub late_in_boot: Option<String>,
     /// Why commits from before this epoch may exist only on the primary. Cleared once enough
     /// synchronous standbys have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,19 +75,19 @@ pub struct Doubt {
     /// The end of the primary's WAL when this epoch began. A node that reaches this LSN on its
     /// timeline has the inherited commits. `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) until: Option<Lsn>,
+    pub until: Option<Lsn>,
     /// Roles and databases that the policy lets commit asynchronously. The assessment excludes
     /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) excluded: Vec<String>,
+    pub excluded: Vec<String>,
     /// Former primaries that have not been seen stopped, and how each is fenced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) loose: Vec<(Member, FenceRung)>,
+    pub loose: Vec<(Member, FenceRung)>,
 }
 
 impl Doubt {
     /// The initial warning of an epoch, from what the claimant knows in advance.
-    pub(crate) fn foreseen(found: Option<&Suspicion>, excluded: &[String]) -> Self {
+    pub fn foreseen(found: Option<&Suspicion>, excluded: &[String]) -> Self {
         Self {
             number: u64::from(found.is_some() || !excluded.is_empty()),
             why: found.map(|found| found.why.clone()),
@@ -98,7 +98,7 @@ impl Doubt {
     }
 
     /// Whether the warning concerns only earlier epochs; this epoch's commits are synchronous.
-    pub(crate) fn is_of_before(&self) -> bool {
+    pub fn is_of_before(&self) -> bool {
         self.why.is_some() && self.why == self.inherited && self.until.is_some()
     }
 }
@@ -141,11 +141,11 @@ pub enum LossAccount {
 }
 
 impl LossAccount {
-    pub(crate) fn unknown(why: impl Into<String>) -> Self {
+    pub fn unknown(why: impl Into<String>) -> Self {
         Self::Unknown { why: why.into(), estimate: None }
     }
 
-    pub(crate) fn estimate(&self) -> Option<LagEstimate> {
+    pub fn estimate(&self) -> Option<LagEstimate> {
         if let Self::Unknown { estimate, .. } = self { *estimate } else { None }
     }
 

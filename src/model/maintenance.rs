@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::{Plan, Proposal};
-use super::words::joined;
-use super::{Digest, NodeId, WallTime, conf};
-use crate::model::message::Message;
+use crate::message::Message;
+use crate::plan::{Plan, Proposal};
+use crate::words::joined;
+use crate::{Digest, NodeId, WallTime, conf};
 
 /// New values by name; `None` resets a setting.
-pub(crate) type Changes = BTreeMap<String, Option<String>>;
+pub type Changes = BTreeMap<String, Option<String>>;
 
 const CHANGES_MAX: usize = 32;
 
 /// The settings that a standby needs at least the primary's value of.
-pub(crate) const STANDBY_LIMITS: [&str; 5] = [
+pub const STANDBY_LIMITS: [&str; 5] = [
     "max_connections",
     "max_worker_processes",
     "max_wal_senders",
@@ -24,7 +24,7 @@ pub(crate) const STANDBY_LIMITS: [&str; 5] = [
 ];
 
 /// One change, for a plan. `running` is the primary's value, if it is known.
-pub(crate) fn describe(name: &str, value: Option<&String>, running: Option<&String>) -> String {
+pub fn describe(name: &str, value: Option<&String>, running: Option<&String>) -> String {
     let quoted = |value: &String| format!("'{}'", value.replace('\'', "''"));
     let change =
         value.map_or(format!("reset {name}"), |new| format!("set {name} = {}", quoted(new)));
@@ -35,7 +35,7 @@ pub(crate) fn describe(name: &str, value: Option<&String>, running: Option<&Stri
 }
 
 /// Parses `NAME=VALUE`, or a name alone for a reset.
-pub(crate) fn parse_changes(words: &[String]) -> Result<Changes, String> {
+pub fn parse_changes(words: &[String]) -> Result<Changes, String> {
     let mut changes = Changes::new();
     for word in words {
         let (name, value) =
@@ -60,7 +60,7 @@ fn parse_value(typed: &str) -> Option<String> {
 }
 
 /// Names are written to a configuration file without quoting.
-pub(crate) fn check_changes(changes: &Changes) -> Result<(), String> {
+pub fn check_changes(changes: &Changes) -> Result<(), String> {
     let is_part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_lowercase())
             && part.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'))
@@ -84,39 +84,39 @@ pub(crate) fn check_changes(changes: &Changes) -> Result<(), String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Maintenance {
     /// Empty for a rolling restart.
-    pub(crate) changes: Changes,
+    pub changes: Changes,
     /// The primary among them calls for a switchover.
-    pub(crate) restarts: Vec<NodeId>,
+    pub restarts: Vec<NodeId>,
     /// The nodes that take part, and the version of their settings. The engine fills in both.
-    pub(crate) nodes: Vec<NodeId>,
-    pub(crate) base: Version,
+    pub nodes: Vec<NodeId>,
+    pub base: Version,
     /// In a request, the values that the primary runs with. A plan has them only in its text, because an
     /// older agent would compute another digest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) running: BTreeMap<String, String>,
+    pub running: BTreeMap<String, String>,
     /// A plan with a repair changes no setting and restarts nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) repair: Option<Repair>,
+    pub repair: Option<Repair>,
     /// The same for [`Task::Finish`], which releases before 0.16.0 could not parse.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) transaction: Option<Repair>,
+    pub transaction: Option<Repair>,
     /// The [`STANDBY_LIMITS`] that may fall. `None` in a plan without any, and in a request from a release that
     /// cannot lower them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lowers: Option<Vec<String>>,
+    pub lowers: Option<Vec<String>>,
 }
 
 impl Maintenance {
-    pub(crate) fn repair(&self) -> Option<&Repair> {
+    pub fn repair(&self) -> Option<&Repair> {
         self.repair.as_ref().or(self.transaction.as_ref())
     }
 
-    pub(crate) fn lowered(&self) -> &[String] {
+    pub fn lowered(&self) -> &[String] {
         self.lowers.as_deref().unwrap_or_default()
     }
 
     /// The limits that are not known to stay or rise. What a reset leaves is known only on the nodes.
-    pub(crate) fn may_lower(&self) -> Vec<String> {
+    pub fn may_lower(&self) -> Vec<String> {
         let number = |value: Option<&String>| value?.trim().parse::<u64>().ok();
         let falls = |(name, value): &(&String, &Option<String>)| {
             let both = number(value.as_ref()).zip(number(self.running.get(*name)));
@@ -126,7 +126,7 @@ impl Maintenance {
     }
 
     /// What lowering costs clients, with `to` as the successor.
-    pub(crate) fn pause(&self, to: &NodeId) -> Option<String> {
+    pub fn pause(&self, to: &NodeId) -> Option<String> {
         self.lowered()
             .first()
             .map(|_| format!("writes pause once, for the switchover and a restart of {to}"))
@@ -135,14 +135,14 @@ impl Maintenance {
 
 /// A remedy on one node that cannot be undone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Repair {
-    pub(crate) node: NodeId,
-    pub(crate) task: Task,
+pub struct Repair {
+    pub node: NodeId,
+    pub task: Task,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Task {
+pub enum Task {
     DropSlot(String),
     Rebuild,
     Finish(Finish),
@@ -150,30 +150,30 @@ pub(crate) enum Task {
 
 /// The commit or the rollback of a prepared transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Finish {
-    pub(crate) gid: String,
-    pub(crate) xid: u64,
-    pub(crate) commits: bool,
+pub struct Finish {
+    pub gid: String,
+    pub xid: u64,
+    pub commits: bool,
 }
 
 impl Finish {
     /// Any user can choose a gid, and a plan's text is read by its approvers.
-    pub(crate) fn name(&self) -> std::borrow::Cow<'_, str> {
-        super::text::visible(&self.gid)
+    pub fn name(&self) -> std::borrow::Cow<'_, str> {
+        crate::text::visible(&self.gid)
     }
 
     /// Chooses the words for a commit, or those for a rollback.
-    pub(crate) fn either<'a>(&self, commit: &'a str, rollback: &'a str) -> &'a str {
+    pub fn either<'a>(&self, commit: &'a str, rollback: &'a str) -> &'a str {
         if self.commits { commit } else { rollback }
     }
 }
 
 impl Repair {
-    pub(crate) fn proposal(self) -> Proposal {
+    pub fn proposal(self) -> Proposal {
         Proposal { maintenance: Some(Box::new(self.maintenance())), ..Proposal::default() }
     }
 
-    pub(crate) fn maintenance(self) -> Maintenance {
+    pub fn maintenance(self) -> Maintenance {
         match self.task {
             Task::Finish(_) => Maintenance { transaction: Some(self), ..Maintenance::default() },
             _ => Maintenance { repair: Some(self), ..Maintenance::default() },
@@ -181,7 +181,7 @@ impl Repair {
     }
 
     /// What has happened once its plan has ended well.
-    pub(crate) fn result(&self) -> String {
+    pub fn result(&self) -> String {
         match &self.task {
             Task::DropSlot(name) => format!("slot {name} on {} is dropped", self.node),
             Task::Rebuild => {
@@ -199,7 +199,7 @@ impl Repair {
 }
 
 impl Plan {
-    pub(crate) fn repair(&self) -> Option<&Repair> {
+    pub fn repair(&self) -> Option<&Repair> {
         self.maintenance.as_ref()?.repair()
     }
 }
@@ -228,14 +228,14 @@ impl std::fmt::Display for Maintenance {
 
 /// Orders the cluster's settings: a count of the changes, and the time of the last one's plan. A change
 /// that only a lost node recorded may share its count with the next.
-pub(crate) type Version = (u64, WallTime);
+pub type Version = (u64, WallTime);
 
 /// The settings that every node is to have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClusterSettings {
-    pub(crate) version: Version,
+pub struct ClusterSettings {
+    pub version: Version,
     /// Resets are kept, because a node that was away may have a value of its own.
-    pub(crate) values: Changes,
+    pub values: Changes,
 }
 
 /// How far a node is with a plan. A command names the stage to reach.
@@ -259,7 +259,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    pub(crate) fn is_open(self) -> bool {
+    pub fn is_open(self) -> bool {
         !matches!(self, Self::Undone | Self::Committed)
     }
 }
@@ -267,24 +267,24 @@ impl Stage {
 /// What an agent reports about the cluster's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaintenanceReport {
-    pub(crate) version: Version,
+    pub version: Version,
     /// The last plan that it took part in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) plan: Option<(Digest, Stage)>,
+    pub plan: Option<(Digest, Stage)>,
     /// Why its last attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) problem: Option<Message>,
+    pub problem: Option<Message>,
     /// Its stored settings cannot be read, so `version` says nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_unreadable: bool,
+    pub is_unreadable: bool,
     /// The plan is a repair, and the agent is certain that it has changed nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_unrepaired: bool,
+    pub is_unrepaired: bool,
 }
 
 /// Why an agent cannot confirm a repair.
 #[derive(Debug)]
-pub(crate) enum RepairError {
+pub enum RepairError {
     /// Nothing was changed.
     NotDone(String),
     /// The server has the command, and may have carried it out.
@@ -294,10 +294,10 @@ pub(crate) enum RepairError {
 /// An agent's answer about its server's settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSettings {
-    pub(crate) cluster: ClusterSettings,
+    pub cluster: ClusterSettings,
     /// The running values of the cluster's settings and of those that were asked for, each with whether
     /// a restart is pending for it.
-    pub(crate) running: Result<BTreeMap<String, (String, bool)>, String>,
+    pub running: Result<BTreeMap<String, (String, bool)>, String>,
 }
 
 #[cfg(test)]

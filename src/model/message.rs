@@ -10,10 +10,12 @@ use std::ops::Deref;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Like `format!`, for a [`Message`].
-macro_rules! message {
-    ($($format:tt)*) => { $crate::model::message::Message::from(format!($($format)*)) };
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __message {
+    ($($format:tt)*) => { $crate::message::Message::from(format!($($format)*)) };
 }
-pub(crate) use message;
+pub use __message as message;
 
 /// Implements `Display` for types that have a method `message`.
 macro_rules! display_message {
@@ -37,7 +39,7 @@ pub struct Message {
 /// The problems that code tells apart by their message alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Kind {
+pub enum Kind {
     NoFreeConnection,
     NotStarted,
     LoginRefused,
@@ -63,7 +65,7 @@ pub struct Parts {
 
 /// Joins the pieces that are not empty.
 fn join(pieces: &[&str], between: &str) -> String {
-    super::words::joined(pieces.iter().filter(|piece| !piece.is_empty()), between)
+    crate::words::joined(pieces.iter().filter(|piece| !piece.is_empty()), between)
 }
 
 impl Parts {
@@ -101,12 +103,12 @@ impl Message {
     }
 
     /// Names the node, or whatever else the message is about.
-    pub(crate) fn about(self, subject: impl ToString) -> Self {
+    pub fn about(self, subject: impl ToString) -> Self {
         self.with(|own| own.subject = join(&[&subject.to_string(), &own.subject], ": "))
     }
 
     /// Puts words before it.
-    pub(crate) fn after(self, words: &str) -> Self {
+    pub fn after(self, words: &str) -> Self {
         self.with(|own| {
             let first = if own.subject.is_empty() { &mut own.what } else { &mut own.subject };
             first.insert_str(0, words);
@@ -114,7 +116,7 @@ impl Message {
     }
 
     /// Adds the cause to the summary. Its details and its hint stay apart.
-    pub(crate) fn because(self, cause: impl Into<Self>) -> Self {
+    pub fn because(self, cause: impl Into<Self>) -> Self {
         let cause = cause.into().parts();
         self.with(|own| {
             own.cause = join(&[&own.cause, &cause.summary()], ": ");
@@ -124,7 +126,7 @@ impl Message {
     }
 
     /// Adds a detail, or another message.
-    pub(crate) fn and(self, detail: impl Into<Self>) -> Self {
+    pub fn and(self, detail: impl Into<Self>) -> Self {
         let detail = detail.into();
         if self.is_empty() || detail.is_empty() {
             return if self.is_empty() { detail } else { self };
@@ -140,26 +142,26 @@ impl Message {
     }
 
     /// Sets what to do about it, as an instruction.
-    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
+    pub fn hint(self, hint: impl Into<String>) -> Self {
         self.with(|own| own.hint = hint.into())
     }
 
-    pub(crate) fn of_kind(self, kind: Kind) -> Self {
+    pub fn of_kind(self, kind: Kind) -> Self {
         self.with(|own| own.kind = Some(kind))
     }
 
-    pub(crate) fn is(&self, kind: Kind) -> bool {
+    pub fn is(&self, kind: Kind) -> bool {
         self.parts.as_ref().is_some_and(|parts| parts.kind == Some(kind))
     }
 
     /// The fewest words, followed by the subject in parentheses.
-    pub(crate) fn gist(&self) -> String {
+    pub fn gist(&self) -> String {
         let Parts { subject, what, .. } = self.parts();
         if subject.is_empty() { what } else { format!("{what} ({subject})") }
     }
 
     /// One line, with the subject and the cause.
-    pub(crate) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         self.parts().summary()
     }
 
@@ -175,7 +177,7 @@ impl Message {
         join(&[&first, &own.details], "; ")
     }
 
-    pub(crate) fn advice(&self) -> Option<&str> {
+    pub fn advice(&self) -> Option<&str> {
         self.parts.as_ref().map(|parts| &*parts.hint).filter(|hint| !hint.is_empty())
     }
 
@@ -194,7 +196,7 @@ impl Message {
         &self.text
     }
 
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         *self = Self::default();
     }
 }
@@ -309,6 +311,7 @@ impl<'de> Deserialize<'de> for Message {
 
 #[cfg(test)]
 mod tests {
+    use super::message;
     #[test]
     fn parts_stay_apart_whatever_their_punctuation() {
         let inner = message!("a; b").and("c: d").hint("call f(x); retry");

@@ -4,32 +4,32 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeId;
-use super::plan::Check;
-use super::words::{Refusal, if_known};
-use crate::model::message::Message;
+use crate::NodeId;
+use crate::message::Message;
+use crate::plan::Check;
+use crate::words::{Refusal, if_known};
 
 /// A refusal: nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotDone {
     /// Which check refused it.
-    pub(crate) check: String,
+    pub check: String,
     /// The reason, and what would change the result.
-    pub(crate) why: Message,
+    pub why: Message,
     /// The reason in machine-readable form, if the engine refused.
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<Box<Refusal>>,
+    pub reason: Option<Box<Refusal>>,
     /// The failed checks, with their values and limits if measured.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) failing: Vec<Check>,
+    pub failing: Vec<Check>,
     /// A node that could be promoted instead of the requested one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) instead: Option<NodeId>,
+    pub instead: Option<NodeId>,
 }
 
 impl NotDone {
     /// A refusal by `check`, with only a text as its reason.
-    pub(crate) fn new(check: impl Into<String>, why: impl Into<Message>) -> Self {
+    pub fn new(check: impl Into<String>, why: impl Into<Message>) -> Self {
         Self { check: check.into(), why: why.into(), reason: None, failing: vec![], instead: None }
     }
 }

@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::WallTime;
+use crate::WallTime;
 
 /// How urgent an event is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Severity {
+pub enum Severity {
     /// Nothing needs to be done.
     Info,
     /// An operator should look soon.
@@ -19,9 +19,9 @@ pub(crate) enum Severity {
 
 /// What an event is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum EventKind {
+pub enum EventKind {
     /// The cluster's state changed.
     StateChanged,
     /// A node's health changed.
@@ -109,14 +109,14 @@ fn serde_name(value: impl Serialize) -> String {
 
 impl Severity {
     /// Its name in files and payloads.
-    pub(crate) fn word(self) -> String {
+    pub fn word(self) -> String {
         serde_name(self)
     }
 }
 
 impl EventKind {
     /// Whether a pager adds it to the incident's alert, instead of raising another.
-    pub(crate) fn is_part_of_incident(self) -> bool {
+    pub fn is_part_of_incident(self) -> bool {
         use EventKind::*;
         matches!(
             self,
@@ -125,7 +125,7 @@ impl EventKind {
     }
 
     /// Its name in files and payloads.
-    pub(crate) fn word(self) -> String {
+    pub fn word(self) -> String {
         serde_name(self)
     }
 }
@@ -147,7 +147,7 @@ pub enum ChannelState {
 
 impl ChannelState {
     /// The word for screens.
-    pub(crate) fn word(self) -> String {
+    pub fn word(self) -> String {
         serde_name(self)
     }
 
@@ -161,45 +161,45 @@ impl ChannelState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedDelivery {
     /// When the last failed attempt ended.
-    pub(crate) at: WallTime,
+    pub at: WallTime,
     /// The number of the event's audit record; 0 for a test or a heartbeat.
-    pub(crate) record: u64,
+    pub record: u64,
     /// The event's kind.
-    pub(crate) event: String,
+    pub event: String,
     /// How many attempts failed.
-    pub(crate) attempts: u32,
+    pub attempts: u32,
     /// Why the last one failed. It contains no secret.
     pub error: String,
     /// Whether the event was given up, because the receiver kept rejecting its contents.
-    pub(crate) skipped: bool,
+    pub skipped: bool,
 }
 
 /// One channel's deliveries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelStatus {
     /// The channel's name in `notifications.yaml`, or `heartbeat`.
-    pub(crate) name: String,
+    pub name: String,
     /// `webhook`, `slack`, `pagerduty`, `mail`, `syslog` or `heartbeat`.
-    pub(crate) kind: String,
+    pub kind: String,
     /// Whether deliveries succeed.
     pub state: ChannelState,
     /// The last audit record that it has dealt with.
-    pub(crate) cursor: u64,
+    pub cursor: u64,
     /// How many audit records it has yet to look at. Not each is an event for it.
     pub behind: u64,
     /// How many events it has delivered.
-    pub(crate) delivered: u64,
+    pub delivered: u64,
     /// When it last delivered one.
-    pub(crate) last_delivery: Option<WallTime>,
+    pub last_delivery: Option<WallTime>,
     /// When a failed delivery is tried again.
-    pub(crate) next_attempt: Option<WallTime>,
+    pub next_attempt: Option<WallTime>,
     /// The most recent failures, oldest first.
     pub failures: Vec<FailedDelivery>,
 }
 
 /// What is known about one lasting problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Condition {
+pub struct Condition {
     /// The kind of problem.
     pub kind: EventKind,
     /// A node's name, `plane` or `cluster`.

@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::database::{Companion, ReplicationId};
-use super::epoch_history::{EpochSync, ReleaseNotice};
-use super::error::ServerError;
-use super::event::ServerEvent;
-use super::loss::Doubt;
-use super::message::{Message, Parts, display_message, message};
-use super::readiness::Serving;
-use super::share::Shares;
-use super::{
+use crate::database::{Companion, ReplicationId};
+use crate::epoch_history::{EpochSync, ReleaseNotice};
+use crate::error::ServerError;
+use crate::event::ServerEvent;
+use crate::loss::Doubt;
+use crate::message::{Message, Parts, display_message, message};
+use crate::readiness::Serving;
+use crate::share::Shares;
+use crate::{
     DataFault, DataFound, Digest, Epoch, Lsn, Member, NodeId, Position, Span, SyncSet, WallTime,
 };
 
@@ -65,16 +65,16 @@ pub struct NodeReport {
     pub broken_lookups: std::collections::BTreeMap<String, String>,
     /// Whether its replication is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub encryption: Option<super::encryption::Encryption>,
+    pub encryption: Option<crate::encryption::Encryption>,
     /// Why passwords from a variable or a command may be out of date.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_problems: Vec<Message>,
     /// The revision that the agent runs; `None` if it has not opted in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<super::revision::RevisionState>,
+    pub revision: Option<crate::revision::RevisionState>,
     /// The state of the cluster's settings here; `None` without a database, and from older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub maintenance: Option<super::maintenance::MaintenanceReport>,
+    pub maintenance: Option<crate::maintenance::MaintenanceReport>,
     /// The `host:port` at which the agent answers Sentinel clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel: Option<String>,
@@ -109,13 +109,13 @@ pub struct NodeReport {
     pub data_fault: Option<DataFault>,
     /// The routes that its agent updates, by name.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
-    pub routes: std::collections::BTreeMap<String, super::route::RouteReport>,
+    pub routes: std::collections::BTreeMap<String, crate::route::RouteReport>,
     /// Its backups and restores; `None` if its `cluster.yaml` has no `backup` section.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<Box<super::backup::BackupReport>>,
+    pub backup: Option<Box<crate::backup::BackupReport>>,
     /// Slot copies and links, if the cluster has any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub logical: Option<Box<super::logical::LogicalReport>>,
+    pub logical: Option<Box<crate::logical::LogicalReport>>,
     /// The parts of the messages above; empty from an older agent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub message_parts: Vec<Parts>,
@@ -123,18 +123,18 @@ pub struct NodeReport {
 
 impl NodeReport {
     /// Whether this agent's probes of `node` have gone unanswered for longer than any ordinary delay.
-    pub(crate) fn cannot_reach(&self, node: &NodeId) -> bool {
+    pub fn cannot_reach(&self, node: &NodeId) -> bool {
         self.unreached().any(|peer| peer == node)
     }
 
     /// All such nodes.
-    pub(crate) fn unreached(&self) -> impl Iterator<Item = &NodeId> {
+    pub fn unreached(&self) -> impl Iterator<Item = &NodeId> {
         let is_silent = |probe: &&PeerProbe| probe.silence() > Some(Span::secs(3));
         self.peers.iter().filter(is_silent).map(|probe| &probe.node)
     }
 
     /// The synchronous sets of the lease that this node holds.
-    pub(crate) fn sync_stage(&self) -> Option<&super::SyncStage> {
+    pub fn sync_stage(&self) -> Option<&crate::SyncStage> {
         let epoch = self.holding.as_ref()?.epoch;
         let own =
             self.vote.history.iter().find(|won| won.epoch == epoch && won.holder == self.member);
@@ -142,7 +142,7 @@ impl NodeReport {
     }
 
     /// WAL on `primary` that this node has not replayed, in bytes; `None` if unknown.
-    pub(crate) fn replay_lag_behind(&self, primary: &NodeReport) -> Option<u64> {
+    pub fn replay_lag_behind(&self, primary: &NodeReport) -> Option<u64> {
         let end = primary.resource.position;
         let here = &self.resource;
         let known = here.state == ResourceState::Standby
@@ -151,22 +151,22 @@ impl NodeReport {
         known.then(|| end.lsn.bytes_since(here.replayed))
     }
     /// What on this node would make a role change fail, or leave clients without service after one.
-    pub(crate) fn unfit(&self) -> impl Iterator<Item = &Message> {
+    pub fn unfit(&self) -> impl Iterator<Item = &Message> {
         let redis = self.resource.companion.iter().flat_map(|redis| &redis.facts.unfit);
         let routes = self.routes.values().flat_map(|route| &route.unfit);
         self.resource.unfit.iter().chain(redis).chain(routes)
     }
 
     /// Whether the node is in the voter set but cannot vote, because it cannot save its record.
-    pub(crate) fn cannot_save(&self) -> bool {
+    pub fn cannot_save(&self) -> bool {
         !self.vote.votes && self.vote.members.contains(&self.member)
     }
 
     /// Whether it has neither a vote nor data, as after a reinstallation. Such a Redis runs, and waits for a primary.
-    pub(crate) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         let is_empty = match &self.resource.state {
             ResourceState::Stopped(stop) => stop.is_of_nothing(),
-            ResourceState::Rebuilding => self.resource.kind == super::DatabaseKind::Redis.word(),
+            ResourceState::Rebuilding => self.resource.kind == crate::DatabaseKind::Redis.word(),
             _ => false,
         };
         is_empty && !self.vote.votes && !self.cannot_save()
@@ -179,18 +179,18 @@ pub struct Room {
     /// The directory's purpose: `state`, `data`, `wal` or `tablespace`.
     pub what: String,
     /// The directory's path.
-    pub(crate) path: String,
+    pub path: String,
     /// Free bytes there.
     pub free: u64,
     /// Total bytes there; 0 where they are not known.
-    pub(crate) total: u64,
+    pub total: u64,
     /// The OIDs of the tablespaces on its volume, unless that is the data directory's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) tablespaces: Vec<String>,
+    pub tablespaces: Vec<String>,
 }
 
 impl Room {
-    pub(crate) fn new(what: &str, path: impl ToString, (free, total): (u64, u64)) -> Self {
+    pub fn new(what: &str, path: impl ToString, (free, total): (u64, u64)) -> Self {
         Self { what: what.into(), path: path.to_string(), free, total, tablespaces: vec![] }
     }
 }
@@ -199,18 +199,18 @@ impl Room {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// `own`, or `authority`.
-    pub(crate) what: String,
+    pub what: String,
     /// Its expiry time.
     pub until: WallTime,
     /// Time until it expires, by the node's clock; zero if it has expired.
-    pub(crate) left: Span,
+    pub left: Span,
     /// Its total validity period.
-    pub(crate) lifetime: Span,
+    pub lifetime: Span,
 }
 
 impl Certificate {
     /// Describes the certificate and its expiry; `whose` names its owner.
-    pub(crate) fn ends(&self, whose: &str) -> String {
+    pub fn ends(&self, whose: &str) -> String {
         let what = match self.what.as_str() {
             "own" => format!("the certificate of {whose}"),
             "authority" => format!("the CA certificate that {whose} trusts"),
@@ -289,10 +289,10 @@ pub struct VoteFacts {
     pub protocol: u32,
     /// With `accept_estimated_loss`: the last renewal that it granted; `None` if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub renewal: Option<super::estimate::LastRenewal>,
+    pub renewal: Option<crate::estimate::LastRenewal>,
     /// Its part in the last major upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub upgrade: Option<Box<super::upgrade::UpgradeState>>,
+    pub upgrade: Option<Box<crate::upgrade::UpgradeState>>,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -358,25 +358,25 @@ impl ResourceState {
 }
 
 /// The resource kind that the simulated-database adapter reports.
-pub(crate) const SIMULATED: &str = "sim";
+pub const SIMULATED: &str = "sim";
 /// PostgreSQL's name for the state of a standby that has caught up and is streaming.
-pub(crate) const STREAMING: &str = "streaming";
+pub const STREAMING: &str = "streaming";
 
 impl ResourceFacts {
     /// How many bytes it is behind `end`; `None` if the positions cannot be compared.
-    pub(crate) fn lag_behind(&self, end: Position) -> Option<u64> {
+    pub fn lag_behind(&self, end: Position) -> Option<u64> {
         (self.position.timeline == end.timeline && !self.no_offset)
             .then(|| end.lsn.bytes_since(self.position.lsn))
     }
 
     /// Why it does not run or stream. An older agent sends only the text.
-    pub(crate) fn last_error(&self) -> Option<ServerError> {
+    pub fn last_error(&self) -> Option<ServerError> {
         let text = self.setback.as_ref().map_or(&self.trouble, |setback| &setback.what);
         self.error.clone().or_else(|| (!text.is_empty()).then(|| ServerError::of_text(text)))
     }
 
     /// Whether its database is a simulated one.
-    pub(crate) fn is_simulated(&self) -> bool {
+    pub fn is_simulated(&self) -> bool {
         self.kind == SIMULATED
     }
 }
@@ -384,16 +384,16 @@ impl ResourceFacts {
 /// The progress of a Redis that reads a snapshot or its append-only file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Loading {
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// 0 if it is unknown, as when the snapshot comes straight from the primary.
-    pub(crate) total_bytes: u64,
+    pub total_bytes: u64,
 }
 
 impl std::fmt::Display for Loading {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.bytes.saturating_mul(100).checked_div(self.total_bytes) {
             Some(percent) => write!(f, "{percent}%"),
-            None => write!(f, "{} so far", super::size::Size(self.bytes)),
+            None => write!(f, "{} so far", crate::size::Size(self.bytes)),
         }
     }
 }
@@ -401,12 +401,12 @@ impl std::fmt::Display for Loading {
 impl ResourceFacts {
     /// The node's Redis, whether it runs alone or beside PostgreSQL; `None` if it has none.
     pub fn redis(&self) -> Option<&ResourceFacts> {
-        let alone = Some(self).filter(|facts| facts.kind == super::DatabaseKind::Redis.word());
+        let alone = Some(self).filter(|facts| facts.kind == crate::DatabaseKind::Redis.word());
         self.companion.as_ref().map(|companion| &companion.facts).or(alone)
     }
 
     /// The major and minor version of that Redis.
-    pub(crate) fn redis_release(&self) -> Option<(u32, u32)> {
+    pub fn redis_release(&self) -> Option<(u32, u32)> {
         let mut numbers = self.redis()?.version.split(['.', ' ']).map(str::parse);
         numbers.next()?.ok().zip(numbers.next()?.ok())
     }
@@ -423,9 +423,9 @@ impl StopEvidence {
     /// The value of `how` when the node has no data to run a server on.
     pub const NOTHING: &str = "empty";
     /// The value of `how`, before its cause, for a server that exited unexpectedly.
-    pub(crate) const FOUND_DEAD: &str = "found dead";
+    pub const FOUND_DEAD: &str = "found dead";
     /// Whether there was nothing to stop, because the node has never had data.
-    pub(crate) fn is_of_nothing(&self) -> bool {
+    pub fn is_of_nothing(&self) -> bool {
         self.how == Self::NOTHING
     }
     /// Describes how the database stopped, as far as that is known.
@@ -446,14 +446,14 @@ pub struct StopEvidence {
     /// How it stopped: `fast`, `immediate`, `kill` or `found dead`.
     pub how: Message,
     /// Processes that had to be killed.
-    pub(crate) killed: u32,
+    pub killed: u32,
     /// Processes with this data directory that remain; evidence only when 0.
-    pub(crate) remaining: u32,
+    pub remaining: u32,
     /// The end of its WAL; known only after a clean stop.
-    pub(crate) final_position: Option<Position>,
+    pub final_position: Option<Position>,
     /// What was checked: processes, directories, port and socket.
     #[serde(default)]
-    pub(crate) looked: String,
+    pub looked: String,
 }
 
 /// A resource as the agent sees it.
@@ -504,11 +504,11 @@ pub struct ResourceFacts {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub busy: bool,
     /// Signs that the server or its storage is slow.
-    #[serde(default, skip_serializing_if = "super::strain::Strain::is_default")]
-    pub strain: super::strain::Strain,
+    #[serde(default, skip_serializing_if = "crate::strain::Strain::is_default")]
+    pub strain: crate::strain::Strain,
     /// A primary's periodic test writes; `None` in another role, and from older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub writes: Option<super::writes::WriteRecord>,
+    pub writes: Option<crate::writes::WriteRecord>,
     /// Damage that the server has found in its data, until a rebuild or an operator clears it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub corruption: Option<String>,
@@ -586,30 +586,30 @@ pub struct ResourceFacts {
 /// Sessions that wait for locks, and the one that they wait for. It holds no query text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockWaits {
-    pub(crate) sessions: u32,
+    pub sessions: u32,
     /// Its pid, and its application and state; `None` for a prepared transaction.
-    pub(crate) blocker: Option<(i32, String)>,
+    pub blocker: Option<(i32, String)>,
     /// A session that only asks for a lock of the blocker's, while the others queue behind that request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) queued_behind: Option<(i32, String)>,
+    pub queued_behind: Option<(i32, String)>,
 }
 
 /// A checkpoint before a planned stop, run while clients are still served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The step that asked for it: `cluster/epoch/plan/checkpoint`.
-    pub(crate) asked: String,
+    pub asked: String,
     /// How long it took; `None` while it is under way.
-    pub(crate) took: Option<Span>,
+    pub took: Option<Span>,
     /// Why the checkpoint failed; empty if it did not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) failed: String,
+    pub failed: String,
 }
 
 impl Checkpoint {
     /// The step part of a command id. It omits the attempt, so a resent command starts no new
     /// checkpoint.
-    pub(crate) fn step_of(order: &str) -> &str {
+    pub fn step_of(order: &str) -> &str {
         order.rsplit_once('/').map_or(order, |(step, _)| step)
     }
 }
@@ -620,24 +620,24 @@ pub struct Setback {
     /// Why the last one failed.
     pub what: Message,
     /// When the first one failed, by the node's wall clock.
-    pub(crate) first: WallTime,
+    pub first: WallTime,
     /// When the last one did.
-    pub(crate) last: WallTime,
+    pub last: WallTime,
     /// How many there were.
     pub times: u32,
 }
 
 impl Setback {
     /// Records another failed attempt.
-    pub(crate) fn after(before: Option<Self>, what: impl Into<Message>, at: WallTime) -> Self {
+    pub fn after(before: Option<Self>, what: impl Into<Message>, at: WallTime) -> Self {
         let (first, times) = before.map_or((at, 0), |b| (b.first, b.times));
         Self { what: what.into(), first, last: at, times: times.saturating_add(1) }
     }
 
     /// The factor for the retry delay. It doubles every ten failures, up to 16: a persistent
     /// failure rarely clears soon, and each attempt may put load on other nodes.
-    pub(crate) fn pauses(&self) -> u32 {
-        let factor = super::backoff::Backoff::gentle(Span(1), Span(16));
+    pub fn pauses(&self) -> u32 {
+        let factor = crate::backoff::Backoff::gentle(Span(1), Span(16));
         u32::try_from(factor.pause(self.times.saturating_add(1)).0).unwrap_or(u32::MAX)
     }
 }
@@ -682,9 +682,9 @@ pub enum Blocked {
 
 impl Blocked {
     /// The `source` of a setting made with `ALTER ROLE ALL SET`.
-    pub(crate) const FOR_ALL_ROLES: &str = "ALTER ROLE ALL";
+    pub const FOR_ALL_ROLES: &str = "ALTER ROLE ALL";
 
-    pub(crate) fn message(&self) -> Message {
+    pub fn message(&self) -> Message {
         const SLOW: &str = "slow or paused replay, or a slow disk on the standby";
         match self {
             Self::ReadOnly { source } => message!("default_transaction_read_only = on ({source})")
@@ -721,7 +721,7 @@ display_message!(Blocked);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     /// When, by the node's wall clock.
-    pub(crate) at: WallTime,
+    pub at: WallTime,
     /// A description of the deviation.
     pub what: Message,
     /// What was done about it.
@@ -731,14 +731,14 @@ pub struct Found {
     pub diverged: Option<Diverged>,
     /// The directory of that WAL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) saved_in: Option<String>,
+    pub saved_in: Option<String>,
 }
 
 /// WAL that a node had beyond the point at which the next timeline began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diverged {
     /// Its length.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// Its commit records, whether or not a client got an answer.
     pub commits: u64,
     /// The time from the first of them to the last.
@@ -747,7 +747,7 @@ pub struct Diverged {
 
 impl std::fmt::Display for Diverged {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let commits = super::text::counted(self.commits as usize, "commit");
+        let commits = crate::text::counted(self.commits as usize, "commit");
         write!(f, "{commits} over {}, in {} B of WAL", self.span, self.bytes)
     }
 }
@@ -767,25 +767,25 @@ pub struct CheckTimes {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WriteProof {
     /// In which epoch.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// How long the commit took, its wait for standbys included.
-    pub(crate) took: Span,
+    pub took: Span,
     /// When, by the node's wall clock.
-    pub(crate) at: WallTime,
+    pub at: WallTime,
     /// The id of the command that requested it. The write counts as proof only for that command.
     #[serde(default)]
-    pub(crate) asked: String,
+    pub asked: String,
 }
 
 /// A test write that failed or timed out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unproved {
     /// The command that asked for it.
-    pub(crate) asked: String,
+    pub asked: String,
     /// The server's error, or a note that it did not respond.
-    pub(crate) why: String,
+    pub why: String,
     /// When, by the node's wall clock.
-    pub(crate) at: WallTime,
+    pub at: WallTime,
 }
 
 /// One standby as its primary sees it.
@@ -815,7 +815,7 @@ pub struct StandbyFacts {
 impl StandbyFacts {
     /// Whether it receives older WAL, and so acknowledges no commit yet. A Redis replica that waits for its
     /// snapshot has no position.
-    pub(crate) fn catches_up(&self) -> bool {
+    pub fn catches_up(&self) -> bool {
         self.state == "catchup" && self.flushed > Lsn(0)
     }
 }
@@ -844,7 +844,7 @@ pub struct PeerProbe {
 
 impl PeerProbe {
     /// How long the peer has not answered probes; `None` if it has never answered.
-    pub(crate) fn silence(&self) -> Option<Span> {
+    pub fn silence(&self) -> Option<Span> {
         Some(Span(self.answered?.0.saturating_sub(self.unasked.unwrap_or_default().0)))
     }
 }
@@ -855,25 +855,25 @@ pub struct ArmedFacts {
     /// The plan's digest.
     pub plan: Digest,
     /// The current stage.
-    pub(crate) stage: ArmedStage,
+    pub stage: ArmedStage,
     /// The epoch claimed or won, once known.
-    pub(crate) epoch: Option<Epoch>,
+    pub epoch: Option<Epoch>,
     /// How the former primary was fenced; set once the epoch is won.
-    pub(crate) fence: Option<super::loss::FenceRung>,
+    pub fence: Option<crate::loss::FenceRung>,
     /// The data-loss assessment that the candidate computed from the grants. If it gave up, the
     /// assessment that it refused.
-    pub loss: Option<super::loss::LossAccount>,
+    pub loss: Option<crate::loss::LossAccount>,
     /// The voters that granted the claim, if the candidate won but refused to promote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) granted: Vec<NodeId>,
+    pub granted: Vec<NodeId>,
     /// What it is waiting for, or why it gave up.
-    pub(crate) why: String,
+    pub why: String,
 }
 
 /// The stages that a plan's candidate goes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ArmedStage {
+pub enum ArmedStage {
     /// Waits until the voters would grant.
     Waiting,
     /// Has claimed, counts grants.

@@ -3,42 +3,42 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::loss::LossAccount;
-use super::plan::{Candidate, Check, StepKind};
-use super::share::Pattern;
-use super::view::{Phase, Verdict};
-use super::{Digest, NodeId, Span, WallTime};
+use crate::loss::LossAccount;
+use crate::plan::{Candidate, Check, StepKind};
+use crate::share::Pattern;
+use crate::view::{Phase, Verdict};
+use crate::{Digest, NodeId, Span, WallTime};
 
 /// The cluster's expected behaviour, now and after a failure.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outlook {
     /// What happens next automatically, when, and how to stop it.
-    pub(crate) next: Next,
+    pub next: Next,
     /// What would happen if the primary died now.
     pub if_primary_died: IfDied,
     /// Whether the previous pending plan expired or was replaced, and why; empty if there is
     /// nothing to report.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) plan_news: String,
+    pub plan_news: String,
     /// The current candidates and their checks.
     pub candidates: Vec<Candidate>,
     /// Too few observers remain for this to resolve automatically, although no operator has been
     /// asked yet.
     #[serde(default)]
-    pub(crate) stuck: bool,
+    pub stuck: bool,
     /// What is happening, or why nothing is.
     #[serde(default)]
-    pub(crate) answer: Answer,
+    pub answer: Answer,
     /// The policy's checks for a role change now.
     #[serde(default)]
-    pub(crate) constraints: Vec<Check>,
+    pub constraints: Vec<Check>,
     /// The simulated result of the primary failing now; `None` if not simulated yet.
     #[serde(default)]
     pub forecast: Option<ForecastView>,
     /// The downtime that was simulated before the primary failed, as an estimate for the failover.
     /// `None` while the primary serves, or if there was no simulation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) foreseen: Option<Span>,
+    pub foreseen: Option<Span>,
     /// The simulated result of the pending plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsed: Option<Rehearsed>,
@@ -119,11 +119,11 @@ pub enum Next {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     /// Voters that are reachable.
-    pub(crate) reachable: usize,
+    pub reachable: usize,
     /// Total number of voters.
-    pub(crate) voters: usize,
+    pub voters: usize,
     /// Voters needed for a quorum.
-    pub(crate) needed: usize,
+    pub needed: usize,
 }
 
 /// What would happen if the primary died now.
@@ -150,11 +150,11 @@ pub struct Death {
     pub then: Then,
     /// Set if losing its whole host would leave too few voters to promote a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) fatal_host: Option<Count>,
+    pub fatal_host: Option<Count>,
     /// What the loss of its whole host would do: its row of `quorate resilience`. `None` if it has failed, or
     /// that cannot be assessed now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) host: Option<super::resilience::DomainLoss>,
+    pub host: Option<crate::resilience::DomainLoss>,
 }
 
 /// What follows the failure of a primary.
@@ -225,19 +225,19 @@ pub enum Then {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gain {
     /// The node that takes more traffic.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// The node's share before the increase, in capacity units.
-    pub(crate) before: u64,
+    pub before: u64,
     /// The node's share after the increase, in capacity units.
-    pub(crate) after: u64,
+    pub after: u64,
     /// Whether the node has to be promoted first.
-    pub(crate) promoted: bool,
+    pub promoted: bool,
 }
 
 /// What is happening, or why nothing is.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Answer {
+pub enum Answer {
     /// The view contains no explanation.
     #[default]
     NotSaid,
@@ -334,24 +334,24 @@ pub(crate) enum Answer {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rehearsed {
     /// The plan's digest.
-    pub(crate) plan: Digest,
+    pub plan: Digest,
     /// When the simulated state was captured.
-    pub(crate) made: WallTime,
+    pub made: WallTime,
     /// How many runs.
-    pub(crate) runs: u64,
+    pub runs: u64,
     /// Median downtime of the runs that ended with a writable primary.
-    pub(crate) outage_p50: Span,
+    pub outage_p50: Span,
     /// The longest downtime among them.
-    pub(crate) outage_max: Span,
+    pub outage_max: Span,
     /// Runs that ended without a writable primary.
-    pub(crate) read_only: u64,
+    pub read_only: u64,
     /// Runs that ended on the old primary.
-    pub(crate) stayed: u64,
+    pub stayed: u64,
 }
 
 impl Rehearsed {
     /// The result in one sentence.
-    pub(crate) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let Self { runs, outage_p50, outage_max, read_only, stayed, .. } = self;
         let mut parts = vec![];
         if *read_only > 0 {
@@ -371,39 +371,39 @@ impl Rehearsed {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ForecastView {
     /// When it was made.
-    pub(crate) made: WallTime,
+    pub made: WallTime,
     /// How many runs.
-    pub(crate) runs: u64,
+    pub runs: u64,
     /// The median downtime over all runs.
-    pub(crate) outage_p50: Span,
+    pub outage_p50: Span,
     /// 95th percentile of the downtime.
-    pub(crate) outage_p95: Span,
+    pub outage_p95: Span,
     /// 99th percentile of the downtime.
     #[serde(default)]
-    pub(crate) outage_p99: Span,
+    pub outage_p99: Span,
     /// The longest downtime.
-    pub(crate) outage_max: Span,
+    pub outage_max: Span,
     /// A histogram: runs per equal-width bucket, from the shortest downtime to the longest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) spread: Vec<u64>,
+    pub spread: Vec<u64>,
     /// Median downtime if the primary's whole host is lost.
-    pub(crate) host_p50: Span,
+    pub host_p50: Span,
     /// 95th percentile of the downtime if the host is lost.
-    pub(crate) host_p95: Span,
+    pub host_p95: Span,
     /// 99th percentile of the downtime if the host is lost.
     #[serde(default)]
-    pub(crate) host_p99: Span,
+    pub host_p99: Span,
     /// Runs in which acknowledged writes were lost.
-    pub(crate) losing: u64,
+    pub losing: u64,
     /// The most acknowledged writes that were lost in one of them.
     #[serde(default)]
-    pub(crate) lost_max: u64,
+    pub lost_max: u64,
     /// Runs that ended read-only.
-    pub(crate) read_only: u64,
+    pub read_only: u64,
     /// Runs that ended read-only if the host is lost.
     #[serde(default)]
-    pub(crate) host_read_only: u64,
+    pub host_read_only: u64,
     /// The seed of the worst run.
     #[serde(default)]
-    pub(crate) worst_seed: u64,
+    pub worst_seed: u64,
 }

@@ -5,16 +5,16 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::avoidable_loss::LossKind;
-use super::link::{Diversion, Divert};
-use super::loss::{FenceRung, LossAccount};
-use super::maintenance::Maintenance;
-use super::restore::{Restore, RestoreRequest};
-use super::rollout::Schedule;
-use super::share::{Conflicts, ShareChange, Shares};
-use super::upgrade::Upgrade;
-use super::words::{CheckName, Finding, Moved, if_known};
-use super::{ClusterId, Digest, Epoch, Member, NodeId, Span, WallTime};
+use crate::avoidable_loss::LossKind;
+use crate::link::{Diversion, Divert};
+use crate::loss::{FenceRung, LossAccount};
+use crate::maintenance::Maintenance;
+use crate::restore::{Restore, RestoreRequest};
+use crate::rollout::Schedule;
+use crate::share::{Conflicts, ShareChange, Shares};
+use crate::upgrade::Upgrade;
+use crate::words::{CheckName, Finding, Moved, if_known};
+use crate::{ClusterId, Digest, Epoch, Member, NodeId, Span, WallTime};
 
 /// The kind of role change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub enum PlanKind {
 
 impl PlanKind {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             PlanKind::Switchover => "switchover",
             PlanKind::Failover => "failover",
@@ -53,7 +53,7 @@ impl PlanKind {
         }
     }
     /// Whether the plan is the answer to an outage.
-    pub(crate) fn follows_failure(self) -> bool {
+    pub fn follows_failure(self) -> bool {
         matches!(self, PlanKind::Failover | PlanKind::Resume)
     }
     /// Whether the primary is running. If it changes, the old one is stopped cleanly.
@@ -62,10 +62,10 @@ impl PlanKind {
             || self.keeps_primary()
     }
     /// Whether it moves the lease between servers with the same data, which a simulation can predict.
-    pub(crate) fn is_role_change(self) -> bool {
+    pub fn is_role_change(self) -> bool {
         !self.keeps_primary() && !matches!(self, PlanKind::Restore | PlanKind::Upgrade)
     }
-    pub(crate) fn keeps_primary(self) -> bool {
+    pub fn keeps_primary(self) -> bool {
         matches!(self, PlanKind::Settings | PlanKind::Diversion)
     }
 }
@@ -122,7 +122,7 @@ pub struct Proposal {
 
 impl Proposal {
     /// Whether it asks for nothing but a new or resumed primary.
-    pub(crate) fn is_role_change(&self) -> bool {
+    pub fn is_role_change(&self) -> bool {
         self.upgrade.is_none()
             && self.divert.is_none()
             && self.maintenance.is_none()
@@ -131,7 +131,7 @@ impl Proposal {
     }
 
     /// A restore, which always accepts data loss.
-    pub(crate) fn restore(request: RestoreRequest, to: Option<NodeId>) -> Self {
+    pub fn restore(request: RestoreRequest, to: Option<NodeId>) -> Self {
         Self { restore: Some(request), to, accept_unknown_loss: true, ..Self::default() }
     }
 
@@ -175,7 +175,7 @@ impl Proposal {
     }
 
     /// As it is typed on the command line.
-    pub(crate) fn command(&self) -> String {
+    pub fn command(&self) -> String {
         let mut words = "quorate plan".to_owned();
         if self.resume {
             words.push_str(" --resume");
@@ -237,7 +237,7 @@ pub struct Plan {
     pub accept_unknown_loss: bool,
     /// The estimated lag that it tolerates. The candidate estimates again, from the grants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub accept_estimated_loss: Option<super::estimate::LagLimits>,
+    pub accept_estimated_loss: Option<crate::estimate::LagLimits>,
     /// The time limit for the whole plan.
     pub budget: Span,
     /// The steps, in order.
@@ -270,7 +270,7 @@ pub struct Plan {
     pub redis_loss: Option<LossAccount>,
     /// In a cluster that another tool runs, what must still hold when that tool is asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub supervised: Option<super::supervised::Preconditions>,
+    pub supervised: Option<crate::supervised::Preconditions>,
     /// Whether it changes the shares for a rollout or a drain, and not because of a node's health.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub directed: bool,
@@ -294,7 +294,7 @@ pub struct Plan {
     pub accepted_losses: Vec<LossKind>,
     /// Set if the new primary fetches the unlogged tables of the former one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unlogged: Option<super::unlogged::Transfer>,
+    pub unlogged: Option<crate::unlogged::Transfer>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -302,10 +302,10 @@ fn is_zero(units: &u64) -> bool {
     *units == 0
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Plan {
     /// A minimal switchover from `from` to `to` in `epoch`, for tests.
-    pub(crate) fn sample(epoch: Epoch, from: Member, to: Member) -> Self {
+    pub fn sample(epoch: Epoch, from: Member, to: Member) -> Self {
         Self {
             number: 1,
             cluster: "c".into(),
@@ -347,43 +347,43 @@ impl Plan {
 
 impl Plan {
     /// Whether a loss is within its limit in bytes, or its limits for an estimate.
-    pub(crate) fn tolerates(&self, loss: &LossAccount) -> bool {
+    pub fn tolerates(&self, loss: &LossAccount) -> bool {
         loss.within(self.max_loss_bytes)
             || self.accept_estimated_loss.is_some_and(|limits| limits.accept(loss))
     }
 
     /// The request behind a diversion.
-    pub(crate) fn divert(&self) -> Option<Divert> {
+    pub fn divert(&self) -> Option<Divert> {
         let skips_drain = self.steps.iter().all(|step| step.kind != StepKind::Drain);
         Some(Divert { back: self.diversion.as_ref()?.to.is_none(), skips_drain })
     }
 
     /// Whether its data loss is unknown, or may turn out to be. That selects the emergency workflow.
-    pub(crate) fn risks_unknown_loss(&self) -> bool {
+    pub fn risks_unknown_loss(&self) -> bool {
         self.accept_unknown_loss || matches!(self.loss, LossAccount::Unknown { .. })
     }
 
     /// Whether it can run for hours, so that the target for a failover's time does not apply.
-    pub(crate) fn is_long(&self) -> bool {
+    pub fn is_long(&self) -> bool {
         self.restore.is_some() || self.upgrade.is_some()
     }
 
     /// Whether it answers a failure, and so belongs to an incident.
-    pub(crate) fn is_emergency(&self) -> bool {
+    pub fn is_emergency(&self) -> bool {
         !self.kind.is_planned() || self.divert().is_some_and(|divert| divert.skips_drain)
     }
 
     /// Whether it replaces a failed or unhealthy primary, and so runs whatever it loses besides commits.
-    pub(crate) fn is_forced(&self) -> bool {
+    pub fn is_forced(&self) -> bool {
         !self.kind.is_planned() || self.kind == PlanKind::Switchover && self.is_by_policy()
     }
 
-    pub(crate) fn is_automatic_diversion(&self) -> bool {
+    pub fn is_automatic_diversion(&self) -> bool {
         self.diversion.as_ref().is_some_and(|diversion| diversion.is_automatic)
     }
 
     /// The fencing that it requires, for display.
-    pub(crate) fn fencing(&self) -> String {
+    pub fn fencing(&self) -> String {
         match self.supervised {
             Some(_) => "left to the tool that runs the cluster".into(),
             None if !self.shares.is_empty() || self.kind.keeps_primary() => "none".into(),
@@ -392,13 +392,13 @@ impl Plan {
     }
 
     /// The expected data loss over all of the cluster's databases.
-    pub(crate) fn overall_loss(&self) -> LossAccount {
-        let both = |redis| super::database::Losses { postgres: self.loss.clone(), redis }.overall();
+    pub fn overall_loss(&self) -> LossAccount {
+        let both = |redis| crate::database::Losses { postgres: self.loss.clone(), redis }.overall();
         self.redis_loss.clone().map_or_else(|| self.loss.clone(), both)
     }
 
     /// Whether an operator chose the target although its replay is blocked or far behind.
-    pub(crate) fn frees_replay(&self) -> bool {
+    pub fn frees_replay(&self) -> bool {
         let target = self.candidates.iter().filter(|c| c.node == self.to.node);
         self.kind.is_planned()
             && target.flat_map(|c| c.failing()).any(|c| c.name == CheckName::Replays)
@@ -407,13 +407,13 @@ impl Plan {
     /// Drops the machine-readable findings from the checks. An agent that does not know a finding
     /// would omit it and compute a different digest.
     #[must_use]
-    pub(crate) fn in_words(mut self) -> Self {
+    pub fn in_words(mut self) -> Self {
         let of_nodes = self.candidates.iter_mut().flat_map(|candidate| &mut candidate.checks);
         of_nodes.chain(&mut self.constraints).for_each(|check| check.finding = None);
         self
     }
     /// Pairs a node's current check with the result recorded in this plan.
-    pub(crate) fn moved(&self, node: &NodeId, now: &Check) -> Moved {
+    pub fn moved(&self, node: &NodeId, now: &Check) -> Moved {
         let mut then = self.candidates.iter().filter(|c| c.node == *node).flat_map(|c| &c.checks);
         let then = then.find(|then| then.name == now.name).cloned().map(Box::new);
         Moved::Check { node: node.clone(), then, now: now.clone() }
@@ -423,7 +423,7 @@ impl Plan {
         digest_of(self)
     }
     /// The digest, and the canonical JSON as audit evidence from which it can be recomputed.
-    pub(crate) fn sealed(&self) -> (Digest, serde_json::Value) {
+    pub fn sealed(&self) -> (Digest, serde_json::Value) {
         // As in `digest_of`, serialisation cannot fail.
         let text = serde_json::to_string(self).unwrap_or_default();
         let digest = Digest::new(hex::encode(Sha256::digest(&text)));
@@ -431,16 +431,16 @@ impl Plan {
         (digest, serde_json::Value::Object(evidence))
     }
     /// Reads the plan back from the evidence that `sealed` produced.
-    pub(crate) fn from_evidence(data: &serde_json::Value) -> Option<Self> {
+    pub fn from_evidence(data: &serde_json::Value) -> Option<Self> {
         serde_json::from_str(data.get("plan")?.as_str()?).ok()
     }
     /// The shares it sets, in the epoch after the one it was made in.
-    pub(crate) fn sets(&self) -> Shares {
+    pub fn sets(&self) -> Shares {
         let of = self.shares.iter().map(|s| (s.node.clone(), s.after)).collect();
         Shares { epoch: self.epoch.next(), plan: Some(self.digest()), of }
     }
     /// The old and the new primary, joined by `arrow`. For a resume, only the node that resumes.
-    pub(crate) fn nodes(&self, arrow: &str) -> String {
+    pub fn nodes(&self, arrow: &str) -> String {
         if let Some(restore) = &self.restore {
             return format!("on {} to {}", self.to.node, restore.to_time.seconds());
         }
@@ -457,7 +457,7 @@ impl Plan {
         }
     }
     /// What it does, in a few words.
-    pub(crate) fn title(&self) -> String {
+    pub fn title(&self) -> String {
         let change = || format!("{} {}", self.kind.word(), self.nodes("→"));
         match (&self.rollout, &self.maintenance) {
             (Some(schedule), _) => schedule.to_string(),
@@ -472,11 +472,11 @@ impl Plan {
     }
     /// The node whose name an operator is asked for: that of a repair, or else [`Plan::demoted`], which the
     /// request always carries.
-    pub(crate) fn at_risk(&self) -> Option<&NodeId> {
+    pub fn at_risk(&self) -> Option<&NodeId> {
         self.repair().map(|repair| &repair.node).or(self.demoted())
     }
     /// What [`Plan::at_risk`] is in a plan that demotes no node; `None` for any other.
-    pub(crate) fn confirmed_instead(&self) -> Option<&'static str> {
+    pub fn confirmed_instead(&self) -> Option<&'static str> {
         if self.repair().is_some() {
             Some("the node that is changed")
         } else if !self.kind.is_role_change() {
@@ -490,7 +490,7 @@ impl Plan {
 }
 
 /// SHA-256 of a value's canonical JSON: keys in the order of the type's fields, no spaces.
-pub(crate) fn digest_of(value: &impl Serialize) -> Digest {
+pub fn digest_of(value: &impl Serialize) -> Digest {
     // Model types serialise without failing: their map keys are strings and they hold no foreign
     // types.
     let json = serde_json::to_vec(value).unwrap_or_default();
@@ -501,37 +501,37 @@ pub(crate) fn digest_of(value: &impl Serialize) -> Digest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The kind of step.
-    pub(crate) kind: StepKind,
+    pub kind: StepKind,
     /// The node that performs it.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// A description of the step.
-    pub(crate) action: String,
+    pub action: String,
     /// What must hold before it.
-    pub(crate) precondition: String,
+    pub precondition: String,
     /// How its completion is verified.
-    pub(crate) verification: String,
+    pub verification: String,
     /// How it is rolled back, or why no rollback is needed.
-    pub(crate) compensation: String,
+    pub compensation: String,
     /// How long it may take.
-    pub(crate) budget: Span,
+    pub budget: Span,
 }
 
 /// The requester prefix of automatic plans. No user's name may start with it.
 const POLICY: &str = "policy ";
 
 /// The requester name for plans that this policy requests.
-pub(crate) fn by_policy(policy_id: &str) -> String {
+pub fn by_policy(policy_id: &str) -> String {
     format!("{POLICY}{policy_id}")
 }
 
 /// Whether that requester is a policy.
-pub(crate) fn is_policy(requester: &str) -> bool {
+pub fn is_policy(requester: &str) -> bool {
     requester.starts_with(POLICY)
 }
 
 impl Plan {
     /// Whether the policy requested it, rather than an operator.
-    pub(crate) fn is_by_policy(&self) -> bool {
+    pub fn is_by_policy(&self) -> bool {
         is_policy(&self.requested_by)
     }
 }
@@ -590,10 +590,10 @@ pub enum StepKind {
 
 impl StepKind {
     /// Whether it is the long step during which the old primary still serves.
-    pub(crate) fn ends_preparation(self) -> bool {
+    pub fn ends_preparation(self) -> bool {
         matches!(self, Self::Checkpoint | Self::Recover)
     }
-    pub(crate) fn precedes_fence(self) -> bool {
+    pub fn precedes_fence(self) -> bool {
         self.ends_preparation()
             || matches!(
                 self,
@@ -605,11 +605,11 @@ impl StepKind {
                     | Self::Shift
             )
     }
-    pub(crate) fn precedes_promotion(self) -> bool {
+    pub fn precedes_promotion(self) -> bool {
         self.precedes_fence()
             || matches!(self, Self::Fence | Self::Claim | Self::Upgrade | Self::Decide)
     }
-    pub(crate) fn follows_promotion(self) -> bool {
+    pub fn follows_promotion(self) -> bool {
         !self.precedes_promotion() && self != Self::Promote
     }
     /// The word for screens.
@@ -650,14 +650,14 @@ pub struct Candidate {
     /// Whether every check passed.
     pub eligible: bool,
     /// 1 for the chosen one, and so on; 0 if not eligible.
-    pub(crate) rank: u32,
+    pub rank: u32,
     /// Each check with its measured value and limit.
-    pub(crate) checks: Vec<Check>,
+    pub checks: Vec<Check>,
 }
 
 impl Candidate {
     /// The failed checks, except those that are only a consequence of another failure.
-    pub(crate) fn failing(&self) -> impl Iterator<Item = &Check> {
+    pub fn failing(&self) -> impl Iterator<Item = &Check> {
         let all = || self.checks.iter().filter(|c| !c.passed);
         use CheckName::{Database, Followed, Health, Heard, Lag};
         let runs = !all().any(|c| matches!(c.name, Heard | Database));
@@ -667,46 +667,46 @@ impl Candidate {
 }
 
 /// Text that is usually a static string.
-pub(crate) type Word = std::borrow::Cow<'static, str>;
+pub type Word = std::borrow::Cow<'static, str>;
 
 /// A named check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// Which condition was checked.
-    pub(crate) name: CheckName,
+    pub name: CheckName,
     /// Whether it passed.
-    pub(crate) passed: bool,
+    pub passed: bool,
     /// The measured value.
-    pub(crate) value: Word,
+    pub value: Word,
     /// The limit that the value is compared with.
-    pub(crate) limit: Word,
+    pub limit: Word,
     /// Where the value comes from: `report`, `policy`, `verdicts`, …
     #[serde(default)]
-    pub(crate) source: Word,
+    pub source: Word,
     /// The age of the measurement; `None` if the value was not measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) age: Option<Span>,
+    pub age: Option<Span>,
     /// What would change the outcome; empty when it passed.
     #[serde(default, skip_serializing_if = "str::is_empty")]
-    pub(crate) would_change: Word,
+    pub would_change: Word,
     /// The failure in machine-readable form. Never present in a plan ([`Plan::in_words`]).
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
-    pub(crate) finding: Option<Box<Finding>>,
+    pub finding: Option<Box<Finding>>,
 }
 
 /// A signature over a plan's digest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Approval {
     /// The digest of the approved plan.
-    pub(crate) plan: Digest,
+    pub plan: Digest,
     /// The name of the signer.
-    pub(crate) by: String,
+    pub by: String,
     /// The signer's reason.
-    pub(crate) reason: String,
+    pub reason: String,
     /// Unique, so that an approval cannot be used twice.
-    pub(crate) nonce: String,
+    pub nonce: String,
     /// When the signature expires.
-    pub(crate) expires: WallTime,
+    pub expires: WallTime,
     /// Ed25519 over the canonical JSON of the fields above, in hex.
-    pub(crate) signature: String,
+    pub signature: String,
 }

@@ -9,18 +9,18 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::link::sql::identifier;
-use super::text::visible;
-use super::words::joined;
-use crate::model::message::Message;
+use crate::link::sql::identifier;
+use crate::message::Message;
+use crate::text::visible;
+use crate::words::joined;
 
 /// The methods that admit whoever has the role's password.
-pub(crate) const BY_PASSWORD: [&str; 4] = ["scram-sha-256", "md5", "password", "trust"];
+pub const BY_PASSWORD: [&str; 4] = ["scram-sha-256", "md5", "password", "trust"];
 
 /// How a pooler differs from `pg_hba.conf`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Gap {
+pub enum Gap {
     /// It does not apply the rules.
     Unenforced {
         /// The clients that it has had, and that the rules would refuse; `None` if the agent lacks the rules.
@@ -32,12 +32,12 @@ pub(crate) enum Gap {
 
 /// A client of a pooler.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Client {
-    pub(crate) user: String,
-    pub(crate) database: String,
+pub struct Client {
+    pub user: String,
+    pub database: String,
     /// `None` at the Unix socket.
-    pub(crate) address: Option<IpAddr>,
-    pub(crate) has_tls: bool,
+    pub address: Option<IpAddr>,
+    pub has_tls: bool,
 }
 
 impl fmt::Display for Client {
@@ -53,7 +53,7 @@ impl fmt::Display for Client {
 
 /// A row of `pg_hba_file_rules`, as it applies to one database.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct ServerRule {
+pub struct ServerRule {
     pub(crate) database: String,
     pub(crate) kind: String,
     /// With the members of groups; `None` for all.
@@ -66,7 +66,7 @@ pub(crate) struct ServerRule {
 
 impl ServerRule {
     /// The name that has to be resolved for it.
-    pub(crate) fn host_name(&self) -> Option<&str> {
+    pub fn host_name(&self) -> Option<&str> {
         let address = self.address.as_deref().filter(|_| self.netmask.is_none())?;
         (!["all", "samehost", "samenet"].contains(&address) && !address.starts_with('.'))
             .then_some(address)
@@ -75,10 +75,10 @@ impl ServerRule {
 
 /// What the addresses in a rule mean on the pooler's host.
 #[derive(Default)]
-pub(crate) struct Surroundings {
+pub struct Surroundings {
     /// Each address of this host, with its network's prefix.
-    pub(crate) interfaces: Vec<IpNet>,
-    pub(crate) names: std::collections::BTreeMap<String, Vec<IpAddr>>,
+    pub interfaces: Vec<IpNet>,
+    pub names: std::collections::BTreeMap<String, Vec<IpAddr>>,
 }
 
 fn everywhere() -> Vec<IpNet> {
@@ -122,7 +122,7 @@ struct Rule {
 }
 
 /// The rules of an `auth_hba_file`.
-pub(crate) struct Rules(Vec<Rule>);
+pub struct Rules(Vec<Rule>);
 
 fn translated(rule: &ServerRule, name: &str, here: &Surroundings) -> Option<Rule> {
     let kind = match rule.kind.as_str() {
@@ -149,7 +149,7 @@ fn translated(rule: &ServerRule, name: &str, here: &Surroundings) -> Option<Rule
 impl Rules {
     /// `databases` has each one's name in the pooler and on the server. `agents` are the users that only this host's
     /// agent logs in as, and `internal` those that no client does. The pooler's other databases ask for a password.
-    pub(crate) fn new(
+    pub fn new(
         server: &[ServerRule],
         databases: &[(&str, &str)],
         (agents, internal): (&[&str], &[&str]),
@@ -179,7 +179,7 @@ impl Rules {
         Self(all)
     }
 
-    pub(crate) fn admit(&self, client: &Client) -> bool {
+    pub fn admit(&self, client: &Client) -> bool {
         let applies = |rule: &&Rule| {
             let is_there = match (rule.kind, client.address) {
                 (Kind::Local, address) => address.is_none(),
@@ -196,7 +196,7 @@ impl Rules {
         self.0.iter().find(applies).is_some_and(|rule| rule.method != "reject")
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = String::from("# Written by quorate from the primary's pg_hba.conf.\n");
         for Rule { kind, database, users, networks, method } in &self.0 {
             let database = database.as_deref().map_or("all".into(), identifier);

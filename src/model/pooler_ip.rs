@@ -3,16 +3,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::message::Message;
-use super::{NodeId, Span};
+use crate::message::Message;
+use crate::{NodeId, Span};
 
 /// A peer whose last answer is older than this is out of sight. An idle agent asks every 2 s.
-pub(crate) const IN_SIGHT: Span = Span::millis(3_500);
+pub const IN_SIGHT: Span = Span::millis(3_500);
 
 /// How well a host would serve the address, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Fitness {
+pub enum Fitness {
     Fit,
     Drained,
     /// Its pooler runs, but does not answer in time, does not lead to the primary, or is blocked for other hosts.
@@ -24,32 +24,32 @@ pub(crate) enum Fitness {
 
 /// What an agent reports about the poolers' address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AddressReport {
-    pub(crate) is_held: bool,
-    pub(crate) fitness: Fitness,
+pub struct AddressReport {
+    pub is_held: bool,
+    pub fitness: Fitness,
     /// What the plane has last told it.
-    pub(crate) is_drained: bool,
+    pub is_drained: bool,
     /// Its pooler's clients wait while a drain lets the open transactions end. Only the agent itself needs this.
     #[serde(skip)]
-    pub(crate) is_pausing: bool,
+    pub is_pausing: bool,
     /// Why it could not take the address, or cannot serve it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) problem: Option<Message>,
+    pub problem: Option<Message>,
     /// Its last attempt to connect to the address, while another host has that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) probe: Option<Probe>,
+    pub probe: Option<Probe>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Probe {
-    pub(crate) holder: NodeId,
-    pub(crate) reach: Reach,
+pub struct Probe {
+    pub holder: NodeId,
+    pub reach: Reach,
 }
 
 /// Whether one host can connect to the address on another. The greatest of several results counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Reach {
+pub enum Reach {
     /// It has never reached any other host's pooler, so a firewall may admit only the applications.
     Untested,
     Blocked,
@@ -57,7 +57,7 @@ pub(crate) enum Reach {
 }
 
 /// What the other hosts have found; `None` until one has tried.
-pub(crate) fn reach_of<'a>(
+pub fn reach_of<'a>(
     holder: &NodeId,
     reports: impl Iterator<Item = &'a AddressReport>,
 ) -> Option<Reach> {
@@ -67,7 +67,7 @@ pub(crate) fn reach_of<'a>(
 
 /// Why a host gives the address up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Departure {
+pub enum Departure {
     NoMajority,
     /// Another host is fitter than this.
     Unfit(Fitness),
@@ -76,7 +76,7 @@ pub(crate) enum Departure {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     Stay,
     Leave(Departure),
     /// So many hosts are preferred, and may try first.
@@ -87,7 +87,7 @@ pub(crate) enum Step {
 
 impl Step {
     /// How long its reason has to last. Moving the address disconnects every client, so a doubt must not do it.
-    pub(crate) fn patience(self) -> Span {
+    pub fn patience(self) -> Span {
         match self {
             Self::Stay | Self::Leave(Departure::Unfit(Fitness::Unable)) => Span::ZERO,
             // By then the successor has heard of the drain, and is probing.
@@ -103,7 +103,7 @@ impl Step {
 }
 
 /// `peers` are the route's other hosts that are in sight.
-pub(crate) fn next_step(
+pub fn next_step(
     (me, own): (&NodeId, &AddressReport),
     peers: &[(&NodeId, &AddressReport)],
     sees_majority: bool,

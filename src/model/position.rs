@@ -6,6 +6,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::SyncSet;
+use crate::observation::StandbyFacts;
+
 /// A byte position in the write-ahead log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -13,7 +16,7 @@ pub struct Lsn(pub u64);
 
 impl Lsn {
     /// Bytes from `other` up to here; zero if `other` is further.
-    pub(crate) fn bytes_since(self, other: Lsn) -> u64 {
+    pub fn bytes_since(self, other: Lsn) -> u64 {
         self.0.saturating_sub(other.0)
     }
 }
@@ -69,41 +72,41 @@ impl fmt::Debug for Position {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TimelineHistory {
     /// The newest timeline.
-    pub(crate) timeline: u32,
+    pub timeline: u32,
     /// Each ancestor and its switch point, oldest first.
-    pub(crate) left: Vec<(u32, Lsn)>,
+    pub left: Vec<(u32, Lsn)>,
 }
 
 impl TimelineHistory {
     /// Whether WAL that ends at `position` can follow this history without losing anything.
-    pub(crate) fn continues(&self, position: Position) -> bool {
+    pub fn continues(&self, position: Position) -> bool {
         position.timeline == self.timeline
             || self.left.iter().any(|(t, at)| *t == position.timeline && position.lsn <= *at)
     }
     /// Whether `timeline` is older than this history's own, and not among its ancestors.
-    pub(crate) fn skips(&self, timeline: u32) -> bool {
+    pub fn skips(&self, timeline: u32) -> bool {
         let is_covered =
             self.left.first().is_some_and(|(first, _)| (*first..self.timeline).contains(&timeline));
         is_covered && self.left_at(timeline).is_none()
     }
     /// The switch point at which this history left `timeline`; `None` if that is not an ancestor.
-    pub(crate) fn left_at(&self, timeline: u32) -> Option<Lsn> {
+    pub fn left_at(&self, timeline: u32) -> Option<Lsn> {
         self.left.iter().find(|(t, _)| *t == timeline).map(|(_, at)| *at)
     }
     /// The timeline of WAL that ends at `lsn`. WAL that ends exactly at a switch point belongs to
     /// the older timeline.
-    pub(crate) fn timeline_at(&self, lsn: Lsn) -> u32 {
+    pub fn timeline_at(&self, lsn: Lsn) -> u32 {
         self.left.iter().find(|(_, left)| lsn <= *left).map_or(self.timeline, |(t, _)| *t)
     }
     /// The switch point at which `timeline` begins; `None` if it is not in this history or is the
     /// first.
-    pub(crate) fn began_at(&self, timeline: u32) -> Option<Lsn> {
+    pub fn began_at(&self, timeline: u32) -> Option<Lsn> {
         let at = self.left.iter().position(|(t, _)| *t == timeline);
         let at = at.or((timeline == self.timeline).then_some(self.left.len()))?;
         self.left.get(at.checked_sub(1)?).map(|(_, left)| *left)
     }
     /// Reads a PostgreSQL `.history` file.
-    pub(crate) fn parse(timeline: u32, text: &str) -> Self {
+    pub fn parse(timeline: u32, text: &str) -> Self {
         let mut left: Vec<(u32, Lsn)> = Vec::new();
         for line in text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#')) {
             let mut words = line.split_whitespace();
@@ -115,6 +118,22 @@ impl TimelineHistory {
         }
         Self { timeline, left }
     }
+}
+
+/// The `n`th highest LSN among the members of `sync`; zero if fewer than `n` are connected.
+pub fn nth(
+    sync: &SyncSet,
+    standbys: &[StandbyFacts],
+    n: usize,
+    of: fn(&StandbyFacts) -> Lsn,
+) -> Lsn {
+    let mut reached: Vec<Lsn> = sync
+        .members
+        .iter()
+        .filter_map(|m| standbys.iter().filter(|s| s.node == m.node).map(of).min())
+        .collect();
+    reached.sort_unstable_by(|a, b| b.cmp(a));
+    n.checked_sub(1).and_then(|at| reached.get(at)).copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Span, WallTime};
+use crate::{Span, WallTime};
 
 /// What is known about a probed service. The order is from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub enum ProbeState {
 
 impl ProbeState {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
             Self::Degraded => "degraded",
@@ -33,7 +33,7 @@ impl ProbeState {
 
 /// The limits for a probe's value.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Limits {
+pub struct Limits {
     /// The only acceptable value.
     pub equals: Option<String>,
     /// A value below the first or above the second is degraded.
@@ -44,7 +44,7 @@ pub(crate) struct Limits {
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Reading {
+pub struct Reading {
     /// What this check alone shows.
     pub state: ProbeState,
     /// The value, if it is a number.
@@ -55,7 +55,7 @@ pub(crate) struct Reading {
 
 impl Reading {
     /// A result without a value.
-    pub(crate) fn of(state: ProbeState, why: impl Into<String>) -> Self {
+    pub fn of(state: ProbeState, why: impl Into<String>) -> Self {
         Self { state, value: None, why: why.into() }
     }
 }
@@ -79,7 +79,7 @@ impl Limits {
     }
 
     /// Compares a value with the limits.
-    pub(crate) fn judge(&self, text: &str) -> Reading {
+    pub fn judge(&self, text: &str) -> Reading {
         let number = |text: &str| text.trim().parse::<f64>().ok().filter(|value| value.is_finite());
         let value = number(text);
         let quoted = text.chars().take(QUOTED_MAX).collect::<String>();
@@ -111,29 +111,29 @@ impl Limits {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProbeStatus {
     /// Its name in `probes.yaml`.
-    pub(crate) name: String,
+    pub name: String,
     /// `http`, `tcp`, `sql` or `prometheus`.
-    pub(crate) kind: String,
+    pub kind: String,
     /// The region whose health it counts in, if any.
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
     /// Its state, after the thresholds for consecutive results.
     pub state: ProbeState,
     /// The last check's value, if that is a number.
     pub value: Option<f64>,
     /// Why the last check was not healthy, or why the state still is not.
-    pub(crate) why: String,
+    pub why: String,
     /// How long the last check took; `None` if it got no answer.
-    pub(crate) latency: Option<Span>,
+    pub latency: Option<Span>,
     /// When the last check ended; `None` before the first.
-    pub(crate) checked: Option<WallTime>,
+    pub checked: Option<WallTime>,
     /// Its latency budget, if it has one and has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) budget: Option<super::latency::BudgetStatus>,
+    pub budget: Option<crate::latency::BudgetStatus>,
 }
 
 impl ProbeStatus {
     /// Its part in a region's health, in thousandths; `None` before the first check.
-    pub(crate) fn score(&self) -> Option<u64> {
+    pub fn score(&self) -> Option<u64> {
         self.checked.map(|_| match self.state {
             ProbeState::Healthy => 1_000,
             ProbeState::Degraded => 500,
@@ -144,25 +144,25 @@ impl ProbeStatus {
 
 /// Turns a probe's results into its state, so that a single odd result does not change it.
 #[derive(Clone, Debug)]
-pub(crate) struct Tracker {
+pub struct Tracker {
     /// The state so far.
     pub status: ProbeStatus,
     /// How many consecutive results make the state worse, and how many make it better.
     thresholds: (u64, u64),
     /// How many consecutive results were worse than the state, better than it, and not healthy.
     counts: (u64, u64, u64),
-    pub(crate) window: Option<super::latency::LatencyWindow>,
+    pub window: Option<crate::latency::LatencyWindow>,
 }
 
 impl Tracker {
     /// `thresholds` are the consecutive results that it takes to get worse, and to recover.
-    pub(crate) fn new(status: ProbeStatus, thresholds: (u64, u64)) -> Self {
+    pub fn new(status: ProbeStatus, thresholds: (u64, u64)) -> Self {
         Self { status, thresholds, counts: (0, 0, 0), window: None }
     }
 
     /// Takes in a result. Without an answer the state is unknown at once, and the first result decides
     /// alone.
-    pub(crate) fn note(&mut self, reading: Reading, took: Span, at: WallTime) {
+    pub fn note(&mut self, reading: Reading, took: Span, at: WallTime) {
         let Reading { state, value, why } = reading;
         let (status, (worse, better, bad)) = (&mut self.status, &mut self.counts);
         let count = |count: &mut u64, goes_on: bool| {
@@ -184,7 +184,7 @@ impl Tracker {
     }
 
     /// Whether an alert is due; `None` while the results are mixed, or there are too few.
-    pub(crate) fn is_alarming(&self) -> Option<bool> {
+    pub fn is_alarming(&self) -> Option<bool> {
         match self.status.state {
             ProbeState::Healthy => Some(false),
             _ => (self.counts.2 >= self.thresholds.0).then_some(true),

@@ -2,26 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::topology::{Cluster, Node};
-use super::{NodeId, Span, SyncSet};
+use crate::topology::{Cluster, Node};
+use crate::{NodeId, Span, SyncSet};
 
 /// The version of the agents' protocol. A peer of 0.16.2 turns features off below this one.
-pub(crate) const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 6;
 /// The first version that knows plans which move unlogged tables.
-pub(crate) const MOVES_UNLOGGED: u32 = 5;
+pub const MOVES_UNLOGGED: u32 = 5;
 /// The first version that moves unlogged tables which its plan does not mention.
-pub(crate) const MOVES_LATE_UNLOGGED: u32 = 6;
+pub const MOVES_LATE_UNLOGGED: u32 = 6;
 /// The first version that sends its last WAL to a successor.
-pub(crate) const SENDS_LAST_WAL: u32 = 6;
+pub const SENDS_LAST_WAL: u32 = 6;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
-pub(crate) fn stall_limit(lease: Span) -> Span {
+pub fn stall_limit(lease: Span) -> Span {
     Span(lease.0 / 2).min(Span::secs(3))
 }
 
 /// A failure domain: a group of nodes that may be lost together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Domain {
     /// One node.
@@ -34,7 +34,7 @@ pub enum Domain {
 }
 
 impl Domain {
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Node => "node",
             Self::Site => "site",
@@ -43,7 +43,7 @@ impl Domain {
     }
 
     /// The name of the domain that `node` is in.
-    pub(crate) fn of(self, node: &Node) -> String {
+    pub fn of(self, node: &Node) -> String {
         match self {
             Self::Node => node.node_id.to_string(),
             Self::Site => format!("{}/{}", node.region, node.site),
@@ -54,9 +54,9 @@ impl Domain {
 
 /// What a primary does when too few standbys outside its failure domain acknowledge commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Fallback {
+pub enum Fallback {
     /// It uses the standbys in its own domain.
     #[default]
     Local,
@@ -70,23 +70,23 @@ pub(crate) enum Fallback {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protection {
     /// Commits wait for standbys outside the primary's domain of this kind.
-    pub(crate) across: Domain,
+    pub across: Domain,
     /// What happens when those standbys are gone.
-    pub(crate) fallback: Fallback,
+    pub fallback: Fallback,
 }
 
 impl Protection {
-    pub(crate) fn is_default(&self) -> bool {
+    pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
     /// Whether a primary ever leaves the wanted synchronous set on its own.
-    pub(crate) fn falls_back(self) -> bool {
+    pub fn falls_back(self) -> bool {
         self.allows_fallback_to(1)
     }
 
     /// Whether a primary falls back if this many standbys are left.
-    pub(crate) fn allows_fallback_to(self, standbys: usize) -> bool {
+    pub fn allows_fallback_to(self, standbys: usize) -> bool {
         match self.fallback {
             Fallback::Alone => true,
             Fallback::Local => self.across != Domain::Node && standbys > 0,
@@ -97,7 +97,7 @@ impl Protection {
 
 impl Cluster {
     /// The other data nodes in the domain of `node` that `synchronous_across` names.
-    pub(crate) fn neighbours(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+    pub fn neighbours(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         let across = self.protection.across;
         let own = self.node(node).map(|node| across.of(node));
         let near = move |other: &&Node| other.node_id != *node && Some(across.of(other)) == own;
@@ -105,7 +105,7 @@ impl Cluster {
     }
 
     /// Whether `set` could acknowledge a commit of `primary` without a standby outside its domain.
-    pub(crate) fn is_local(&self, primary: &NodeId, set: &SyncSet) -> bool {
+    pub fn is_local(&self, primary: &NodeId, set: &SyncSet) -> bool {
         let is_member = |node: &&NodeId| set.members.iter().any(|member| member.node == **node);
         self.neighbours(primary).filter(is_member).count() >= set.k
     }

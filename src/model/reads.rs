@@ -5,30 +5,30 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::inspection::{Inquiry, LogSource};
-use super::{Span, WallTime};
+use crate::inspection::{Inquiry, LogSource};
+use crate::{Span, WallTime};
 
 const KEPT_MAX: usize = 1_000;
 /// An open tab reads every 2 s, and counts once in this time.
 const SAME_READ: Span = Span::secs(300);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Read {
+pub struct Read {
     /// From 1.
     pub(crate) number: u64,
-    pub(crate) at: WallTime,
-    pub(crate) who: String,
-    pub(crate) what: String,
+    pub at: WallTime,
+    pub who: String,
+    pub what: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reads {
+pub struct Reads {
     kept: VecDeque<Read>,
 }
 
 impl Reads {
     /// Returns whether the read is a new one.
-    pub(crate) fn note(&mut self, who: &str, inquiry: &Inquiry, at: WallTime) -> bool {
+    pub fn note(&mut self, who: &str, inquiry: &Inquiry, at: WallTime) -> bool {
         let what = match inquiry {
             Inquiry::Replication => return false,
             Inquiry::Activity | Inquiry::FindInActivity(_) => "the sessions and queries",
@@ -52,7 +52,7 @@ impl Reads {
     }
 
     /// The read to record after `last`, and how many were dropped before it.
-    pub(crate) fn after(&self, last: Option<&Read>) -> Option<(&Read, u64)> {
+    pub fn after(&self, last: Option<&Read>) -> Option<(&Read, u64)> {
         let next = match self.kept.iter().rposition(|one| Some(one) == last) {
             Some(index) => self.kept.get(index + 1),
             // The agent has lost its file, or could not write its newest reads.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterId, Epoch, Timestamp, WallTime};
+use crate::{ClusterId, Epoch, Timestamp, WallTime};
 
 /// One audit event. The store appends it to the hash chain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct Record {
     /// The rule that fired; 0 where no rule of the table did.
     pub rule: u16,
     /// Who caused it: `plane`, a user's identity or a node.
-    pub(crate) actor: String,
+    pub actor: String,
     /// The kind of event: `verdict`, `phase`, `plan`, `command`, `approval`, …
     pub kind: String,
     /// The human-readable message.
@@ -29,7 +29,7 @@ pub struct Record {
 
 /// The kinds of record that the program tells apart. The stored word is hashed, and may be any text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RecordKind {
+pub enum RecordKind {
     Approval,
     Command,
     Outcome,
@@ -45,7 +45,7 @@ pub(crate) enum RecordKind {
 }
 
 impl RecordKind {
-    pub(crate) fn named(word: &str) -> Self {
+    pub fn named(word: &str) -> Self {
         match word {
             "approval" => Self::Approval,
             "command" => Self::Command,
@@ -64,7 +64,7 @@ impl RecordKind {
 }
 
 impl Record {
-    pub(crate) fn kind(&self) -> RecordKind {
+    pub fn kind(&self) -> RecordKind {
         RecordKind::named(&self.kind)
     }
 }
@@ -75,20 +75,20 @@ pub struct ChainedRecord {
     /// Its number, from 1 without gaps.
     pub number: u64,
     /// SHA-256 of the previous record's canonical form, or 64 zeros.
-    pub(crate) previous: String,
+    pub previous: String,
     /// SHA-256 over number, previous and record.
-    pub(crate) hash: String,
+    pub hash: String,
     /// The audit event, without the fields that chain it.
     pub record: Record,
 }
 
 /// Units that can follow a measured number.
-pub(crate) const UNITS: &[&str] =
+pub const UNITS: &[&str] =
     &["ns", "µs", "ms", "s", "min", "h", "d", "B", "kB", "KiB", "MiB", "GiB", "MB"];
 
 /// The words of a message without its measurements. Numbers, their units and plan digests are
 /// dropped; names that contain digits are kept.
-pub(crate) fn shape(text: &str) -> Vec<&str> {
+pub fn shape(text: &str) -> Vec<&str> {
     let mut words: Vec<&str> = vec![];
     let mut after_number = false;
     for word in text.split_whitespace() {
@@ -109,17 +109,23 @@ pub(crate) fn shape(text: &str) -> Vec<&str> {
 /// What the plane knew about a record's actor. It is part of the evidence, so that older releases,
 /// which would drop a new field, compute the same hash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
+pub struct Origin {
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) role: Option<String>,
+    pub role: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) address: Option<String>,
+    pub address: Option<String>,
 }
 
 impl Origin {
-    pub(crate) const KEY: &str = "actor_origin";
+    pub const KEY: &str = "actor_origin";
+}
+
+/// Proof that the records of one decision are durable, such as the store's `Receipt`.
+pub trait Durable {
+    /// The timestamp of the decision that was made durable.
+    fn at(&self) -> Timestamp;
 }
 
 #[cfg(test)]

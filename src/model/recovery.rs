@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::loss::LossAccount;
-use super::plan::{Check, PlanKind, Proposal};
-use super::{Digest, Member, NodeId, Span};
+use crate::loss::LossAccount;
+use crate::plan::{Check, PlanKind, Proposal};
+use crate::{Digest, Member, NodeId, Span};
 
 /// A recovery option.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -14,25 +14,25 @@ pub struct WayOut {
     pub act: Act,
     /// The reason for the action, or the caveat.
     #[serde(alias = "text")]
-    pub(crate) ground: Ground,
+    pub ground: Ground,
     /// The acknowledged data that it would lose; `None` unless it is a role change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) loss: Option<LossAccount>,
+    pub loss: Option<LossAccount>,
     /// Whether acknowledged data survives; set if there is no primary and the option is not a role
     /// change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) keeps: Option<Keeps>,
+    pub keeps: Option<Keeps>,
     /// The preconditions of the role change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) takes: Option<Needs>,
+    pub takes: Option<Needs>,
     /// What an operator has to do besides, or writes will not return after the role change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) needs_first: Option<String>,
+    pub needs_first: Option<String>,
 }
 
 impl WayOut {
     /// An option without a data-loss assessment: it cannot lose data, or has not been assessed.
-    pub(crate) fn new(act: Act, ground: Ground) -> Self {
+    pub fn new(act: Act, ground: Ground) -> Self {
         Self { act, ground, loss: None, keeps: None, takes: None, needs_first: None }
     }
 }
@@ -40,7 +40,7 @@ impl WayOut {
 /// Whether acknowledged data survives a recovery option that is not a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Keeps {
+pub enum Keeps {
     /// All of it survives if that node's disk is intact, because it was the last primary.
     All,
     /// The last primary is reachable and has the data.
@@ -51,7 +51,7 @@ pub(crate) enum Keeps {
 
 /// The preconditions of a role change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Needs {
+pub struct Needs {
     /// The number of voters that must grant the claim.
     pub quorum: usize,
     /// The number of reachable voters.
@@ -67,7 +67,7 @@ pub(crate) struct Needs {
 /// The reason for offering a recovery option.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Ground {
+pub enum Ground {
     /// A plan is running and needs no operator.
     Runs {
         /// The kind of plan.
@@ -214,7 +214,7 @@ pub(crate) enum Ground {
 /// The benefit of bringing an unreachable node back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Brings {
+pub enum Brings {
     /// It was the last primary.
     Holder {
         /// Whether its WAL has every commit that it acknowledged.

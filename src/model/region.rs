@@ -2,33 +2,33 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ClusterId;
+use crate::ClusterId;
 
 /// The health of one region.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RegionHealth {
     /// Its name.
-    pub(crate) region: String,
+    pub region: String,
     /// Whether its score is known and at least 0.5.
-    pub(crate) healthy: bool,
+    pub healthy: bool,
     /// The mean health score of its nodes, from 0 to 1; `None` if none is known.
     pub score: Option<f64>,
     /// Its nodes and probes that are not healthy, each with the reason.
     pub failed_checks: Vec<String>,
     /// When the oldest of the views behind it was made, in RFC 3339.
-    pub(crate) last_check_time: String,
+    pub last_check_time: String,
     /// How many nodes it has.
-    pub(crate) nodes: usize,
+    pub nodes: usize,
     /// How many clusters have their primary in it, or had when it failed.
-    pub(crate) primaries: usize,
+    pub primaries: usize,
     /// The recommendation. Nothing starts automatically because of it.
-    pub(crate) plan: RegionPlan,
+    pub plan: RegionPlan,
 }
 
 /// What to do about a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum RegionDecision {
+pub enum RegionDecision {
     /// Its score is below 0.2: evacuate it now.
     Immediate,
     /// Its score is below 0.5: evacuate it while it still works.
@@ -42,7 +42,7 @@ pub(crate) enum RegionDecision {
 /// How much data a recommendation may lose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum LossRisk {
+pub enum LossRisk {
     /// Only switchovers, or failovers that are proved to lose nothing.
     None,
     /// The loss is bounded, and within each cluster's limit on lag.
@@ -55,7 +55,7 @@ pub(crate) enum LossRisk {
 
 /// A recommendation for a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RegionPlan {
+pub struct RegionPlan {
     /// The region that the primaries would leave.
     pub source_region: String,
     /// Where they would go; `None` if there is no action, or no region is healthy enough.
@@ -74,7 +74,7 @@ pub(crate) struct RegionPlan {
 
 impl RegionDecision {
     /// The label to display.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Immediate => "immediate",
             Self::Graceful => "graceful",
@@ -86,15 +86,15 @@ impl RegionDecision {
 
 impl RegionHealth {
     /// How the failed check of a probe begins. No cluster's name contains a space.
-    pub(crate) const PROBE: &str = "probe ";
+    pub const PROBE: &str = "probe ";
 
-    pub(crate) fn healthy_nodes(&self) -> String {
+    pub fn healthy_nodes(&self) -> String {
         let failed = self.failed_checks.iter().filter(|check| !check.starts_with(Self::PROBE));
         format!("{} of {}", self.nodes.saturating_sub(failed.count()), self.nodes)
     }
 
     /// The score with two decimals, rounded down, or `unknown`.
-    pub(crate) fn score_text(&self) -> String {
+    pub fn score_text(&self) -> String {
         self.score.map_or("unknown".into(), |score| {
             format!("{:.2}", (score * 100.0 + 1e-6).floor() / 100.0)
         })

@@ -4,42 +4,42 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::Approval;
-use super::topology::Policy;
-use super::{Digest, Span, WallTime};
+use crate::plan::Approval;
+use crate::topology::Policy;
+use crate::{Digest, Span, WallTime};
 
 /// Asks a plane or an agent to read its own files again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReloadRequest {
     /// Only validate the files and describe the change.
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// The author's reason, for the audit log.
-    pub(crate) reason: String,
+    pub reason: String,
     /// [`Change::contents`] of an earlier dry run. If the files differ from it, nothing is applied.
-    pub(crate) expect: Option<Digest>,
+    pub expect: Option<Digest>,
     /// The result of the author's back-test, for the audit log.
-    pub(crate) impact: Option<String>,
+    pub impact: Option<String>,
     /// The approvers' signatures over [`SignOff::digest`].
-    pub(crate) signatures: Vec<Approval>,
+    pub signatures: Vec<Approval>,
     /// Revisions, oldest first. The last one takes the place of the shared files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) revisions: Vec<super::revision::Revision>,
+    pub revisions: Vec<crate::revision::Revision>,
 }
 
 /// The change of one file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileChange {
     /// The file's standard name, such as `policy.yaml` or `runbooks/ID`.
-    pub(crate) file: String,
+    pub file: String,
     /// A unified diff. A very long one is truncated, and says so.
-    pub(crate) diff: String,
+    pub diff: String,
     /// Whether the diff is incomplete.
-    pub(crate) truncated: bool,
+    pub truncated: bool,
 }
 
 /// The signatures that a change needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SignOff {
+pub struct SignOff {
     /// Covers the cluster's id, and the policy, allowlist and roles before and after.
     pub digest: Digest,
     /// How many approvers have to sign, besides the author.
@@ -54,46 +54,46 @@ pub(crate) struct SignOff {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     /// The files that a reload applies.
-    pub(crate) files: Vec<FileChange>,
+    pub files: Vec<FileChange>,
     /// The files that have changed too, but are read only at start.
-    pub(crate) needs_restart: Vec<String>,
+    pub needs_restart: Vec<String>,
     /// The keys for which `cluster.yaml` is among them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) restart_keys: Vec<String>,
+    pub restart_keys: Vec<String>,
     /// The digest of all files as they are now.
-    pub(crate) contents: Digest,
+    pub contents: Digest,
     /// The digest of each file that should be the same on every host.
-    pub(crate) shared: BTreeMap<String, Digest>,
+    pub shared: BTreeMap<String, Digest>,
     /// The users who may reload once the change is applied.
-    pub(crate) reloaders: Vec<String>,
+    pub reloaders: Vec<String>,
     /// `None` if no workflow covers the change.
-    pub(crate) sign_off: Option<SignOff>,
+    pub sign_off: Option<SignOff>,
     /// The new policy, if it differs from the running one.
-    pub(crate) policy: Option<Policy>,
+    pub policy: Option<Policy>,
 }
 
 /// A change as the audit log records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedChange {
     /// When it was applied, by the clock of the process that applied it.
-    pub(crate) at: WallTime,
+    pub at: WallTime,
     /// The user who requested it, or `SIGHUP`.
-    pub(crate) author: String,
+    pub author: String,
     /// The author's reason.
-    pub(crate) reason: String,
+    pub reason: String,
     /// The result of the author's back-test; `None` if none was run.
-    pub(crate) impact: Option<String>,
+    pub impact: Option<String>,
     /// The signatures that counted.
-    pub(crate) sign_off: Vec<Approval>,
+    pub sign_off: Vec<Approval>,
     /// What changed.
-    pub(crate) files: Vec<FileChange>,
+    pub files: Vec<FileChange>,
     /// The revision that brought the files; `None` if they are the host's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
 }
 
 /// The author of a reload that was requested with a signal.
-pub(crate) const SIGHUP: &str = "SIGHUP";
+pub const SIGHUP: &str = "SIGHUP";
 
 impl ReloadRequest {
     /// The request that a signal stands for.
@@ -104,12 +104,12 @@ impl ReloadRequest {
 
 impl Change {
     /// Whether the new `cluster.yaml` takes effect now.
-    pub(crate) fn applies_cluster(&self) -> bool {
+    pub fn applies_cluster(&self) -> bool {
         self.restart_keys.is_empty()
     }
 
     /// Which files have changed, in one line.
-    pub(crate) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let applied = (!self.files.is_empty()).then(|| file_names(&self.files));
         let later = self.needs_restart.iter().map(|file| format!("{file} needs a restart"));
         let parts: Vec<String> = applied.into_iter().chain(later).collect();
@@ -118,7 +118,7 @@ impl Change {
 }
 
 /// The names of the files, separated by commas.
-pub(crate) fn file_names(files: &[FileChange]) -> String {
+pub fn file_names(files: &[FileChange]) -> String {
     files.iter().map(|change| change.file.as_str()).collect::<Vec<_>>().join(", ")
 }
 

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::encryption::Encryption;
-use super::message::Message;
-use super::observation::{NodeReport, ResourceFacts, ResourceState};
-use super::pooler_access::Gap;
+use crate::encryption::Encryption;
+use crate::message::Message;
+use crate::observation::{NodeReport, ResourceFacts, ResourceState};
+use crate::pooler_access::Gap;
 
 fn of_server<'a>(server: &'a mut ResourceFacts, all: &mut Vec<&'a mut Message>) {
     all.extend([&mut server.trouble, &mut server.refuses].into_iter().chain(&mut server.unfit));
@@ -48,7 +48,7 @@ impl NodeReport {
     }
 
     /// The report as the agent sends it.
-    pub(crate) fn with_message_parts(mut self) -> Self {
+    pub fn with_message_parts(mut self) -> Self {
         self.message_parts = self.messages().iter().filter_map(|one| one.sent_beside()).collect();
         self
     }

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::constraints::{Resides, TransferException};
-use super::topology::{Cluster, Node, Policy};
-use super::{NodeId, WallTime};
+use crate::constraints::{Resides, TransferException};
+use crate::topology::{Cluster, Node, Policy};
+use crate::{NodeId, WallTime};
 
 /// A node with a copy of data in a region that the data's class forbids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,18 +12,18 @@ pub struct Violation {
     /// The node.
     pub node: NodeId,
     /// Its region.
-    pub(crate) region: String,
+    pub region: String,
     /// The data class.
-    pub(crate) class: String,
+    pub class: String,
     /// The regions that the class allows.
-    pub(crate) allowed: Vec<String>,
+    pub allowed: Vec<String>,
     /// The broken rule, unless it is that the copy may not be in the region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
 }
 
 /// Every violation in a cluster. A node counts even while it is down, because its disk has the data.
-pub(crate) fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> Vec<Violation> {
+pub fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> Vec<Violation> {
     let mut found = vec![];
     for Node { node_id, region, .. } in cluster.data_nodes() {
         for class in &cluster.data_classes {
@@ -39,7 +39,7 @@ pub(crate) fn violations(cluster: &Cluster, policy: &Policy, now: WallTime) -> V
 }
 
 /// The first violation as text, with the number of others; `None` if there is none.
-pub(crate) fn describe(violations: &[Violation]) -> Option<String> {
+pub fn describe(violations: &[Violation]) -> Option<String> {
     Some(match violations.split_first()? {
         (only, []) => only.to_string(),
         (first, others) => format!("{first}, and {} more", others.len()),
@@ -59,24 +59,24 @@ impl std::fmt::Display for Violation {
 
 /// Replication from one region to a standby in another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Transfer {
+pub struct Transfer {
     /// The standby.
     pub node: NodeId,
     /// The primary's region.
-    pub from: String,
+    pub(crate) from: String,
     /// The standby's region.
-    pub to: String,
+    pub(crate) to: String,
     /// The classes whose own rules allow it.
-    pub allowed: Vec<String>,
+    pub(crate) allowed: Vec<String>,
     /// The exceptions that allow the other classes.
-    pub exceptions: Vec<TransferException>,
+    pub(crate) exceptions: Vec<TransferException>,
     /// The classes that nothing allows.
-    pub forbidden: Vec<String>,
+    pub(crate) forbidden: Vec<String>,
 }
 
 impl Transfer {
     /// The transfer between two nodes; `None` within one region.
-    pub(crate) fn between(
+    pub fn between(
         (primary, standby): (&Node, &Node),
         cluster: &Cluster,
         policy: &Policy,

@@ -3,26 +3,26 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::protection::Domain;
-use super::route::Route;
-use super::topology::Cluster;
-use super::{NodeId, Span};
+pub use crate::protection::Domain;
+use crate::route::Route;
+use crate::topology::Cluster;
+use crate::{NodeId, Span};
 
 /// The forecast for the loss of one failure domain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainLoss {
     /// What is lost.
-    pub(crate) kind: Domain,
+    pub kind: Domain,
     /// Its name; `REGION/SITE` for a site.
-    pub(crate) name: String,
+    pub name: String,
     /// The nodes in it.
-    pub(crate) nodes: Vec<NodeId>,
+    pub nodes: Vec<NodeId>,
     /// Whether writes return.
-    pub(crate) writes: Returns,
+    pub writes: Returns,
     /// An estimate of the time without writes; `None` unless they return automatically.
-    pub(crate) downtime_ms: Option<u64>,
+    pub downtime_ms: Option<u64>,
     /// The acknowledged commits that are lost.
-    pub(crate) loss: Lost,
+    pub loss: Lost,
     /// What would improve the outcome.
     pub hint: Option<Hint>,
     /// What the outcome depends on, but has no known location, such as `the plane`.
@@ -36,7 +36,7 @@ pub struct DomainLoss {
 /// Whether writes return after a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Returns {
+pub enum Returns {
     /// Without an operator.
     Automatic,
     /// Once an operator has acted.
@@ -70,14 +70,14 @@ macro_rules! hints {
         }
 
         impl Hint {
-            pub(crate) fn words(self) -> &'static str {
+            pub fn words(self) -> &'static str {
                 match self {
                     $(Self::$name => concat!($cause $(, "; ", $remedy)?),)*
                     Self::Other => self.cause(),
                 }
             }
 
-            pub(crate) fn cause(self) -> &'static str {
+            pub fn cause(self) -> &'static str {
                 match self {
                     $(Self::$name => $cause,)*
                     Self::Other => "upgrade this program to see the reason",
@@ -111,26 +111,26 @@ hints! {
 
 /// Where a plane or a member of etcd runs, as far as that is configured.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Place {
-    pub(crate) region: Option<String>,
-    pub(crate) host: Option<String>,
-    pub(crate) is_down: bool,
+pub struct Place {
+    pub region: Option<String>,
+    pub host: Option<String>,
+    pub is_down: bool,
 }
 
 /// What runs beside the nodes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Places {
+pub struct Places {
     /// The planes that lead or could take over, with the leader first.
-    pub(crate) planes: Vec<Place>,
+    pub planes: Vec<Place>,
     /// How long the next plane needs if the leader is lost.
-    pub(crate) takeover: Span,
+    pub takeover: Span,
     /// The members of etcd; empty without it.
-    pub(crate) etcd: Vec<Place>,
+    pub etcd: Vec<Place>,
 }
 
 impl Places {
     /// The planes that `cluster.yaml` puts on its nodes' hosts, each with a member of etcd.
-    pub(crate) fn declared(cluster: &Cluster) -> Option<Self> {
+    pub fn declared(cluster: &Cluster) -> Option<Self> {
         let etcd = Vec::from_iter(cluster.plane_nodes().map(|(node, _)| {
             Place {
                 region: Some(node.region.clone()),
@@ -149,7 +149,7 @@ impl Places {
 
 impl DomainLoss {
     /// A loss that interrupts nothing.
-    pub(crate) fn harmless(kind: Domain, name: String, nodes: Vec<NodeId>) -> Self {
+    pub fn harmless(kind: Domain, name: String, nodes: Vec<NodeId>) -> Self {
         let writes = Returns::Automatic;
         let loss = Lost::None;
         let downtime_ms = Some(0);
@@ -161,7 +161,7 @@ impl DomainLoss {
 
     /// Records an obstacle. The hint is that of the first among the worst, but an approval alone removes
     /// only the manual strategy, so any other comes before it.
-    pub(crate) fn needs(&mut self, writes: Returns, hint: Hint) {
+    pub fn needs(&mut self, writes: Returns, hint: Hint) {
         let is_more = self.hint == Some(Hint::Manual) && hint != Hint::Redis;
         if writes > self.writes || self.hint.is_none() || is_more {
             (self.writes, self.hint) = (writes.max(self.writes), Some(hint));
@@ -169,17 +169,17 @@ impl DomainLoss {
         self.downtime_ms = self.downtime_ms.filter(|_| self.writes == Returns::Automatic);
     }
 
-    pub(crate) fn takes(&mut self, downtime: Span) {
+    pub fn takes(&mut self, downtime: Span) {
         self.downtime_ms = self.downtime_ms.map(|_| downtime.as_millis());
     }
 
     /// Whether writes return automatically; `None` if that depends on an unknown location.
-    pub(crate) fn is_survived(&self) -> Option<bool> {
+    pub fn is_survived(&self) -> Option<bool> {
         let is_automatic = self.writes == Returns::Automatic;
         (!is_automatic || self.unlocated.is_empty()).then_some(is_automatic)
     }
 
-    pub(crate) const COLUMNS: [&str; 5] =
+    pub const COLUMNS: [&str; 5] =
         ["IF THIS IS LOST", "WRITES RETURN", "DOWNTIME", "DATA LOSS", "HINT"];
 
     /// Its kind and name, but not `node node-1`.
@@ -192,7 +192,7 @@ impl DomainLoss {
         }
     }
 
-    pub(crate) fn cells(&self, hint: String) -> [String; 5] {
+    pub fn cells(&self, hint: String) -> [String; 5] {
         let writes = match self.writes {
             Returns::Automatic if self.is_survived().is_none() => "automatic?",
             Returns::Automatic => "automatic",
@@ -213,7 +213,7 @@ impl DomainLoss {
     }
 
     /// The outcome in one clause.
-    pub(crate) fn outcome(&self) -> String {
+    pub fn outcome(&self) -> String {
         let writes = match (self.writes, self.downtime_ms) {
             (Returns::Automatic, Some(0)) => "writes continue".into(),
             (Returns::Automatic, ms) => {
@@ -232,7 +232,7 @@ impl DomainLoss {
     }
 
     /// The hint, or else what has no known location.
-    pub(crate) fn advice(&self) -> Option<String> {
+    pub fn advice(&self) -> Option<String> {
         if self.is_survived().is_some() {
             return self.hint.map(|hint| hint.words().to_owned());
         }
@@ -248,12 +248,12 @@ impl DomainLoss {
     }
 
     /// The domain and its outcome.
-    pub(crate) fn sentence(&self) -> String {
+    pub fn sentence(&self) -> String {
         format!("if {} is lost, {}", self.title(), self.outcome())
     }
 
     /// Adds the planes, etcd and the routes.
-    pub(crate) fn place(&mut self, cluster: &Cluster, places: &Places) {
+    pub fn place(&mut self, cluster: &Cluster, places: &Places) {
         let region =
             self.nodes.first().and_then(|node| cluster.node(node)).map(|node| &node.region);
         let Some(region) = region else { return };
@@ -313,7 +313,7 @@ impl DomainLoss {
 }
 
 /// The first loss of this kind that is not known to be survived.
-pub(crate) fn first_unsurvived(losses: &[DomainLoss], kind: Domain) -> Option<&DomainLoss> {
+pub fn first_unsurvived(losses: &[DomainLoss], kind: Domain) -> Option<&DomainLoss> {
     let of_kind =
         losses.iter().filter(|loss| loss.kind == kind && loss.is_survived() != Some(true));
     of_kind.min_by_key(|loss| std::cmp::Reverse(loss.writes))

@@ -2,37 +2,37 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Digest, Member, WallTime};
+use crate::{Digest, Member, WallTime};
 
 /// What an operator asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreRequest {
     /// Later commits are discarded.
-    pub(crate) to_time: WallTime,
+    pub to_time: WallTime,
     /// Recover as far as the archive reaches, if that is before `to_time`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) to_latest: bool,
+    pub to_latest: bool,
     /// The timeline to recover along; `None` for the cluster's.
-    pub(crate) timeline: Option<u32>,
+    pub timeline: Option<u32>,
 }
 
 /// The part of a plan that describes a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
     /// Later commits are discarded.
-    pub(crate) to_time: WallTime,
+    pub to_time: WallTime,
     /// The recovery may end with the archive, before `to_time`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) accepts_end: bool,
+    pub accepts_end: bool,
     /// It may also end at a segment that the archive lacks, which the plan names.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) accepts_gap: bool,
+    pub accepts_gap: bool,
     /// The timeline to recover along.
-    pub(crate) timeline: u32,
+    pub timeline: u32,
     /// The timeline that the recovery ends on. The new cluster's epochs are higher.
-    pub(crate) new_timeline: u32,
+    pub new_timeline: u32,
     /// The old cluster. Its members are all replaced, so the plan cannot be used twice.
-    pub(crate) members: Vec<Member>,
+    pub members: Vec<Member>,
 }
 
 /// What the plane asks of an agent.
@@ -73,9 +73,9 @@ pub enum RestoreStage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreReport {
     /// The plan's digest.
-    pub(crate) plan: Digest,
+    pub plan: Digest,
     /// How far the agent is.
     pub stage: RestoreStage,
     /// Why it failed, what it recovered, or where the old data is.
-    pub(crate) details: String,
+    pub details: String,
 }

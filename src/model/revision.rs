@@ -5,31 +5,31 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::{Approval, digest_of};
-use super::view::ClusterView;
-use super::{ClusterId, Digest, WallTime};
+use crate::plan::{Approval, digest_of};
+use crate::view::ClusterView;
+use crate::{ClusterId, Digest, WallTime};
 
 /// The files of a revision. None of them holds a secret.
-pub(crate) const FILES: [&str; 4] = ["cluster.yaml", "policy.yaml", "allowlist.yaml", "rbac.yaml"];
-pub(crate) const VERSION: u32 = 1;
+pub const FILES: [&str; 4] = ["cluster.yaml", "policy.yaml", "allowlist.yaml", "rbac.yaml"];
+pub const VERSION: u32 = 1;
 
 /// One state of the shared files. Number 0 stands for a host's own files, and is never signed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revision {
-    pub(crate) version: u32,
-    pub(crate) cluster: ClusterId,
-    pub(crate) number: u64,
-    pub(crate) parent: Digest,
-    pub(crate) files: BTreeMap<String, Arc<str>>,
+    pub version: u32,
+    pub cluster: ClusterId,
+    pub number: u64,
+    pub parent: Digest,
+    pub files: BTreeMap<String, Arc<str>>,
     /// By the author's clock. It is not signed, so that approvers can sign first.
-    pub(crate) made: WallTime,
+    pub made: WallTime,
     /// The author's, then the approvers'.
-    pub(crate) signatures: Vec<Approval>,
+    pub signatures: Vec<Approval>,
 }
 
 impl Revision {
     /// Revision 0, with the shared ones among these files.
-    pub(crate) fn base(cluster: ClusterId, mut files: BTreeMap<String, Arc<str>>) -> Self {
+    pub fn base(cluster: ClusterId, mut files: BTreeMap<String, Arc<str>>) -> Self {
         files.retain(|name, _| FILES.contains(&name.as_str()));
         Self {
             version: VERSION,
@@ -43,7 +43,7 @@ impl Revision {
     }
 
     /// The unsigned revision that follows this one.
-    pub(crate) fn child(&self, files: BTreeMap<String, Arc<str>>, made: WallTime) -> Self {
+    pub fn child(&self, files: BTreeMap<String, Arc<str>>, made: WallTime) -> Self {
         Self {
             number: self.number.saturating_add(1),
             parent: self.digest(),
@@ -54,7 +54,7 @@ impl Revision {
 
     /// What is signed. Revision 0 is known by its users and roles, so that a new host with later ones
     /// cannot be taken back to the start of the chain.
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         match self.number {
             0 => digest_of(&(
                 "configuration base",
@@ -89,18 +89,18 @@ pub enum RevisionQuery {
 /// The revision that a process runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevisionState {
-    pub(crate) number: u64,
-    pub(crate) digest: String,
+    pub number: u64,
+    pub digest: String,
     /// Why it has not accepted a newer one, or runs only a part of this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// How many certificates it refuses as revoked; `None` before 0.14.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) revoked: Option<usize>,
+    pub revoked: Option<usize>,
 }
 
 /// The newest revision, and the name and a line for each host that has opted in and was last seen with another.
-pub(crate) fn standing(
+pub fn standing(
     plane: Option<&RevisionState>,
     view: &ClusterView,
 ) -> Option<(u64, Vec<(String, String)>)> {

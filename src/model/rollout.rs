@@ -5,9 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::probe::{ProbeState, ProbeStatus};
-use super::words::joined;
-use super::{NodeId, Span, WallTime};
+use crate::probe::{ProbeState, ProbeStatus};
+use crate::words::joined;
+use crate::{NodeId, Span, WallTime};
 
 /// The most stages, and the most gates, of a rollout.
 const PARTS_MAX: usize = 16;
@@ -17,7 +17,7 @@ const STAGE_MAX: Span = Span::secs(7 * 86_400);
 /// A schedule's name, which selects its defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum RolloutKind {
+pub enum RolloutKind {
     /// 10, 25, 50 and 100 %, for 5, 10, 15 and 30 minutes.
     BlueGreen,
     /// 10 % for 30 minutes, and then all traffic.
@@ -26,7 +26,7 @@ pub(crate) enum RolloutKind {
 
 impl RolloutKind {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::BlueGreen => "blue-green",
             Self::Canary => "canary",
@@ -34,7 +34,7 @@ impl RolloutKind {
     }
 
     /// The default stages.
-    pub(crate) fn stages(self) -> Vec<Stage> {
+    pub fn stages(self) -> Vec<Stage> {
         let stages: &[(u64, u64)] = match self {
             Self::BlueGreen => &[(10, 5), (25, 10), (50, 15), (100, 30)],
             Self::Canary => &[(10, 30)],
@@ -48,7 +48,7 @@ impl RolloutKind {
 
 /// One step of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stage {
+pub struct Stage {
     /// The part of the traffic that the new nodes get, from 1 to 100.
     pub percent: u64,
     /// How long the gates have to hold.
@@ -68,7 +68,7 @@ impl fmt::Display for Stage {
 /// A limit on a probe's value, in thousandths, so that a plan's digest covers no floating-point number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Limit {
+pub enum Limit {
     /// A greater value rolls back.
     AtMost(u32),
     /// A smaller value is too little evidence, and stops the clock.
@@ -77,7 +77,7 @@ pub(crate) enum Limit {
 
 /// A probe that has to be healthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Gate {
+pub struct Gate {
     /// Its name in `probes.yaml`.
     pub probe: String,
     /// A limit besides the probe's own.
@@ -138,15 +138,15 @@ impl Gate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// Its name.
-    pub(crate) kind: RolloutKind,
+    pub kind: RolloutKind,
     /// The nodes with the new version.
-    pub(crate) to: Vec<NodeId>,
+    pub to: Vec<NodeId>,
     /// The stages, with rising percentages. After the last, the new nodes get all traffic.
-    pub(crate) stages: Vec<Stage>,
+    pub stages: Vec<Stage>,
     /// What has to hold.
-    pub(crate) gates: Vec<Gate>,
+    pub gates: Vec<Gate>,
     /// How long the gates may be [`Gates::Waiting`] before the rollout is rolled back.
-    pub(crate) grace: Span,
+    pub grace: Span,
 }
 
 impl Schedule {
@@ -154,7 +154,7 @@ impl Schedule {
     ///
     /// # Errors
     /// The first thing that is wrong.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         let rises = self.stages.windows(2).all(|pair| pair[0].percent < pair[1].percent);
         let is_valid =
             |stage: &Stage| (1..=100).contains(&stage.percent) && stage.lasts <= STAGE_MAX;
@@ -174,13 +174,13 @@ impl Schedule {
     }
 
     /// The worst result of its gates.
-    pub(crate) fn judge(&self, probes: &[ProbeStatus]) -> Gates {
+    pub fn judge(&self, probes: &[ProbeStatus]) -> Gates {
         self.gates.iter().map(|gate| gate.judge(probes)).max().unwrap_or(Gates::Holding)
     }
 
     /// The shares when the new nodes get `percent` of the traffic, in equal parts. The others keep their
     /// proportions, and the sum stays the same.
-    pub(crate) fn shares(&self, before: &Declared, percent: u64) -> Declared {
+    pub fn shares(&self, before: &Declared, percent: u64) -> Declared {
         let demand: u64 = before.values().sum();
         let moved = (demand * percent + 50) / 100;
         let mut shares = split(demand - moved, before.clone());
@@ -190,7 +190,7 @@ impl Schedule {
 }
 
 /// The share that each data node should have, in units of load.
-pub(crate) type Declared = BTreeMap<NodeId, u64>;
+pub type Declared = BTreeMap<NodeId, u64>;
 
 /// Divides `total` in proportion to the weights, without a remainder.
 fn split(total: u64, mut weights: Declared) -> Declared {
@@ -227,7 +227,7 @@ pub enum RolloutState {
 
 impl RolloutState {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Running => "running",
             Self::Promoted => "promoted",
@@ -241,30 +241,30 @@ impl RolloutState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
     /// What was approved.
-    pub(crate) schedule: Schedule,
+    pub schedule: Schedule,
     /// Whether it has ended, and how.
     pub state: RolloutState,
     /// The index of its stage. One past the last, the remaining traffic is being moved.
-    pub(crate) stage: usize,
+    pub stage: usize,
     /// How long the gates have held in this stage.
-    pub(crate) held: Span,
+    pub held: Span,
     /// How long the gates have been waiting without a break.
-    pub(crate) waited: Span,
+    pub waited: Span,
     /// What the gates said last.
-    pub(crate) gates: Gates,
+    pub gates: Gates,
     /// Why it was rolled back; otherwise empty.
-    pub(crate) why: String,
+    pub why: String,
     /// The operator who requested it.
-    pub(crate) requested_by: String,
+    pub requested_by: String,
     /// When it began.
-    pub(crate) started: WallTime,
+    pub started: WallTime,
     /// The shares that it began from.
-    pub(crate) before: Declared,
+    pub before: Declared,
 }
 
 impl Rollout {
     /// The part of the traffic that the new nodes should have now.
-    pub(crate) fn percent(&self) -> u64 {
+    pub fn percent(&self) -> u64 {
         match self.state {
             RolloutState::RollingBack | RolloutState::RolledBack => 0,
             _ => self.schedule.stages.get(self.stage).map_or(100, |stage| stage.percent),
@@ -272,12 +272,12 @@ impl Rollout {
     }
 
     /// The shares that the nodes should have now.
-    pub(crate) fn shares(&self) -> Declared {
+    pub fn shares(&self) -> Declared {
         self.schedule.shares(&self.before, self.percent())
     }
 
     /// Whether it still changes the shares.
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         matches!(self.state, RolloutState::Running | RolloutState::RollingBack)
     }
 }

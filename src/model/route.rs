@@ -6,26 +6,26 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::link::Diversion;
-use super::{Digest, Epoch, NodeId, Span};
-use crate::model::message::{Message, message};
+use crate::link::Diversion;
+use crate::message::{Message, message};
+use crate::{Digest, Epoch, NodeId, Span};
 
 /// One way for clients to reach the primary, as declared in `cluster.yaml`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// Unique in its cluster.
-    pub(crate) name: String,
+    pub name: String,
     /// The nodes whose agents update it; empty if the primary's agent does.
-    pub(crate) nodes: Vec<NodeId>,
+    pub nodes: Vec<NodeId>,
     /// The region of the server that it depends on; `None` if that is unknown, or `nodes` tells it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
     /// What is updated.
     pub method: Method,
     /// How the test write connects through the route.
     pub client: Login,
     /// The limit for an update and its test write.
-    pub(crate) timeout: Span,
+    pub timeout: Span,
 }
 
 /// The address of a database server, and how to log in to it.
@@ -69,36 +69,36 @@ pub struct Pooler {
     /// The file that the agent writes, and that `pgbouncer.ini` includes.
     pub file: PathBuf,
     /// Each database's name, and its settings besides `host` and `port`.
-    pub(crate) databases: BTreeMap<String, String>,
+    pub databases: BTreeMap<String, String>,
     /// Other databases, which lead to a standby on purpose.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) read_only: Vec<String>,
+    pub read_only: Vec<String>,
     /// Whose rules admit its clients; `None` in a route that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) access_rules: Option<AccessRules>,
+    pub access_rules: Option<AccessRules>,
     /// Whether a server connection is reset after each transaction; `None` in a route that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) resets_sessions: Option<bool>,
+    pub resets_sessions: Option<bool>,
     /// Whether it verifies the server's certificate; `None` in a route that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) verifies_server: Option<bool>,
+    pub verifies_server: Option<bool>,
     /// An address that stays on one of the route's hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ip: Option<VirtualIp>,
+    pub ip: Option<VirtualIp>,
     /// How long a switchover waits for open transactions.
-    pub(crate) pause_budget: Span,
+    pub pause_budget: Span,
     /// How long it may stay paused after that.
-    pub(crate) pause_limit: Span,
+    pub pause_limit: Span,
 }
 
 /// Said of a pooled database. Its `connect_query` may restrict the clients, as with `SET ROLE`.
-pub(crate) const CONNECT_QUERY_IS_RESET: &str = "has a connect_query, which reset_sessions would undo after the first \
+pub const CONNECT_QUERY_IS_RESET: &str = "has a connect_query, which reset_sessions would undo after the first \
     transaction. Hint: use ALTER ROLE ... SET instead, or set reset_sessions: false";
 
 /// Why a pooler does not verify the server's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Unverified {
+pub enum Unverified {
     /// The route has no `verify_server`.
     Undecided,
     /// It would stop logins, for this reason.
@@ -107,9 +107,9 @@ pub(crate) enum Unverified {
 
 /// Whose rules admit a pooler's clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum AccessRules {
+pub enum AccessRules {
     /// The pooler applies the server's rules to each client's own address.
     PgHba,
     /// The owner's settings of the pooler.
@@ -118,28 +118,28 @@ pub(crate) enum AccessRules {
 
 impl Pooler {
     /// The same pooler, for commands that concern only these databases.
-    pub(crate) fn only(&self, names: impl IntoIterator<Item = String>) -> Self {
+    pub fn only(&self, names: impl IntoIterator<Item = String>) -> Self {
         let databases = names.into_iter().map(|name| (name, String::new())).collect();
         Self { databases, ..self.clone() }
     }
 
     /// The access rules that the agent writes for it.
-    pub(crate) fn hba_file(&self) -> PathBuf {
+    pub fn hba_file(&self) -> PathBuf {
         self.file.with_extension("hba")
     }
 
     /// The settings that the agent writes for it.
-    pub(crate) fn settings_file(&self) -> PathBuf {
+    pub fn settings_file(&self) -> PathBuf {
         self.file.with_extension("settings")
     }
 
     /// The certificates with which it verifies the server.
-    pub(crate) fn authorities_file(&self) -> PathBuf {
+    pub fn authorities_file(&self) -> PathBuf {
         self.file.with_extension("ca")
     }
 
     /// The certificate and key with which it offers TLS.
-    pub(crate) fn pair_file(&self) -> PathBuf {
+    pub fn pair_file(&self) -> PathBuf {
         self.file.with_extension("pem")
     }
 }
@@ -148,25 +148,25 @@ impl Pooler {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     /// The path of the runtime socket.
-    pub(crate) socket: PathBuf,
+    pub socket: PathBuf,
     /// The backend's name.
-    pub(crate) name: String,
+    pub name: String,
     /// The file in which the servers' state is kept for a reload of HAProxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) state_file: Option<PathBuf>,
+    pub state_file: Option<PathBuf>,
 }
 
 /// A name in a zone that accepts dynamic updates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsName {
     /// The host and port of the zone's primary server.
-    pub(crate) server: (String, u16),
+    pub server: (String, u16),
     /// The name that clients connect to.
-    pub(crate) name: String,
+    pub name: String,
     /// The TSIG key.
-    pub(crate) key_file: PathBuf,
+    pub key_file: PathBuf,
     /// The time to live of the records, in seconds.
-    pub(crate) ttl_s: u64,
+    pub ttl_s: u64,
 }
 
 /// An address that the agents move between their hosts.
@@ -181,14 +181,14 @@ pub struct VirtualIp {
 }
 
 impl VirtualIp {
-    pub(crate) fn uses_sudo(&self) -> bool {
+    pub fn uses_sudo(&self) -> bool {
         self.run_with == ["sudo", "-n"]
     }
 }
 
 impl Route {
     /// Its kind, as in `cluster.yaml`.
-    pub(crate) fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> &'static str {
         match self.method {
             Method::Pgbouncer(_) => "pgbouncer",
             Method::Haproxy(_) => "haproxy",
@@ -205,7 +205,7 @@ impl Route {
     }
 
     /// The address that it has the agents add to an interface.
-    pub(crate) fn ip(&self) -> Option<&VirtualIp> {
+    pub fn ip(&self) -> Option<&VirtualIp> {
         match &self.method {
             Method::VirtualIp(ip) => Some(ip),
             _ => self.pooler()?.ip.as_ref(),
@@ -213,7 +213,7 @@ impl Route {
     }
 
     /// The nodes that update it while `primary` is the primary.
-    pub(crate) fn updaters<'a>(&'a self, primary: &'a NodeId) -> &'a [NodeId] {
+    pub fn updaters<'a>(&'a self, primary: &'a NodeId) -> &'a [NodeId] {
         if self.nodes.is_empty() { std::slice::from_ref(primary) } else { &self.nodes }
     }
 }
@@ -222,55 +222,55 @@ impl Route {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteReport {
     /// The epoch of the last update that it began.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// That epoch's primary; `None` before the first update.
-    pub(crate) to: Option<NodeId>,
+    pub to: Option<NodeId>,
     /// The result of the update; `None` until the first attempt has ended.
-    pub(crate) result: Option<Result<Written, Message>>,
+    pub result: Option<Result<Written, Message>>,
     /// What kind of error `result` has; `None` from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<super::error::ServerError>,
+    pub error: Option<crate::error::ServerError>,
     /// The next check has begun and not ended for too long, so `result` is no evidence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_overdue: bool,
+    pub is_overdue: bool,
     /// While the route fails: when a test write last went through it, by the agent's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) last_success: Option<super::WallTime>,
+    pub last_success: Option<crate::WallTime>,
     /// The last pause of its pooler, and the plan that asked for it.
-    pub(crate) pause: Option<(Digest, Pause)>,
+    pub pause: Option<(Digest, Pause)>,
     /// What keeps some clients from the primary although the test write works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) warning: Option<Message>,
+    pub warning: Option<Message>,
     /// How its pooler differs from `pg_hba.conf`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) gap: Option<super::pooler_access::Gap>,
+    pub gap: Option<crate::pooler_access::Gap>,
     /// A client of its pooler can inherit another's session, and the route does not accept that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) leaks_sessions: bool,
+    pub leaks_sessions: bool,
     /// Why its pooler does not verify the server, unless the route accepts that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unverified: Option<Unverified>,
+    pub unverified: Option<Unverified>,
     /// On a standby: why its agent could not update the route as primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unfit: Option<Message>,
+    pub unfit: Option<Message>,
     /// This host's part in the poolers' address; `None` if the route has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) address: Option<super::pooler_ip::AddressReport>,
+    pub address: Option<crate::pooler_ip::AddressReport>,
     /// For a service: the open sessions of each node that has no share, if it has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) sessions: BTreeMap<NodeId, u32>,
+    pub sessions: BTreeMap<NodeId, u32>,
     /// The diversion that it follows.
     #[serde(default, skip_serializing_if = "Diversion::is_unused")]
-    pub(crate) diversion: Diversion,
+    pub diversion: Diversion,
 }
 
 /// The server that acknowledged a test write. Both fields are `None` for Redis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
     /// Its system identifier.
-    pub(crate) system: Option<u64>,
+    pub system: Option<u64>,
     /// Its timeline.
-    pub(crate) timeline: Option<u32>,
+    pub timeline: Option<u32>,
 }
 
 /// The state of a pooler's pause.
@@ -303,7 +303,7 @@ pub enum RouteState {
 
 impl RouteState {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Routed => "routed",
             Self::Paused => "paused",
@@ -318,27 +318,27 @@ impl RouteState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStatus {
     /// The route's name.
-    pub(crate) name: String,
+    pub name: String,
     /// Its kind, as in `cluster.yaml`.
-    pub(crate) kind: String,
+    pub kind: String,
     /// The agent's node; `None` if that is the primary's, and there is none.
-    pub(crate) node: Option<NodeId>,
+    pub node: Option<NodeId>,
     /// Whether it leads to the primary.
     pub state: RouteState,
     /// Why it has failed or is unknown, or a warning about a route that works; otherwise empty.
-    pub(crate) why: Message,
+    pub why: Message,
 }
 
 impl RouteStatus {
     /// The `kind` of the poolers' address, whose `name` is the address itself.
-    pub(crate) const POOLER_IP: &str = "pooler_ip";
+    pub const POOLER_IP: &str = "pooler_ip";
 
     fn label(&self) -> String {
         let on = self.node.as_ref().map_or(String::new(), |node| format!(" on {node}"));
         format!("{}{on} {}", self.name, self.state.word())
     }
 
-    pub(crate) fn message(&self) -> Message {
+    pub fn message(&self) -> Message {
         message!("route {}", self.label()).because(&self.why)
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::approval::Remark;
-use super::{Digest, WallTime};
+use crate::approval::Remark;
+use crate::{Digest, WallTime};
 
 /// What an operator asks of the runbooks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub enum RunbookRequest {
 
 impl RunbookRequest {
     /// A description for the audit log.
-    pub(crate) fn words(&self) -> String {
+    pub fn words(&self) -> String {
         match self {
             Self::Start { runbook, .. } => format!("the start of runbook {runbook:.64}"),
             Self::Step { at, input } => {
@@ -60,11 +60,11 @@ impl RunbookRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepRef {
     /// The run's number.
-    pub(crate) run: u64,
+    pub run: u64,
     /// The step's id.
     pub step: String,
     /// Counts from 1, and rises each time the step is entered again.
-    pub(crate) attempt: u32,
+    pub attempt: u32,
 }
 
 /// What an operator does with a step.
@@ -109,7 +109,7 @@ pub enum StepInput {
 
 impl StepInput {
     /// The command that sends it.
-    pub(crate) fn verb(&self) -> &'static str {
+    pub fn verb(&self) -> &'static str {
         match self {
             Self::Done { .. } => "done",
             Self::Answer { .. } => "answer",
@@ -122,7 +122,7 @@ impl StepInput {
     }
 
     /// The operator's note or reason; empty for none.
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         match self {
             Self::Done { note } | Self::Answer { note, .. } => note,
             Self::Request { reason }
@@ -146,12 +146,12 @@ pub struct RunbooksView {
 
 impl RunbooksView {
     /// The runs that are running or paused.
-    pub(crate) fn open(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
+    pub fn open(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
         self.runs.iter().filter(|run| run.current.is_some())
     }
 
     /// The open runs that starting their runbook would join.
-    pub(crate) fn joinable(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
+    pub fn joinable(&self) -> impl DoubleEndedIterator<Item = &RunbookRun> {
         self.open().filter(|run| !run.outdated)
     }
 
@@ -162,7 +162,7 @@ impl RunbooksView {
     }
 
     /// A run by its number, or the newest run of a runbook by its id.
-    pub(crate) fn find(&self, name: &str) -> Option<&RunbookRun> {
+    pub fn find(&self, name: &str) -> Option<&RunbookRun> {
         self.runs.iter().rev().find(|run| run.runbook == name || name.parse() == Ok(run.run))
     }
 }
@@ -173,25 +173,25 @@ pub struct RunbookSummary {
     /// The name by which a run of it is started; unique among the runbooks.
     pub id: String,
     /// The heading shown to operators.
-    pub(crate) title: String,
+    pub title: String,
     /// When to use it.
-    pub(crate) description: String,
+    pub description: String,
     /// How many steps it has.
-    pub(crate) steps: usize,
+    pub steps: usize,
     /// The parameters that have no default.
-    pub(crate) required: Vec<String>,
+    pub required: Vec<String>,
     /// Every parameter, with its default as of now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) params: Vec<ParamSummary>,
+    pub params: Vec<ParamSummary>,
     /// Whether it ships with quorate.
-    pub(crate) built_in: bool,
+    pub built_in: bool,
     /// Whether its `when` condition holds now.
     pub suggested: bool,
 }
 
 /// A parameter of a runbook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ParamSummary {
+pub struct ParamSummary {
     /// Its name.
     pub name: String,
     /// Whether its value has to be a node of the cluster.
@@ -204,39 +204,39 @@ pub(crate) struct ParamSummary {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunbookRun {
     /// Its number, unique in the cluster.
-    pub(crate) run: u64,
+    pub run: u64,
     /// The runbook's id.
-    pub(crate) runbook: String,
+    pub runbook: String,
     /// The runbook's title.
-    pub(crate) title: String,
+    pub title: String,
     /// SHA-256 of the file as it was when the run started.
-    pub(crate) sha256: String,
+    pub sha256: String,
     /// The run's state.
     pub state: RunState,
     /// When it started.
-    pub(crate) started: WallTime,
+    pub started: WallTime,
     /// When it ended; `None` while it is open.
-    pub(crate) ended: Option<WallTime>,
+    pub ended: Option<WallTime>,
     /// Who started it, then everyone who joined.
-    pub(crate) participants: Vec<String>,
+    pub participants: Vec<String>,
     /// The value of each parameter in this run, by name.
-    pub(crate) params: BTreeMap<String, String>,
+    pub params: BTreeMap<String, String>,
     /// Whom to call.
-    pub(crate) contacts: Vec<String>,
+    pub contacts: Vec<String>,
     /// When and how to escalate.
-    pub(crate) escalation: String,
+    pub escalation: String,
     /// Every step, in the file's order.
     pub steps: Vec<RunbookStep>,
     /// The current step; `None` once the run has ended.
     pub current: Option<CurrentStep>,
     /// The most recent notes, oldest first. The audit log has all of them.
-    pub(crate) notes: Vec<Remark>,
+    pub notes: Vec<Remark>,
     /// The holds, drains and plans that were in effect when it ended.
     pub left_behind: Vec<String>,
     /// Whether the problem has come back since this run got past it. Starting the runbook then
     /// replaces this run instead of joining it.
     #[serde(default)]
-    pub(crate) outdated: bool,
+    pub outdated: bool,
 }
 
 impl RunbookRun {
@@ -247,7 +247,7 @@ impl RunbookRun {
     }
 
     /// Why a step failed; `None` if it has not.
-    pub(crate) fn failure_of(&self, step: &str) -> Option<&str> {
+    pub fn failure_of(&self, step: &str) -> Option<&str> {
         let failed = self.steps.iter().find(|s| s.id == step && s.state == Progress::Failed)?;
         Some(&failed.result.as_ref()?.text)
     }
@@ -359,67 +359,67 @@ pub struct RunbookStep {
     /// The step's id in the runbook file, unique within it.
     pub id: String,
     /// What the step does, such as asking a question or checking a condition.
-    pub(crate) kind: StepType,
+    pub kind: StepType,
     /// Its line in the list of steps.
-    pub(crate) title: String,
+    pub title: String,
     /// The step's state.
     pub state: Progress,
     /// How often it has been entered.
-    pub(crate) attempt: u32,
+    pub attempt: u32,
     /// Who last ended it, when, and with what result.
-    pub(crate) result: Option<Remark>,
+    pub result: Option<Remark>,
     /// The end of its command's output.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) output: Vec<String>,
+    pub output: Vec<String>,
 }
 
 /// The step that a run is at.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CurrentStep {
     /// Its position, from 1.
-    pub(crate) number: usize,
+    pub number: usize,
     /// What it waits for.
     pub awaits: Awaits,
     /// The instruction, question or message, and the step's help. It may have several lines.
     pub text: String,
     /// When it fails if it is still not done.
-    pub(crate) deadline: Option<WallTime>,
+    pub deadline: Option<WallTime>,
     /// Why the run is paused.
-    pub(crate) paused: Option<String>,
+    pub paused: Option<String>,
     /// The labels of an `ask` step's options.
-    pub(crate) options: Vec<String>,
+    pub options: Vec<String>,
     /// The id of each of those options, if it has one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) option_ids: Vec<Option<String>>,
+    pub option_ids: Vec<Option<String>>,
     /// The condition of a `check` step, or the `simulate` condition of a `move` step.
     pub check: Option<CheckView>,
     /// The command of an `action` or `run` step.
-    pub(crate) command: Option<String>,
+    pub command: Option<String>,
     /// The plan that a `move` step follows.
     pub plan: Option<Digest>,
     /// Whether a `move` step accepts unknown data loss.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) accepts_unknown_loss: bool,
+    pub accepts_unknown_loss: bool,
     /// The four stages of a `move` step.
-    pub(crate) stages: Vec<Stage>,
+    pub stages: Vec<Stage>,
 }
 
 /// A condition with the live values that it reads.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CheckView {
     /// The CEL expression.
-    pub(crate) condition: String,
+    pub condition: String,
     /// Its value; `None` is unknown, which never counts as true.
     pub holds: Option<bool>,
     /// When the step completes if the condition stays true.
-    pub(crate) completes: Option<WallTime>,
+    pub completes: Option<WallTime>,
     /// Each variable that it reads, with its value.
-    pub(crate) values: BTreeMap<String, String>,
+    pub values: BTreeMap<String, String>,
 }
 
 /// One stage of a `move` step.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Stage {
+pub struct Stage {
     /// `plan`, `simulate`, `approve` or `execute`.
     pub name: String,
     /// The stage's state.
@@ -430,7 +430,7 @@ pub(crate) struct Stage {
 
 impl CurrentStep {
     /// The number of the option with this id.
-    pub(crate) fn option(&self, id: &str) -> Option<usize> {
+    pub fn option(&self, id: &str) -> Option<usize> {
         Some(self.option_ids.iter().position(|own| own.as_deref() == Some(id))? + 1)
     }
 }

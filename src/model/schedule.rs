@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use chrono::TimeZone as _;
 use serde::{Deserialize, Serialize};
 
-use super::backup::BackupTask;
-use super::{Span, WallTime};
+use crate::backup::BackupTask;
+use crate::{Span, WallTime};
 
 /// What a job does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
+pub enum Work {
     /// A backup, or a restore test.
     Backup(BackupTask),
     DriftCheck,
@@ -22,7 +22,7 @@ pub(crate) enum Work {
 }
 
 impl Work {
-    pub(crate) fn word(&self) -> &'static str {
+    pub fn word(&self) -> &'static str {
         match self {
             Self::Backup(BackupTask::Verify) => "restore_test",
             Self::Backup(_) => "backup",
@@ -36,11 +36,11 @@ impl Work {
 
 /// When a job is due.
 #[derive(Clone, Debug)]
-pub(crate) struct Timetable {
-    pub(crate) cron: croner::Cron,
-    pub(crate) zone: chrono_tz::Tz,
+pub struct Timetable {
+    pub cron: croner::Cron,
+    pub zone: chrono_tz::Tz,
     /// How much later than the expression says this cluster's turn is.
-    pub(crate) delay: Span,
+    pub delay: Span,
 }
 
 impl Timetable {
@@ -54,13 +54,13 @@ impl Timetable {
     }
 
     /// The first occurrence after `time`.
-    pub(crate) fn after(&self, time: WallTime) -> Option<WallTime> {
+    pub fn after(&self, time: WallTime) -> Option<WallTime> {
         let next = self.cron.find_next_occurrence(&self.local(time)?, false).ok()?;
         Some(WallTime(next.timestamp_millis()) + self.delay)
     }
 
     /// The last occurrence up to `time`.
-    pub(crate) fn latest(&self, time: WallTime) -> Option<WallTime> {
+    pub fn latest(&self, time: WallTime) -> Option<WallTime> {
         let last = self.cron.find_previous_occurrence(&self.local(time)?, true).ok()?;
         Some(WallTime(last.timestamp_millis()) + self.delay)
     }
@@ -75,23 +75,23 @@ impl std::fmt::Display for Timetable {
 
 /// One entry of `schedules.yaml`.
 #[derive(Clone, Debug)]
-pub(crate) struct Job {
-    pub(crate) name: String,
+pub struct Job {
+    pub name: String,
     /// Its line and column.
-    pub(crate) place: Option<(u64, u64)>,
-    pub(crate) work: Work,
+    pub place: Option<(u64, u64)>,
+    pub work: Work,
     /// `None` if it runs only on request.
-    pub(crate) timetable: Option<Timetable>,
-    pub(crate) start_within: Span,
-    pub(crate) finish_within: Span,
-    pub(crate) rto: Option<Span>,
-    pub(crate) rpo: Option<Span>,
+    pub timetable: Option<Timetable>,
+    pub start_within: Span,
+    pub finish_within: Span,
+    pub rto: Option<Span>,
+    pub rpo: Option<Span>,
 }
 
 /// The state of a job, or of one occurrence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum JobState {
+pub enum JobState {
     /// It is due, and cannot start yet.
     Postponed,
     Running,
@@ -105,7 +105,7 @@ pub(crate) enum JobState {
 }
 
 impl JobState {
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Postponed => "postponed",
             Self::Running => "running",
@@ -117,20 +117,20 @@ impl JobState {
         }
     }
 
-    pub(crate) fn is_bad(self) -> bool {
+    pub fn is_bad(self) -> bool {
         matches!(self, Self::Failed | Self::Missed | Self::Interrupted | Self::Overdue)
     }
 }
 
 /// A measured recovery, with the targets that applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Recovery {
-    pub(crate) time_ms: u64,
-    pub(crate) time_target_ms: u64,
-    pub(crate) loss: String,
-    pub(crate) loss_target: String,
+pub struct Recovery {
+    pub time_ms: u64,
+    pub time_target_ms: u64,
+    pub loss: String,
+    pub loss_target: String,
     /// `None` if the time was met, and the loss is unknown.
-    pub(crate) met: Option<bool>,
+    pub met: Option<bool>,
 }
 
 impl std::fmt::Display for Recovery {
@@ -147,45 +147,45 @@ impl std::fmt::Display for Recovery {
 /// One occurrence of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRun {
-    pub(crate) job: String,
-    pub(crate) kind: String,
-    pub(crate) due: WallTime,
-    pub(crate) started: Option<WallTime>,
-    pub(crate) ended: Option<WallTime>,
-    pub(crate) state: JobState,
-    pub(crate) details: String,
+    pub job: String,
+    pub kind: String,
+    pub due: WallTime,
+    pub started: Option<WallTime>,
+    pub ended: Option<WallTime>,
+    pub state: JobState,
+    pub details: String,
     /// Whether it tests a recovery: a restore test, or a runbook with a role change.
-    pub(crate) is_test: bool,
+    pub is_test: bool,
     /// One for a restore test, and one for each role change of a runbook.
-    pub(crate) recoveries: Vec<Recovery>,
+    pub recoveries: Vec<Recovery>,
 }
 
 impl JobRun {
     /// The measurements and the details, as one line.
-    pub(crate) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let parts = self.recoveries.iter().map(ToString::to_string);
-        super::words::joined([self.details.clone()].into_iter().chain(parts), "; ")
+        crate::words::joined([self.details.clone()].into_iter().chain(parts), "; ")
     }
 }
 
 /// A job as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobStatus {
-    pub(crate) name: String,
-    pub(crate) kind: String,
-    pub(crate) is_test: bool,
+    pub name: String,
+    pub kind: String,
+    pub is_test: bool,
     /// `None` if it runs only on request.
-    pub(crate) schedule: Option<String>,
-    pub(crate) next: Option<WallTime>,
+    pub schedule: Option<String>,
+    pub next: Option<WallTime>,
     /// The occurrence that is running or postponed.
-    pub(crate) current: Option<JobRun>,
+    pub current: Option<JobRun>,
     /// The last one that ended.
-    pub(crate) last: Option<JobRun>,
+    pub last: Option<JobRun>,
 }
 
 impl JobStatus {
     /// The occurrence that needs attention. A failure counts until a later run has ended.
-    pub(crate) fn problem(&self) -> Option<&JobRun> {
+    pub fn problem(&self) -> Option<&JobRun> {
         let mut runs = self.current.iter().chain(&self.last);
         runs.find(|run| run.state.is_bad() && self.schedule.is_some())
     }

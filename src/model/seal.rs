@@ -7,38 +7,38 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterId, NodeId, WallTime};
+use crate::{ClusterId, NodeId, WallTime};
 
 /// A position in the hash chain. The hash covers every record up to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The record's number.
-    pub(crate) number: u64,
+    pub number: u64,
     /// The record's hash.
-    pub(crate) hash: String,
+    pub hash: String,
 }
 
 /// What a [`Seal`] attests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
     /// The cluster whose audit log it describes.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// When it was signed, by the plane's wall clock.
-    pub(crate) at: WallTime,
+    pub at: WallTime,
     /// The newest record that it covers.
-    pub(crate) head: Head,
+    pub head: Head,
     /// Set if an operator accepted that the log no longer contains the heads signed before: who,
     /// and why. A head has it once; an export has the log's last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) accepted_loss: Option<String>,
+    pub accepted_loss: Option<String>,
     /// Set if it seals an export.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) export: Option<Exported>,
+    pub export: Option<Exported>,
 }
 
 /// The contents of a sealed export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Exported {
+pub struct Exported {
     /// The version of the export format.
     pub version: u32,
     /// The user who requested it.
@@ -60,19 +60,19 @@ pub(crate) struct Exported {
 #[serde(deny_unknown_fields)]
 pub struct Seal {
     /// The statement as JSON, exactly as it was signed.
-    pub(crate) statement: String,
+    pub statement: String,
     /// The signature scheme's number in the TLS registry.
-    pub(crate) scheme: u16,
+    pub scheme: u16,
     /// The signature, in Base64.
-    pub(crate) signature: String,
+    pub signature: String,
     /// The plane's certificate and its intermediates, as Base64 DER.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) certificates: Vec<String>,
+    pub certificates: Vec<String>,
 }
 
 impl Seal {
     /// The statement, without checking the signature; `None` if it is malformed.
-    pub(crate) fn claimed(&self) -> Option<Statement> {
+    pub fn claimed(&self) -> Option<Statement> {
         serde_json::from_str(&self.statement).ok()
     }
 }
@@ -82,25 +82,25 @@ impl Seal {
 #[serde(default)]
 pub struct Filter {
     /// The earliest time, inclusive.
-    pub(crate) from: Option<WallTime>,
+    pub from: Option<WallTime>,
     /// The latest time, exclusive.
-    pub(crate) to: Option<WallTime>,
+    pub to: Option<WallTime>,
     /// Only records of this actor.
-    pub(crate) actor: Option<String>,
+    pub actor: Option<String>,
     /// Only records of this kind.
-    pub(crate) kind: Option<String>,
+    pub kind: Option<String>,
     /// The first and last record number, inclusive.
-    pub(crate) records: Option<(u64, u64)>,
+    pub records: Option<(u64, u64)>,
     /// Record numbers that count as inside `records`.
-    pub(crate) also: Vec<u64>,
+    pub also: Vec<u64>,
 }
 
 /// The most single records that a filter may name.
-pub(crate) const ALSO_MAX: usize = 1_000;
+pub const ALSO_MAX: usize = 1_000;
 
 impl Filter {
     /// Selects these records and no others. The numbers have to ascend.
-    pub(crate) fn exactly(numbers: Vec<u64>) -> Result<Self, String> {
+    pub fn exactly(numbers: Vec<u64>) -> Result<Self, String> {
         let run = numbers.chunk_by(|a, b| a + 1 == *b).next().ok_or("no record is selected")?;
         let records = Some((run[0], run[run.len() - 1]));
         let also = numbers[run.len()..].to_vec();
@@ -162,15 +162,15 @@ pub enum ExportRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportPage {
     /// The id for [`ExportRequest::Next`]; `None` on the last page, which ends with the seal.
-    pub(crate) next: Option<u64>,
+    pub next: Option<u64>,
     /// Whole lines, each ending with a newline.
-    pub(crate) lines: String,
+    pub lines: String,
     /// How many records have been read so far, including those that the filter left out.
-    pub(crate) read: u64,
+    pub read: u64,
     /// How many records there are to read.
-    pub(crate) total: u64,
+    pub total: u64,
     /// How many records have been exported so far.
-    pub(crate) count: u64,
+    pub count: u64,
     /// Why the plane considers its own log broken; `None` if it does not.
-    pub(crate) broken: Option<String>,
+    pub broken: Option<String>,
 }

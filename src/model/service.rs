@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     /// The path of an HTTP request that must return 2xx; `None` to only open a TCP connection.
-    pub(crate) health_path: Option<String>,
+    pub health_path: Option<String>,
     /// The CA certificates for HTTPS; `None` for plain HTTP.
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
 }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::WallTime;
-use super::plan::digest_of;
-use super::text::counted;
+use crate::WallTime;
+use crate::plan::digest_of;
+use crate::text::counted;
 
 /// What the members of a group have in common.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Grouping {
+pub enum Grouping {
     /// The application and the user.
     #[default]
     Application,
@@ -26,7 +26,7 @@ pub(crate) enum Grouping {
 /// What a session is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Doing {
+pub enum Doing {
     Running,
     LockWait,
     StandbyWait,
@@ -38,7 +38,7 @@ pub(crate) enum Doing {
 }
 
 impl Doing {
-    pub(crate) fn words(self) -> &'static str {
+    pub fn words(self) -> &'static str {
         match self {
             Self::Running => "running",
             Self::LockWait => "waiting for a lock",
@@ -50,16 +50,16 @@ impl Doing {
         }
     }
 
-    pub(crate) fn is_idle(self) -> bool {
+    pub fn is_idle(self) -> bool {
         matches!(self, Self::IdleInTransaction | Self::Idle)
     }
 }
 
 /// A pid and its start, or a Redis client's id and 0.
-pub(crate) type MemberId = (i64, i64);
+pub type MemberId = (i64, i64);
 
 /// A session of PostgreSQL, or a client of Redis.
-pub(crate) trait Member {
+pub trait Member {
     fn member_id(&self) -> MemberId;
     fn labels(&self, by: Grouping) -> [&str; 2];
     fn doing(&self) -> Doing;
@@ -71,13 +71,13 @@ pub(crate) trait Member {
     fn protection(&self) -> Option<&str>;
 }
 
-pub(crate) struct Group<'a, M> {
-    pub(crate) labels: [&'a str; 2],
-    pub(crate) members: Vec<&'a M>,
+pub struct Group<'a, M> {
+    pub labels: [&'a str; 2],
+    pub members: Vec<&'a M>,
 }
 
 /// The largest group comes first.
-pub(crate) fn group<'a, M: Member>(
+pub fn group<'a, M: Member>(
     all: impl IntoIterator<Item = &'a M>,
     by: Grouping,
 ) -> Vec<Group<'a, M>> {
@@ -93,7 +93,7 @@ pub(crate) fn group<'a, M: Member>(
 
 impl<M: Member> Group<'_, M> {
     /// How many members do what, the commonest first.
-    pub(crate) fn doing(&self) -> Vec<(Doing, usize)> {
+    pub fn doing(&self) -> Vec<(Doing, usize)> {
         let mut counts = BTreeMap::<_, usize>::new();
         self.members.iter().for_each(|one| *counts.entry(one.doing()).or_default() += 1);
         let mut counts = Vec::from_iter(counts);
@@ -102,7 +102,7 @@ impl<M: Member> Group<'_, M> {
     }
 
     /// The members that may be ended, of a list that was read `at` that time.
-    pub(crate) fn select(&self, by: Grouping, doing: Option<Doing>, at: WallTime) -> Selection {
+    pub fn select(&self, by: Grouping, doing: Option<Doing>, at: WallTime) -> Selection {
         let is_meant = |one: &&&M| doing.is_none_or(|doing| one.doing() == doing);
         let members = self.members.iter().filter(is_meant).filter(|one| one.protection().is_none());
         let ids = members.map(|one| one.member_id()).collect();
@@ -120,19 +120,19 @@ fn public_labels(by: Grouping, labels: [&str; 2]) -> [String; 2] {
 
 /// The members of a group that an operator saw, and what they had in common.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Selection {
+pub struct Selection {
     by: Grouping,
     labels: [String; 2],
     doing: Option<Doing>,
     /// When they were listed, by the server's clock.
     at: WallTime,
-    pub(crate) ids: BTreeSet<MemberId>,
+    pub ids: BTreeSet<MemberId>,
 }
 
 impl Selection {
     /// Whether `member`, as it was read at `now`, was shown and still matches. An idle one must not have
     /// worked since.
-    pub(crate) fn includes(&self, member: &impl Member, now: WallTime) -> bool {
+    pub fn includes(&self, member: &impl Member, now: WallTime) -> bool {
         let has_rested = member.unchanged_ms() >= self.at.until(now).as_millis();
         self.ids.contains(&member.member_id())
             && self.doing.is_none_or(|doing| member.doing() == doing)
@@ -141,7 +141,7 @@ impl Selection {
     }
 
     /// For example `88 idle sessions of billing`.
-    pub(crate) fn words(&self, count: usize, noun: &str) -> String {
+    pub fn words(&self, count: usize, noun: &str) -> String {
         let [first, second] = &self.labels;
         let counted = match self.doing {
             Some(Doing::Idle) => counted(count, &format!("idle {noun}")),
@@ -158,7 +158,7 @@ impl Selection {
     }
 
     /// What happened, after `ended` of them were ended.
-    pub(crate) fn outcome(&self, ended: usize, noun: &str) -> String {
+    pub fn outcome(&self, ended: usize, noun: &str) -> String {
         let done = format!("terminated {}", self.words(ended, noun));
         match self.ids.len().saturating_sub(ended) {
             0 => done,
@@ -174,9 +174,9 @@ pub(crate) fn owner(application: &str, user: &str) -> String {
 
 /// The sessions of one application and user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
-    pub(crate) application: String,
-    pub(crate) user: String,
+pub struct Owner {
+    pub application: String,
+    pub user: String,
 }
 
 impl std::fmt::Display for Owner {
@@ -217,7 +217,7 @@ pub(crate) fn statement(query: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::inspection::{Backend, SessionId};
+    use crate::inspection::{Backend, SessionId};
 
     fn session(pid: i32, application: &str, state: &str) -> Backend {
         Backend {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Digest, Epoch, NodeId};
+use crate::{Digest, Epoch, NodeId};
 
 /// Which nodes accept writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Pattern {
     /// One node, under a lease.
@@ -23,7 +23,7 @@ pub enum Pattern {
 
 impl Pattern {
     /// The word for screens and files.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Pattern::ActivePassive => "active_passive",
             Pattern::ActiveActive => "active_active",
@@ -31,14 +31,14 @@ impl Pattern {
         }
     }
     /// Whether several nodes accept writes.
-    pub(crate) fn has_several_writers(self) -> bool {
+    pub fn has_several_writers(self) -> bool {
         self != Pattern::ActivePassive
     }
 }
 
 /// How conflicting writes to the same key on two nodes are resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ConflictPolicy {
     /// The write with the later timestamp is kept, and the other is lost.
@@ -48,7 +48,7 @@ pub enum ConflictPolicy {
 
 impl ConflictPolicy {
     /// The word for screens and files.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             ConflictPolicy::LastWriteWins => "last_write_wins",
         }
@@ -60,33 +60,33 @@ impl ConflictPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Shares {
     /// The assignment's number; 0 is the one in `cluster.yaml`.
-    pub(crate) epoch: Epoch,
+    pub epoch: Epoch,
     /// The plan that set it; `None` for the declared one.
-    pub(crate) plan: Option<Digest>,
+    pub plan: Option<Digest>,
     /// Each data node's share, in units of load.
-    pub(crate) of: BTreeMap<NodeId, u64>,
+    pub of: BTreeMap<NodeId, u64>,
 }
 
 /// How one node's share changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareChange {
     /// The node's id.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// Its share before the change, in capacity units.
-    pub(crate) before: u64,
+    pub before: u64,
     /// Its share after the change, in capacity units.
-    pub(crate) after: u64,
+    pub after: u64,
     /// Units it can carry.
-    pub(crate) capacity: u64,
+    pub capacity: u64,
 }
 
 /// The effect of a change of shares on conflicting writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflicts {
     /// How conflicts are resolved.
-    pub(crate) policy: ConflictPolicy,
+    pub policy: ConflictPolicy,
     /// A description of the writes that this may lose.
-    pub(crate) may_lose: String,
+    pub may_lose: String,
 }
 
 impl std::fmt::Display for ShareChange {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Span;
+use crate::Span;
 
 /// What an agent has measured besides its health checks. Older agents send none of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,34 +12,34 @@ use super::Span;
 pub struct Strain {
     /// A late poll is the only cause of the primary's durability warning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) late_poll: bool,
+    pub late_poll: bool,
     /// How long the primary's last WAL flush took, if most of its recent ones were slow.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) slow_flush: Option<Span>,
+    pub slow_flush: Option<Span>,
     /// The volumes whose probe is late or fails; `None` unless all are being probed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) volumes: Option<Vec<VolumeFault>>,
+    pub volumes: Option<Vec<VolumeFault>>,
     /// The same for the agent's state and for the files of Redis. Writes may go on without those.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) other_volumes: Vec<VolumeFault>,
+    pub other_volumes: Vec<VolumeFault>,
     /// A later release's state of a pass must not make the report unreadable.
-    #[serde(deserialize_with = "super::words::if_known", skip_serializing_if = "Option::is_none")]
-    pub(crate) warmth: Option<super::warming::Warmth>,
+    #[serde(deserialize_with = "crate::words::if_known", skip_serializing_if = "Option::is_none")]
+    pub warmth: Option<crate::warming::Warmth>,
 }
 
 /// A volume that does not complete a small write in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VolumeFault {
-    pub(crate) path: String,
+pub struct VolumeFault {
+    pub path: String,
     /// Only the tables on it are affected.
-    pub(crate) is_tablespace: bool,
-    pub(crate) state: VolumeState,
+    pub is_tablespace: bool,
+    pub state: VolumeState,
 }
 
 /// From best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum VolumeState {
+pub enum VolumeState {
     /// Its device completes other writes.
     Slow,
     /// It has completed no write for a few seconds.
@@ -56,23 +56,23 @@ impl fmt::Display for VolumeFault {
 }
 
 impl Strain {
-    pub(crate) fn worst_volume(&self) -> Option<&VolumeFault> {
+    pub fn worst_volume(&self) -> Option<&VolumeFault> {
         self.volumes.iter().flatten().max_by_key(|fault| (fault.state, !fault.is_tablespace))
     }
 
     /// A frozen volume that all writes need.
-    pub(crate) fn frozen_volume(&self) -> Option<&VolumeFault> {
+    pub fn frozen_volume(&self) -> Option<&VolumeFault> {
         self.worst_volume()
             .filter(|fault| fault.state == VolumeState::Frozen && !fault.is_tablespace)
     }
 
     /// Any volume that completes no write now. A start, a promotion or a vote would wait for it.
-    pub(crate) fn stuck_volume(&self) -> Option<&VolumeFault> {
+    pub fn stuck_volume(&self) -> Option<&VolumeFault> {
         let mut all = self.worst_volume().into_iter().chain(&self.other_volumes);
         all.find(|fault| fault.state > VolumeState::Slow)
     }
 
-    pub(crate) fn has_passing_probes(&self) -> bool {
+    pub fn has_passing_probes(&self) -> bool {
         self.volumes.as_ref().is_some_and(Vec::is_empty) && self.other_volumes.is_empty()
     }
 

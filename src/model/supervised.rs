@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::loss::LossAccount;
-use super::view::{ClusterView, Maker, Verdict};
-use super::{Digest, NodeId, Position, Span};
+use crate::loss::LossAccount;
+use crate::view::{ClusterView, Maker, Verdict};
+use crate::{Digest, NodeId, Position, Span};
 
 /// The tool that runs a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Tool {
+pub enum Tool {
     /// Patroni, which runs PostgreSQL.
     Patroni,
     /// Redis Sentinel.
@@ -28,7 +28,7 @@ pub(crate) enum Tool {
 
 impl Tool {
     /// The product's name.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Patroni => "Patroni",
             Self::Sentinel => "Sentinel",
@@ -39,7 +39,7 @@ impl Tool {
     }
 
     /// Its word for the member that accepts writes.
-    pub(crate) fn leader(self) -> &'static str {
+    pub fn leader(self) -> &'static str {
         match self {
             Self::Patroni | Self::Etcd => "leader",
             Self::Sentinel | Self::RedisCluster => "master",
@@ -48,7 +48,7 @@ impl Tool {
     }
 
     /// Its word for the number that rises with each new leader.
-    pub(crate) fn epoch(self) -> &'static str {
+    pub fn epoch(self) -> &'static str {
         match self {
             Self::Patroni | Self::Postgres => "timeline",
             Self::Sentinel => "config epoch",
@@ -58,7 +58,7 @@ impl Tool {
     }
 
     /// Who is counted in [`Observation::votes`].
-    pub(crate) fn voters(self) -> &'static str {
+    pub fn voters(self) -> &'static str {
         match self {
             Self::Patroni => "members",
             Self::Sentinel => "Sentinels",
@@ -69,64 +69,64 @@ impl Tool {
     }
 
     /// Whether quorate can ask it for a switchover.
-    pub(crate) fn switches_over(self) -> bool {
+    pub fn switches_over(self) -> bool {
         !matches!(self, Self::RedisCluster | Self::Postgres)
     }
 }
 
 impl ClusterView {
     /// Whether all that is known comes from SQL.
-    pub(crate) fn is_only_queried(&self) -> bool {
+    pub fn is_only_queried(&self) -> bool {
         self.supervisor.as_ref().is_some_and(|by| by.tool == Tool::Postgres)
     }
 
     /// Whether `quorate attach` made it.
-    pub(crate) fn is_attached(&self) -> bool {
+    pub fn is_attached(&self) -> bool {
         self.supervisor.is_some() && matches!(self.source, Maker::Words(_))
     }
 
     /// Whether that command has a login to the servers, without which it would not know their slots.
-    pub(crate) fn has_own_login(&self) -> bool {
-        self.is_attached() && self.answer(super::finding::Part::Slots).is_some()
+    pub fn has_own_login(&self) -> bool {
+        self.is_attached() && self.answer(crate::finding::Part::Slots).is_some()
     }
 }
 
 /// The name of the slot that Patroni keeps for a member.
-pub(crate) fn patroni_slot(member: &NodeId) -> String {
+pub fn patroni_slot(member: &NodeId) -> String {
     member.as_str().to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
 /// How to reach the tool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Supervisor {
     /// `patroni`, `sentinel`, `etcd`, `redis_cluster` or `postgres`. Required.
-    pub(crate) tool: Tool,
+    pub tool: Tool,
     /// URLs of Patroni's REST API or of etcd members, or the `host:port` of Sentinels or Redis nodes. The
     /// others are discovered from them. For `postgres`, a connection string for each server. Required.
-    pub(crate) endpoints: Vec<String>,
+    pub endpoints: Vec<String>,
     /// The master name. Required for Sentinel.
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// The user for the tool's API. Default: none.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// A file that contains the password for the tool's API. Default: none.
-    pub(crate) password_file: Option<PathBuf>,
+    pub password_file: Option<PathBuf>,
     /// Under Sentinel, the ACL user for the Redis servers. Default: `default`.
-    pub(crate) redis_user: Option<String>,
+    pub redis_user: Option<String>,
     /// Under Sentinel, a file that contains the Redis servers' password. Default: none.
-    pub(crate) redis_password_file: Option<PathBuf>,
+    pub redis_password_file: Option<PathBuf>,
     /// The CA certificate (PEM). For Redis and PostgreSQL it turns verified TLS on. Default: the system's, for `https`.
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// A client certificate (PEM). Default: none.
-    pub(crate) cert: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
     /// That certificate's private key (PEM). Required with `cert`.
-    pub(crate) key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
 }
 
 /// A server's setting that a switchover changes for a moment, with its usual value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Setting {
+pub struct Setting {
     /// The server's `host:port`.
     pub address: String,
     /// The setting's name.
@@ -139,50 +139,57 @@ pub(crate) struct Setting {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
     /// Its name in `cluster.yaml`, or else the tool's.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// How the tool's API identifies it.
-    pub(crate) id: String,
+    pub id: String,
     /// Its `host:port`.
-    pub(crate) address: String,
+    pub address: String,
     /// Its role, in the tool's words.
-    pub(crate) role: String,
+    pub role: String,
     /// Its state, in the tool's words.
-    pub(crate) state: String,
+    pub state: String,
     /// Whether it works.
-    pub(crate) verdict: Verdict,
+    pub verdict: Verdict,
     /// Why it is not healthy; empty if it is.
-    pub(crate) why: String,
+    pub why: String,
     /// The end of its log: an LSN, an offset or a Raft index. `None` if unknown.
-    pub(crate) position: Option<Position>,
+    pub position: Option<Position>,
     /// How far it is behind the leader, in bytes or, for etcd, entries. `None` if unknown.
-    pub(crate) lag: Option<u64>,
+    pub lag: Option<u64>,
     /// Its `sync_state` on a PostgreSQL primary; otherwise empty.
-    pub(crate) sync: String,
+    pub sync: String,
     /// Why the tool would not promote it; empty if it would.
-    pub(crate) obstacles: Vec<String>,
+    pub obstacles: Vec<String>,
     /// What a switchover from or to it would change.
-    pub(crate) settings: Vec<Setting>,
+    pub settings: Vec<Setting>,
     /// It streams from another standby of the group, which says nothing of the primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_cascading: bool,
+    pub is_cascading: bool,
 }
 
 impl Server {
+    /// Records a problem, unless a worse one is known.
+    pub fn mark(&mut self, verdict: Verdict, why: impl Into<String>) {
+        if verdict > self.verdict || self.why.is_empty() {
+            (self.verdict, self.why) = (verdict, why.into());
+        }
+    }
+
     /// The state of a queried standby that has no upstream.
-    pub(crate) const WAITING: &str = "waiting";
+    pub const WAITING: &str = "waiting";
     /// That of a queried server without a free connection.
-    pub(crate) const FULL: &str = "full";
+    pub const FULL: &str = "full";
     /// Those of a Redis master that cannot evict, near its `maxmemory` and at it.
-    pub(crate) const NEAR_MAXMEMORY: &str = "filling";
-    pub(crate) const AT_MAXMEMORY: &str = "no memory";
+    pub const NEAR_MAXMEMORY: &str = "filling";
+    pub const AT_MAXMEMORY: &str = "no memory";
 
     /// Whether it leads a Patroni cluster that replicates from another.
-    pub(crate) fn is_standby_leader(&self) -> bool {
+    pub fn is_standby_leader(&self) -> bool {
         self.role == "standby leader"
     }
 
     /// Whether there is evidence that it runs. A tool also lists its dead members.
-    pub(crate) fn has_answered(&self) -> bool {
+    pub fn has_answered(&self) -> bool {
         self.position.is_some() || matches!(self.verdict, Verdict::Healthy | Verdict::Degraded)
     }
 }
@@ -191,50 +198,50 @@ impl Server {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
     /// The tool's name for the cluster.
-    pub(crate) name: String,
+    pub name: String,
     /// Patroni's timeline, Sentinel's config epoch or etcd's term.
-    pub(crate) epoch: u64,
+    pub epoch: u64,
     /// Whether the leader replicates from elsewhere, so that a role change starts no new epoch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_standby: bool,
+    pub is_standby: bool,
     /// Changes whenever a plan that was made earlier must not run any more.
-    pub(crate) identity: String,
+    pub identity: String,
     /// The member that the tool names as leader.
-    pub(crate) leader: Option<NodeId>,
+    pub leader: Option<NodeId>,
     /// All members, best candidate first.
     pub servers: Vec<Server>,
     /// How many [voters](Tool::voters) answer.
-    pub(crate) votes: usize,
+    pub votes: usize,
     /// How many there are.
-    pub(crate) voters: usize,
+    pub voters: usize,
     /// How many the tool needs for a failover.
-    pub(crate) quorum: usize,
+    pub quorum: usize,
     /// Problems of the whole cluster.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// Why there can be no switchover now.
-    pub(crate) obstacles: Vec<String>,
+    pub obstacles: Vec<String>,
     /// What the tool would do if the leader failed now.
-    pub(crate) forecast: String,
+    pub forecast: String,
     /// The tool's version and the settings that matter for a failover.
-    pub(crate) facts: Vec<(String, String)>,
+    pub facts: Vec<(String, String)>,
     /// The hash slots of a Redis Cluster, which has no single leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) slots: Option<Slots>,
+    pub slots: Option<Slots>,
 }
 
 impl Observation {
     /// The member of that name.
-    pub(crate) fn server(&self, node: &NodeId) -> Option<&Server> {
+    pub fn server(&self, node: &NodeId) -> Option<&Server> {
         self.servers.iter().find(|server| server.node == *node)
     }
 
     /// The leader, if it is a member.
-    pub(crate) fn leading(&self) -> Option<&Server> {
+    pub fn leading(&self) -> Option<&Server> {
         self.server(self.leader.as_ref()?)
     }
 
     /// What a switchover to `to` rests on.
-    pub(crate) fn preconditions(&self, to: &NodeId) -> Preconditions {
+    pub fn preconditions(&self, to: &NodeId) -> Preconditions {
         let both = self.leading().into_iter().chain(self.server(to));
         let restore = both.flat_map(|server| server.settings.clone()).collect();
         Preconditions { identity: self.identity.clone(), restore }
@@ -245,9 +252,9 @@ impl Observation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preconditions {
     /// [`Observation::identity`] when the plan was made.
-    pub(crate) identity: String,
+    pub identity: String,
     /// The settings to restore afterwards.
-    pub(crate) restore: Vec<Setting>,
+    pub restore: Vec<Setting>,
 }
 
 /// The result of asking for a switchover. Whether it happened is read from later observations.
@@ -281,20 +288,20 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupervisorView {
     /// The tool.
-    pub(crate) tool: Tool,
+    pub tool: Tool,
     /// [`Observation::facts`].
     pub facts: Vec<(String, String)>,
     /// The hash slots of a Redis Cluster, which has no single leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) slots: Option<Slots>,
+    pub slots: Option<Slots>,
 }
 
 /// How many of a Redis Cluster's hash slots can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Slots {
-    pub(crate) total: u32,
+pub struct Slots {
+    pub total: u32,
     /// Their master has answered, and accepts commands.
-    pub(crate) served: u32,
+    pub served: u32,
     /// Their master has not answered, but the cluster has not declared it failed.
-    pub(crate) unknown: u32,
+    pub unknown: u32,
 }

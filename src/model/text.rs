@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// The longest reason, note or runbook parameter, in characters.
-pub(crate) const TEXT_MAX: usize = 1_000;
+pub const TEXT_MAX: usize = 1_000;
 
 /// Whether a terminal would act on this character instead of showing it.
 pub(crate) fn is_control(c: char) -> bool {
@@ -12,7 +12,7 @@ pub(crate) fn is_control(c: char) -> bool {
 }
 
 /// The text with each control character written as an escape, such as `\n` or `\u{1b}`.
-pub(crate) fn visible(text: &str) -> Cow<'_, str> {
+pub fn visible(text: &str) -> Cow<'_, str> {
     // These have no width, so two different values would look the same.
     let is_hidden = |c| is_control(c) || matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}');
     if !text.contains(is_hidden) {
@@ -26,25 +26,25 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
 }
 
 /// At most `limit` characters of the text, and an ellipsis if it has more.
-pub(crate) fn shortened(text: &str, limit: usize) -> String {
+pub fn shortened(text: &str, limit: usize) -> String {
     text.char_indices()
         .nth(limit)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
 /// Whether the text has every word of a filter, in any case.
-pub(crate) fn has_words(text: &str, filter: &str) -> bool {
+pub fn has_words(text: &str, filter: &str) -> bool {
     let text = std::cell::LazyCell::new(|| text.to_lowercase());
     filter.split_whitespace().all(|word| text.contains(&word.to_lowercase()))
 }
 
 /// `1 approval`, `2 approvals`.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
+pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// UTF-8 as text, without a byte order mark. Invalid bytes are replaced.
-pub(crate) fn decoded(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
+pub fn decoded(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
     encoding_rs::UTF_8.decode_with_bom_removal(bytes).0
 }
 

@@ -31,18 +31,18 @@ impl Span {
         self.0 / 1_000_000
     }
     /// As the standard library's type, for timers.
-    pub(crate) const fn std(self) -> std::time::Duration {
+    pub const fn std(self) -> std::time::Duration {
         std::time::Duration::from_nanos(self.0)
     }
 }
 
 impl Span {
-    pub(crate) const fn micros(us: u64) -> Span {
+    pub const fn micros(us: u64) -> Span {
         Span(us.saturating_mul(1_000))
     }
 
     /// With two figures below 10 ms, such as `0.05 ms` or `2.5 ms`.
-    pub(crate) fn precise(self) -> String {
+    pub fn precise(self) -> String {
         match self.0 / 1_000 {
             us @ ..10 => format!("0.00{us} ms"),
             us @ ..1_000 => format!("0.{:02} ms", us / 10),
@@ -64,7 +64,7 @@ impl Timestamp {
         Span(self.0.saturating_sub(earlier.0))
     }
     /// How long until `later`; zero if it is past.
-    pub(crate) fn until(self, later: Timestamp) -> Span {
+    pub fn until(self, later: Timestamp) -> Span {
         later.since(self)
     }
 }
@@ -124,7 +124,7 @@ fn is_ambiguous(text: &str) -> bool {
 }
 
 /// Parses a duration such as `90s`, `1h 30m` or `2D`, for every file and flag. A bare number is seconds.
-pub(crate) fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
+pub fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     if is_ambiguous(text) {
         return Err(format!("{text:?} is ambiguous: write min for minutes, or months"));
     }
@@ -141,7 +141,7 @@ pub struct WallTime(pub i64);
 
 impl WallTime {
     /// How long until `later`; zero if it is past.
-    pub(crate) fn until(self, later: WallTime) -> Span {
+    pub fn until(self, later: WallTime) -> Span {
         let millis = u64::try_from(later.0.saturating_sub(self.0)).unwrap_or(0);
         Span(millis.saturating_mul(1_000_000))
     }
@@ -150,7 +150,7 @@ impl WallTime {
     ///
     /// # Errors
     /// A message with the accepted forms.
-    pub(crate) fn parse(text: &str, now: WallTime, end: bool) -> Result<Self, String> {
+    pub fn parse(text: &str, now: WallTime, end: bool) -> Result<Self, String> {
         let text = text.trim();
         let date = Some(text)
             .filter(|text| has_year(text))
@@ -174,7 +174,7 @@ impl WallTime {
     }
 
     /// Parses a time with its zone, as RFC 3339, ISO 8601 and PostgreSQL write it.
-    pub(crate) fn parse_moment(text: &str) -> Option<Self> {
+    pub fn parse_moment(text: &str) -> Option<Self> {
         let text = Some(text.trim())
             .filter(|text| has_year(text))?
             .to_uppercase()
@@ -194,11 +194,11 @@ impl WallTime {
         self.format("%Y-%m-%dT%H:%M:%S%.3fZ")
     }
     /// The same to the second: `2026-11-21 03:07:12Z`.
-    pub(crate) fn seconds(self) -> String {
+    pub fn seconds(self) -> String {
         self.format("%Y-%m-%d %H:%M:%SZ")
     }
     /// The day in UTC: `2026-11-21`.
-    pub(crate) fn date(self) -> String {
+    pub fn date(self) -> String {
         self.format("%Y-%m-%d")
     }
     fn format(self, pattern: &str) -> String {

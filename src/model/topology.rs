@@ -1,17 +1,18 @@
 //! The declared cluster, its nodes and the policy, after validation by `config`.
 
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::avoidable_loss::UnloggedPolicy;
-use super::logical::SlotPolicy;
-use super::protection::Protection;
-use super::share::{ConflictPolicy, Pattern, Shares};
-use super::{ClusterId, DatabaseKind, Epoch, NodeId, Span};
+use serde::{Deserialize, Serialize};
+
+use crate::avoidable_loss::UnloggedPolicy;
+use crate::logical::SlotPolicy;
+use crate::protection::Protection;
+use crate::share::{ConflictPolicy, Pattern, Shares};
+use crate::{ClusterId, DatabaseKind, Epoch, NodeId, Span};
 
 /// A node's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// The primary. In `cluster.yaml`, the node that starts as primary.
@@ -24,7 +25,7 @@ pub enum Role {
 
 impl Role {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Role::Primary => "primary",
             Role::Secondary => "secondary",
@@ -35,7 +36,7 @@ impl Role {
 
 /// A node's declared status. Live reports replace it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum DeclaredStatus {
     /// The node is assumed to work normally.
@@ -97,7 +98,7 @@ pub struct Node {
 
 impl Node {
     /// `host:port` of a service on its host.
-    pub(crate) fn endpoint(&self, port: u16) -> String {
+    pub fn endpoint(&self, port: u16) -> String {
         format!(
             "{}:{port}",
             self.agent_address.rsplit_once(':').map_or(&*self.hostname, |(host, _)| host)
@@ -105,7 +106,7 @@ impl Node {
     }
 
     /// A member of a supervised cluster that the tool lists and `cluster.yaml` does not.
-    pub(crate) fn undeclared(node_id: NodeId, address: &str) -> Self {
+    pub fn undeclared(node_id: NodeId, address: &str) -> Self {
         Self {
             node_id,
             hostname: address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned(),
@@ -128,7 +129,7 @@ impl Node {
     }
 
     /// Whether it was made by [`Node::undeclared`].
-    pub(crate) fn is_undeclared(&self) -> bool {
+    pub fn is_undeclared(&self) -> bool {
         self.agent_address.is_empty() && self.region == "unknown"
     }
 
@@ -138,7 +139,7 @@ impl Node {
     }
 
     /// The same for a cluster of this kind.
-    pub(crate) fn address_for(&self, engine: DatabaseKind) -> String {
+    pub fn address_for(&self, engine: DatabaseKind) -> String {
         match (engine, self.redis_port) {
             (DatabaseKind::Redis, Some(port)) => self.address_at(port),
             _ => self.address(),
@@ -190,22 +191,22 @@ pub struct Cluster {
     pub engine: DatabaseKind,
     /// The tool that runs it; `None` if quorate's agents do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub supervisor: Option<super::supervised::Supervisor>,
+    pub supervisor: Option<crate::supervised::Supervisor>,
     /// How clients reach the primary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub routes: Vec<super::route::Route>,
+    pub routes: Vec<crate::route::Route>,
     /// The health check of `engine: service`; `None` in a cluster of databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub service: Option<super::service::Service>,
+    pub service: Option<crate::service::Service>,
     /// `None` if quorate knows of no backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<super::backup::BackupSettings>,
+    pub backup: Option<crate::backup::BackupSettings>,
     /// Whether standbys hold copies of the logical slots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logical_slots: Option<SlotPolicy>,
     /// Logical replication to and from other clusters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub links: Vec<super::link::Link>,
+    pub links: Vec<crate::link::Link>,
     /// The region of each replication client that is not a node, by its `application_name`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub receivers: BTreeMap<String, String>,
@@ -220,48 +221,48 @@ pub struct Cluster {
     pub replication_tls: Option<bool>,
     /// The lag within which an asynchronous cluster fails over without an operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub accept_estimated_loss: Option<super::estimate::LagLimits>,
+    pub accept_estimated_loss: Option<crate::estimate::LagLimits>,
 }
 
 /// Whether these changed keys are the nodes, and what follows from their number.
-pub(crate) fn are_node_keys(keys: &[String]) -> bool {
+pub fn are_node_keys(keys: &[String]) -> bool {
     keys == ["nodes"] || keys == ["quorum_size", "nodes"]
 }
 
 impl Cluster {
     /// The links with both directions, which all join the same clusters.
-    pub(crate) fn active_active(&self) -> impl Iterator<Item = &super::link::Link> {
+    pub fn active_active(&self) -> impl Iterator<Item = &crate::link::Link> {
         self.links.iter().filter(|link| link.is_active_active())
     }
 
     /// How long it may have no primary before its clients are diverted; `None` leaves that to an operator.
-    pub(crate) fn divert_after(&self) -> Option<Span> {
+    pub fn divert_after(&self) -> Option<Span> {
         self.active_active().next()?.divert_after
     }
 
     /// What the configuration asks for; `None` for the default, which applies once there is a slot.
-    pub(crate) fn slot_policy(&self) -> Option<SlotPolicy> {
+    pub fn slot_policy(&self) -> Option<SlotPolicy> {
         let publishes = self.links.iter().any(|link| link.publishes);
         self.logical_slots.or(publishes.then_some(SlotPolicy::Required))
     }
 
     /// Whether the standbys get a copy of any logical slot.
-    pub(crate) fn keeps_slots(&self) -> bool {
+    pub fn keeps_slots(&self) -> bool {
         self.has_managed_postgres() && self.logical_slots != Some(SlotPolicy::Discard)
     }
 
     /// Whether the configuration itself asks for those copies.
-    pub(crate) fn asks_for_slot_copies(&self) -> bool {
+    pub fn asks_for_slot_copies(&self) -> bool {
         self.keeps_slots() && self.slot_policy().is_some()
     }
 
-    pub(crate) fn has_managed_postgres(&self) -> bool {
+    pub fn has_managed_postgres(&self) -> bool {
         matches!(self.engine, DatabaseKind::Postgres | DatabaseKind::PostgresRedis)
             && self.supervisor.is_none()
     }
 
     /// The keys of `cluster.yaml` that differ in `new`, and that a process reads only at start.
-    pub(crate) fn restart_keys(&self, new: &Self) -> Vec<String> {
+    pub fn restart_keys(&self, new: &Self) -> Vec<String> {
         let Self {
             cluster_id,
             quorum_size,
@@ -321,46 +322,46 @@ impl Cluster {
     }
 
     /// Whether only its list of nodes keeps `new` from being reloaded. A process restarts itself for that.
-    pub(crate) fn differs_in_nodes(&self, new: &Self) -> bool {
+    pub fn differs_in_nodes(&self, new: &Self) -> bool {
         are_node_keys(&self.restart_keys(new))
     }
 
     /// The declaration of `node`.
-    pub(crate) fn node(&self, node: &NodeId) -> Option<&Node> {
+    pub fn node(&self, node: &NodeId) -> Option<&Node> {
         self.nodes.iter().find(|n| n.node_id == *node)
     }
     /// The shares that the file declares, where several nodes accept writes.
-    pub(crate) fn declared_shares(&self) -> Option<Shares> {
+    pub fn declared_shares(&self) -> Option<Shares> {
         let of = self.data_nodes().map(|n| (n.node_id.clone(), n.share)).collect();
         self.pattern.has_several_writers().then_some(Shares { epoch: Epoch(0), plan: None, of })
     }
     /// The nodes with a plane on their host, and its port.
-    pub(crate) fn plane_nodes(&self) -> impl Iterator<Item = (&Node, u16)> {
+    pub fn plane_nodes(&self) -> impl Iterator<Item = (&Node, u16)> {
         self.nodes.iter().filter_map(|node| Some((node, node.plane_port?)))
     }
-    pub(crate) fn plane_addresses(&self) -> Vec<String> {
+    pub fn plane_addresses(&self) -> Vec<String> {
         self.plane_nodes().map(|(node, port)| node.endpoint(port)).collect()
     }
     /// The nodes that are declared to vote.
-    pub(crate) fn voters(&self) -> impl Iterator<Item = &Node> {
+    pub fn voters(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|n| !n.non_voting)
     }
     /// The data nodes that may be promoted and may acknowledge commits.
-    pub(crate) fn voting_data_nodes(&self) -> impl Iterator<Item = &Node> {
+    pub fn voting_data_nodes(&self) -> impl Iterator<Item = &Node> {
         self.data_nodes().filter(|n| !n.non_voting)
     }
-    pub(crate) fn is_non_voting(&self, node: &NodeId) -> bool {
+    pub fn is_non_voting(&self, node: &NodeId) -> bool {
         self.node(node).is_some_and(|n| n.non_voting)
     }
     /// Nodes that hold data.
-    pub(crate) fn data_nodes(&self) -> impl Iterator<Item = &Node> {
+    pub fn data_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|n| n.role != Role::Witness)
     }
 }
 
 /// Who decides to fail over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
     /// The plane, when every check passes.
@@ -374,7 +375,7 @@ pub enum Strategy {
 
 impl Strategy {
     /// The word for screens and files.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Strategy::Automatic => "automatic",
             Strategy::Manual => "manual",
@@ -427,70 +428,70 @@ impl Default for Detection {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Policy {
     /// The policy's identifier, as opposed to its display name.
-    pub(crate) policy_id: String,
+    pub policy_id: String,
     /// Its display name.
-    pub(crate) name: String,
+    pub name: String,
     /// Who decides to fail over.
-    pub(crate) strategy: Strategy,
+    pub strategy: Strategy,
     /// RTO: how long a failover may take, end to end.
-    pub(crate) max_failover_time: Span,
+    pub max_failover_time: Span,
     /// Whether a verdict needs a quorum of observers.
-    pub(crate) require_quorum: bool,
+    pub require_quorum: bool,
     /// Preferred regions, best first.
-    pub(crate) region_priority: Vec<String>,
+    pub region_priority: Vec<String>,
     /// Preferred sites, best first.
-    pub(crate) site_priority: Vec<String>,
+    pub site_priority: Vec<String>,
     /// Nodes that must be healthy for an automatic failover.
-    pub(crate) min_healthy_nodes: usize,
+    pub min_healthy_nodes: usize,
     /// RPO: acknowledged bytes that a failover may lose without an operator's approval.
-    pub(crate) max_loss_bytes: u64,
+    pub max_loss_bytes: u64,
     /// The lag beyond which a standby is not a candidate, in bytes.
-    pub(crate) max_lag_bytes: u64,
+    pub max_lag_bytes: u64,
     /// The failure detector's settings.
-    pub(crate) detection: Detection,
+    pub detection: Detection,
     /// How long a former primary waits before it resumes, after a switchover that no node completed
     /// or after a crash under an automatic strategy.
-    pub(crate) reclaim_after: Span,
+    pub reclaim_after: Span,
     /// How long a plan waits for an operator before it expires.
-    pub(crate) approval_timeout: Span,
+    pub approval_timeout: Span,
     /// The observation period after a role change.
-    pub(crate) stabilise: Span,
+    pub stabilise: Span,
     /// Constraints on role changes and candidates.
     #[serde(default)]
-    pub(crate) constraints: super::constraints::Constraints,
+    pub constraints: crate::constraints::Constraints,
     /// Roles and databases that may commit asynchronously.
     #[serde(default)]
-    pub(crate) unsynchronised: Unsynchronised,
+    pub unsynchronised: Unsynchronised,
     /// The kind of loss after which writes must return automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) survive: Option<super::protection::Domain>,
+    pub survive: Option<crate::protection::Domain>,
     /// The most that an asynchronous failover should lose, in time. It decides nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rpo_target: Option<Span>,
+    pub rpo_target: Option<Span>,
     /// Whether drills may run on this cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) drills: bool,
+    pub drills: bool,
     /// What applies only to Redis.
     #[serde(default, skip_serializing_if = "RedisPolicy::is_default")]
-    pub(crate) redis: RedisPolicy,
+    pub redis: RedisPolicy,
     /// After how many days keys and certificates should be replaced; `None` for 90.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) key_rotation_days: Option<u64>,
+    pub key_rotation_days: Option<u64>,
     /// The findings that only show.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) silences: Vec<super::finding::Silence>,
+    pub silences: Vec<crate::finding::Silence>,
     /// How a successor's cache is warmed.
-    #[serde(default, skip_serializing_if = "super::warming::WarmingPolicy::is_default")]
-    pub(crate) warming: super::warming::WarmingPolicy,
+    #[serde(default, skip_serializing_if = "crate::warming::WarmingPolicy::is_default")]
+    pub warming: crate::warming::WarmingPolicy,
     /// Whether a planned change may empty unlogged tables.
     #[serde(default, skip_serializing_if = "UnloggedPolicy::is_default")]
-    pub(crate) unlogged_tables: UnloggedPolicy,
+    pub unlogged_tables: UnloggedPolicy,
 }
 
 impl Policy {
     /// Whether a failover of such a database may start automatically although its data loss is
     /// unknown. Never true for a database that could prove its data loss.
-    pub(crate) fn accepts_unknown_loss(&self, engine: DatabaseKind) -> bool {
+    pub fn accepts_unknown_loss(&self, engine: DatabaseKind) -> bool {
         self.redis.accept_unknown_loss
             && !engine.capabilities().durable_writes
             && self.strategy != Strategy::Manual
@@ -499,9 +500,9 @@ impl Policy {
 
 /// The part of a policy that applies only to Redis.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RedisPolicy {
+pub struct RedisPolicy {
     /// Whether a crashed Redis primary is replaced automatically, although the writes that it had
     /// not replicated are lost and cannot be counted. Both the plane and the promoted node's agent
     /// need it. It has no effect on PostgreSQL. Default: `false`, an operator decides.
@@ -518,9 +519,9 @@ impl RedisPolicy {
 /// Roles and databases whose commits need not wait for a standby. The data-loss assessment excludes
 /// them and names them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "testing", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Unsynchronised {
+pub struct Unsynchronised {
     /// PostgreSQL roles that may weaken `synchronous_commit` with `ALTER ROLE`. Default: none.
     #[serde(default)]
     pub roles: Vec<String>,

@@ -4,73 +4,73 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::size::Size;
-use super::{NodeId, Span};
+use crate::size::Size;
+use crate::{NodeId, Span};
 
 /// The files of a primary's unlogged relations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Files {
-    pub(crate) count: u64,
+pub struct Files {
+    pub count: u64,
     /// Their bytes, by the OID of their tablespace; empty for the default tablespace.
-    pub(crate) bytes: BTreeMap<String, u64>,
+    pub bytes: BTreeMap<String, u64>,
     /// The bytes of `shared_buffers`. Only a shutdown writes the pages that these relations have there.
-    pub(crate) buffers: u64,
+    pub buffers: u64,
     /// Whether their pages have checksums; `None` while none has data.
-    pub(crate) has_checksums: Option<bool>,
+    pub has_checksums: Option<bool>,
 }
 
 impl Files {
-    pub(crate) fn total(&self) -> u64 {
+    pub fn total(&self) -> u64 {
         self.bytes.values().sum()
     }
 }
 
 /// How fast a standby receives files from its primary, and makes them durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Speed {
-    pub(crate) from: NodeId,
-    pub(crate) bytes_per_second: u64,
-    pub(crate) per_file: Span,
+pub struct Speed {
+    pub from: NodeId,
+    pub bytes_per_second: u64,
+    pub per_file: Span,
     /// Whether this standby's pages have checksums.
     #[serde(default)]
-    pub(crate) has_checksums: bool,
+    pub has_checksums: bool,
 }
 
 /// What became of the unlogged tables at a node's last promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Restored {
-    pub(crate) timeline: u32,
-    pub(crate) has_rows: bool,
+pub struct Restored {
+    pub timeline: u32,
+    pub has_rows: bool,
 }
 
 /// The files that a former primary has kept, because its successor did not get them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptUnlogged {
     /// The copy's name in `quorate diverged-wal list`.
-    pub(crate) name: String,
+    pub name: String,
     /// The names of the largest tables; empty if they are unknown.
-    pub(crate) tables: String,
+    pub tables: String,
 }
 
 /// A node's report for such a move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct TransferFacts {
+pub struct TransferFacts {
     /// As primary; `None` without an unlogged relation.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) files: Option<Files>,
+    pub files: Option<Files>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) speed: Option<Speed>,
+    pub speed: Option<Speed>,
     /// The server has stopped, and would have the rows again if it were promoted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_saved: bool,
+    pub is_saved: bool,
     /// While the host shuts down: how long the agent can still send the files.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) exits_in: Option<Span>,
+    pub exits_in: Option<Span>,
     /// `None` if there was nothing to restore, and after a restart of the agent.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) restored: Option<Restored>,
+    pub restored: Option<Restored>,
 }
 
 impl TransferFacts {
@@ -83,14 +83,14 @@ impl TransferFacts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The names of the largest that have data; empty if none has.
-    pub(crate) tables: String,
-    pub(crate) bytes: u64,
+    pub tables: String,
+    pub bytes: u64,
     /// What it adds to the downtime.
-    pub(crate) estimate: Span,
+    pub estimate: Span,
     /// It has failed if it takes longer.
-    pub(crate) limit: Span,
+    pub limit: Span,
     /// Whether its failure aborts the plan. Otherwise the plan goes on, and the tables are emptied.
-    pub(crate) is_required: bool,
+    pub is_required: bool,
 }
 
 /// Why the unlogged tables cannot be moved.
@@ -172,7 +172,7 @@ impl Obstacle {
 impl std::fmt::Display for Obstacle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Unsupported { name, method } => f.write_str(&super::text::visible(&format!(
+            Self::Unsupported { name, method } => f.write_str(&crate::text::visible(&format!(
                 "{name} uses the access method {method}"
             ))),
             Self::OldAgent(node) => write!(f, "the agent of {node} is too old to move them"),

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Digest, Epoch, Member, NodeId, Span, WallTime};
+use crate::{Digest, Epoch, Member, NodeId, Span, WallTime};
 
 /// The rate at which a clone is assumed to run, in MiB per second.
 const CLONE_RATE: u32 = 50;
@@ -10,30 +10,30 @@ const CLONE_RATE: u32 = 50;
 /// The part of a request or a plan that describes an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Upgrade {
-    pub(crate) from: u32,
-    pub(crate) to: u32,
+    pub from: u32,
+    pub to: u32,
     /// Commits do not wait for the first clone.
-    pub(crate) continues_alone: bool,
+    pub continues_alone: bool,
     /// The signers state that there is a backup which quorate has not verified.
-    pub(crate) has_backup_elsewhere: bool,
-    pub(crate) size: Size,
+    pub has_backup_elsewhere: bool,
+    pub size: Size,
     /// The old system identifier. The engine fills in this field and those below.
-    pub(crate) system: u64,
-    pub(crate) members: Vec<Member>,
-    pub(crate) voters_version: u64,
+    pub system: u64,
+    pub members: Vec<Member>,
+    pub voters_version: u64,
     /// The standby that takes over after an abort.
-    pub(crate) successor: Option<Member>,
+    pub successor: Option<Member>,
 }
 
 impl Upgrade {
     /// An estimate of the time without writes.
-    pub(crate) fn pause(&self) -> Span {
+    pub fn pause(&self) -> Span {
         let downtime = self.size.downtime();
         if self.continues_alone { downtime } else { downtime + self.size.clone_time() }
     }
 
     /// What the signers agree to, with `node` as the primary.
-    pub(crate) fn effects(&self, node: &NodeId) -> Vec<String> {
+    pub fn effects(&self, node: &NodeId) -> Vec<String> {
         let size = self.size;
         let about = |span: Span| format!("about {}", humantime::format_duration(span.std()));
         let clone = format!("{} at {} MiB/s", about(size.clone_time()), size.clone_rate());
@@ -53,26 +53,26 @@ impl Upgrade {
 
 /// What the length of an upgrade depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Size {
-    pub(crate) bytes: u64,
-    pub(crate) databases: u64,
+pub struct Size {
+    pub bytes: u64,
+    pub databases: u64,
     /// Tables, indexes, sequences and large objects, which `pg_upgrade` creates one by one.
-    pub(crate) objects: u64,
-    pub(crate) clone_max_mb_s: Option<u32>,
+    pub objects: u64,
+    pub clone_max_mb_s: Option<u32>,
 }
 
 impl Size {
     /// An estimate of the time from the stop until the new server accepts connections.
-    pub(crate) fn downtime(self) -> Span {
+    pub fn downtime(self) -> Span {
         Span::secs(8 + self.databases.min(1 << 20) + self.objects.min(1 << 32) / 200)
     }
 
-    pub(crate) fn clone_rate(self) -> u32 {
+    pub fn clone_rate(self) -> u32 {
         self.clone_max_mb_s.unwrap_or(CLONE_RATE).clamp(1, CLONE_RATE)
     }
 
     /// An estimate of the time from then until a standby acknowledges commits.
-    pub(crate) fn clone_time(self) -> Span {
+    pub fn clone_time(self) -> Span {
         Span::secs(5 + (self.bytes >> 20).min(1 << 32) / u64::from(self.clone_rate()))
     }
 }
@@ -80,13 +80,13 @@ impl Size {
 /// What an agent or the plane has found before an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survey {
-    pub(crate) obstacles: Vec<String>,
+    pub obstacles: Vec<String>,
     /// What the check had to leave out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) unchecked: Vec<String>,
+    pub unchecked: Vec<String>,
     /// The version of the node's data; 0 if it has none.
-    pub(crate) major: u32,
-    pub(crate) size: Size,
+    pub major: u32,
+    pub size: Size,
 }
 
 /// What the plane asks of an agent that has accepted the plan.
@@ -102,7 +102,7 @@ pub enum UpgradeStep {
 /// How far a node is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Stage {
+pub enum Stage {
     Checking,
     Ready,
     /// The primary stops, and waits until every other node is detached.
@@ -123,7 +123,7 @@ pub(crate) enum Stage {
 /// A node's vote, or the decision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Choice {
+pub enum Choice {
     Commit {
         system: u64,
     },
@@ -139,30 +139,30 @@ pub(crate) enum Choice {
 /// One node's part in an upgrade. It is stored with the node's other votes, and sent to its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct UpgradeState {
-    pub(crate) plan: Digest,
-    pub(crate) made: WallTime,
+    pub plan: Digest,
+    pub made: WallTime,
     /// The last epoch before the upgrade.
-    pub(crate) epoch: Epoch,
-    pub(crate) primary: Member,
-    pub(crate) terms: Upgrade,
-    pub(crate) stage: Stage,
+    pub epoch: Epoch,
+    pub primary: Member,
+    pub terms: Upgrade,
+    pub stage: Stage,
     /// Written once.
-    pub(crate) vote: Option<Choice>,
-    pub(crate) decision: Option<Choice>,
+    pub vote: Option<Choice>,
+    pub decision: Option<Choice>,
     /// What has failed since the decision.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// The primary's own measurement, from its stop until commits complete again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) outage: Option<Span>,
+    pub outage: Option<Span>,
 }
 
 impl UpgradeState {
-    pub(crate) fn is_committed(&self) -> bool {
+    pub fn is_committed(&self) -> bool {
         matches!(self.decision, Some(Choice::Commit { .. }))
     }
 
     /// Whether the node can be no candidate yet.
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.stage < Stage::Finishing
     }
 }

@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::approval::{ApprovalsView, Authority};
-use super::constraints::AutomationOff;
-use super::drill::ActiveDrill;
-use super::incident::IncidentsView;
-use super::loss::LossAccount;
-use super::notification::ChannelStatus;
-use super::observation::NodeReport;
-use super::outlook::{Answer, Outlook};
-use super::plan::{Candidate, Plan, StepKind};
-use super::reason::{NodeReason, StateReason};
-use super::record::{ChainVerdict, ChainedRecord};
-use super::recovery::WayOut;
-use super::runbook::RunbooksView;
-use super::topology::{Role, Strategy};
-use super::{ClusterId, Digest, Epoch, NodeId, Span, WallTime};
-use crate::model::message::Message;
+use crate::approval::{ApprovalsView, Authority};
+use crate::constraints::AutomationOff;
+use crate::drill::ActiveDrill;
+use crate::incident::IncidentsView;
+use crate::loss::LossAccount;
+use crate::message::Message;
+use crate::notification::ChannelStatus;
+use crate::observation::NodeReport;
+use crate::outlook::{Answer, Outlook};
+use crate::plan::{Candidate, Plan, StepKind};
+use crate::reason::{NodeReason, StateReason};
+use crate::record::{ChainVerdict, ChainedRecord};
+use crate::recovery::WayOut;
+use crate::runbook::RunbooksView;
+use crate::topology::{Role, Strategy};
+use crate::{ClusterId, Digest, Epoch, NodeId, Span, WallTime};
 
 /// What a quorum concludes about a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,12 +41,12 @@ pub enum Verdict {
 
 impl Verdict {
     /// Whether there is evidence against the node. `false` does not mean that it works: it may be unknown.
-    pub(crate) fn is_suspect_or_failed(self) -> bool {
+    pub fn is_suspect_or_failed(self) -> bool {
         matches!(self, Self::Suspect | Self::Failed)
     }
 
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Verdict::Unknown => "unknown",
             Verdict::Healthy => "healthy",
@@ -74,7 +74,7 @@ pub enum ClusterState {
 
 impl ClusterState {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             ClusterState::Unknown => "UNKNOWN",
             ClusterState::Healthy => "HEALTHY",
@@ -119,7 +119,7 @@ pub enum Phase {
 
 impl Phase {
     /// The phases of a role change in order, without the failure outcomes.
-    pub(crate) const LADDER: [Phase; 10] = [
+    pub const LADDER: [Phase; 10] = [
         Phase::Steady,
         Phase::Suspecting,
         Phase::Deciding,
@@ -132,7 +132,7 @@ impl Phase {
         Phase::Stabilising,
     ];
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Phase::Steady => "steady",
             Phase::Suspecting => "suspecting",
@@ -157,28 +157,28 @@ pub struct PhaseView {
     /// The current phase.
     pub phase: Phase,
     /// Who has to act.
-    pub(crate) owner: Owner,
+    pub owner: Owner,
     /// How long it has lasted.
-    pub(crate) age: Span,
+    pub age: Span,
     /// How long until its deadline; `None` where it has none.
-    pub(crate) deadline: Option<Span>,
+    pub deadline: Option<Span>,
     /// What happens at the deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) then: Option<AtDeadline>,
+    pub then: Option<AtDeadline>,
     /// `then` as text; empty if there is no deadline.
     #[serde(default)]
-    pub(crate) at_deadline: String,
+    pub at_deadline: String,
     /// Recovery options, best first.
     pub ways_out: Vec<WayOut>,
     /// The finding without whose remedy no role change brings the writes back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) obstacle: Option<super::finding::FindingId>,
+    pub obstacle: Option<crate::finding::FindingId>,
 }
 
 /// What happens when a phase reaches its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum AtDeadline {
+pub enum AtDeadline {
     /// The plan stops, and an operator decides.
     Stops,
     /// The pending plan is dropped.
@@ -193,7 +193,7 @@ pub(crate) enum AtDeadline {
 
 impl AtDeadline {
     /// What happens at the deadline, as a clause for display.
-    pub(crate) fn words(self) -> &'static str {
+    pub fn words(self) -> &'static str {
         match self {
             AtDeadline::Stops => "the plan stops and an operator decides",
             AtDeadline::Drops => "the plan is dropped",
@@ -207,7 +207,7 @@ impl AtDeadline {
 /// Who has to act now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Owner {
+pub enum Owner {
     /// No action is needed.
     #[default]
     Nobody,
@@ -262,7 +262,7 @@ pub struct NodeView {
     /// The reason for the verdict, as text.
     pub why: Message,
     /// The same reason in machine-readable form.
-    #[serde(default, deserialize_with = "super::words::or_default")]
+    #[serde(default, deserialize_with = "crate::words::or_default")]
     pub reason: NodeReason,
     /// φ × 1000 of the plane's own detector.
     pub phi_milli: u64,
@@ -304,7 +304,7 @@ pub struct NodeView {
     pub drained: Option<Drained>,
     /// In a supervised cluster, what the tool reports in place of `report`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub server: Option<super::supervised::Server>,
+    pub server: Option<crate::supervised::Server>,
 }
 
 impl NodeView {
@@ -313,11 +313,11 @@ impl NodeView {
         self.place.split('/').next().unwrap_or_default()
     }
     /// How much WAL it has yet to replay, or else to flush.
-    pub(crate) fn total_lag(&self) -> Option<u64> {
+    pub fn total_lag(&self) -> Option<u64> {
         self.replay_lag_bytes.max(self.lag_bytes)
     }
     /// Sets the verdict and its reason.
-    pub(crate) fn say(&mut self, verdict: Verdict, reason: NodeReason) {
+    pub fn say(&mut self, verdict: Verdict, reason: NodeReason) {
         (self.verdict, self.why, self.reason) = (verdict, reason.message(), reason);
     }
 }
@@ -328,7 +328,7 @@ pub struct Drained {
     /// The operator who drained it.
     pub by: String,
     /// When, by the plane's wall clock.
-    pub(crate) at: WallTime,
+    pub at: WallTime,
     /// The operator's reason.
     pub reason: String,
 }
@@ -337,16 +337,16 @@ pub struct Drained {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HealthView {
     /// The health score, 0 to 1000.
-    pub(crate) score: u64,
+    pub score: u64,
     /// The components of the score.
-    pub(crate) parts: Vec<HealthPart>,
+    pub parts: Vec<HealthPart>,
     /// Latencies of the health checks.
-    pub(crate) layers: Vec<LayerView>,
+    pub layers: Vec<LayerView>,
 }
 
 /// One part of a health score.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct HealthPart {
+pub struct HealthPart {
     /// The component's name, such as `live` or `lag`.
     pub name: String,
     /// Its score, 0 to 1000.
@@ -355,7 +355,7 @@ pub(crate) struct HealthPart {
 
 /// Latencies of one health check over the last few minutes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct LayerView {
+pub struct LayerView {
     /// `live`, `ready` or `deep`.
     pub name: String,
     /// The median of those latencies.
@@ -374,15 +374,15 @@ pub struct StepView {
     /// The kind of step.
     pub kind: StepKind,
     /// The node that performs it.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// What is done.
-    pub(crate) action: String,
+    pub action: String,
     /// Whether the step has started, and how it ended.
     pub state: StepState,
     /// How long it has run or took.
     pub took: Option<Span>,
     /// How long it may take.
-    pub(crate) budget: Span,
+    pub budget: Span,
     /// Its result or progress so far, as text.
     pub found: String,
 }
@@ -436,7 +436,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// The word for screens.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Outcome::Verified => "verified",
             Outcome::Unproved => "done, unverified",
@@ -448,7 +448,7 @@ impl Outcome {
     }
 
     /// Whether the plan's target is known to have become the primary.
-    pub(crate) fn is_promoted(self) -> bool {
+    pub fn is_promoted(self) -> bool {
         matches!(self, Outcome::Verified | Outcome::Unproved | Outcome::NotRouted)
     }
 }
@@ -463,46 +463,46 @@ pub struct RunView {
     /// The progress of each step, in execution order.
     pub steps: Vec<StepView>,
     /// How long it has run, or took.
-    pub(crate) age: Span,
+    pub age: Span,
     /// How it ended; `None` while it runs.
     pub outcome: Option<Outcome>,
     /// When it ended, by the plane's wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ended: Option<WallTime>,
+    pub ended: Option<WallTime>,
     /// Time from when the old primary was last seen to the test write on the new one.
-    pub(crate) rto: Option<Span>,
+    pub rto: Option<Span>,
     /// That time, broken down by stage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) times: Option<Times>,
+    pub times: Option<Times>,
     /// The data-loss assessment.
     pub rpo: Option<LossAccount>,
     /// The same for each database, where Redis runs beside PostgreSQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub losses: Option<super::database::Losses>,
+    pub losses: Option<crate::database::Losses>,
     /// How the former primary was fenced.
-    pub fence: Option<super::loss::FenceRung>,
+    pub fence: Option<crate::loss::FenceRung>,
     /// A switchover that did not complete had already stopped the primary, or begun to.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) interrupted: bool,
+    pub interrupted: bool,
     /// The terms for unlogged tables that were found after the plan was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) late_transfer: Option<super::unlogged::Transfer>,
+    pub late_transfer: Option<crate::unlogged::Transfer>,
     /// The parts of the verification: name, whether it passed, and the finding.
-    pub verification: Vec<super::words::Part>,
+    pub verification: Vec<crate::words::Part>,
     /// Verification confidence, 0 to 100.
     #[serde(default)]
-    pub(crate) confidence: u64,
+    pub confidence: u64,
     /// Who requested, approved and executed it; `None` if the policy ran it automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) authority: Option<Authority>,
+    pub authority: Option<Authority>,
     /// Why it did not succeed; empty while it runs and if it was verified.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) why: String,
+    pub why: String,
 }
 
 impl RunView {
     /// Where the clients are after a diversion.
-    pub(crate) fn diversion_result(&self) -> Option<String> {
+    pub fn diversion_result(&self) -> Option<String> {
         let to = self.body.diversion.as_ref()?.to.as_ref().unwrap_or(&self.body.cluster);
         Some(match self.outcome? {
             Outcome::Verified => format!("clients write to {to}"),
@@ -512,7 +512,7 @@ impl RunView {
     }
 
     /// What remains of a rolling restart or a change of settings that has ended early.
-    pub(crate) fn unfinished_maintenance(&self) -> Option<&'static str> {
+    pub fn unfinished_maintenance(&self) -> Option<&'static str> {
         let wanted = self.body.maintenance.as_ref()?;
         Some(match self.steps.iter().find(|step| step.state != StepState::Done)?.kind {
             StepKind::Check => "nothing was changed",
@@ -531,7 +531,7 @@ impl RunView {
 
     /// Whether the run is still at its initial checkpoint. Clients are served meanwhile, and the
     /// duration depends on the primary's disk.
-    pub(crate) fn is_preparing(&self) -> bool {
+    pub fn is_preparing(&self) -> bool {
         let first = self.steps.iter().find(|s| s.state != StepState::Done);
         self.outcome.is_none()
             && first.is_some_and(|s| {
@@ -543,7 +543,7 @@ impl RunView {
 
 /// The duration of a role change, by stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Times {
+pub struct Times {
     /// From when the old primary was last seen until it was declared failed; zero for a switchover.
     pub detect: Span,
     /// From then, or from the plan's creation, until the policy or an operator started the plan.
@@ -559,7 +559,7 @@ impl std::fmt::Display for Times {
 }
 
 /// The label for a verification confidence.
-pub(crate) fn band(confidence: u64) -> &'static str {
+pub fn band(confidence: u64) -> &'static str {
     match confidence {
         95.. => "very_high",
         80.. => "high",
@@ -603,11 +603,11 @@ pub struct ClusterView {
     /// Whether its databases are simulated.
     pub simulated: bool,
     /// The cluster's database.
-    #[serde(default, skip_serializing_if = "super::DatabaseKind::is_default")]
-    pub engine: super::DatabaseKind,
+    #[serde(default, skip_serializing_if = "crate::DatabaseKind::is_default")]
+    pub engine: crate::DatabaseKind,
     /// The tool that runs it; `None` if quorate's agents do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub supervisor: Option<super::supervised::SupervisorView>,
+    pub supervisor: Option<crate::supervised::SupervisorView>,
     /// Who made this view.
     pub source: Maker,
     /// When it was made.
@@ -617,14 +617,14 @@ pub struct ClusterView {
     /// The reason for the state, as text.
     pub why: Message,
     /// The same reason in machine-readable form.
-    #[serde(default, deserialize_with = "super::words::or_default")]
+    #[serde(default, deserialize_with = "crate::words::or_default")]
     pub reason: StateReason,
     /// What is wrong or unknown, worst first. `state` is that of the first.
     #[serde(default)]
-    pub findings: Vec<super::finding::Finding>,
+    pub findings: Vec<crate::finding::Finding>,
     /// What the findings add up to; `None` in an engine's own view, and in that of an older release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub assessment: Option<super::finding::Assessment>,
+    pub assessment: Option<crate::finding::Assessment>,
     /// The current phase of the role change, if any.
     pub phase: PhaseView,
     /// The highest epoch known to the view's source; 0 if none is known.
@@ -690,19 +690,19 @@ pub struct ClusterView {
     pub channels: Vec<ChannelStatus>,
     /// The planes that share an etcd. Empty with the embedded store, and in an agent's view.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub planes: Vec<super::leader::PlaneStatus>,
+    pub planes: Vec<crate::leader::PlaneStatus>,
     /// Problems of the plane, of its etcd and of the configuration. Empty in an agent's view.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The revision that the plane runs; `None` if it has not opted in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<super::revision::RevisionState>,
+    pub revision: Option<crate::revision::RevisionState>,
     /// For the other clusters of the same plane; it is not sent to clients.
     #[serde(skip)]
-    pub for_peers: super::link::PeerFacts,
+    pub for_peers: crate::link::PeerFacts,
     /// What the loss of each node, site and region would do. Empty if that cannot be assessed now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub losses: Vec<super::resilience::DomainLoss>,
+    pub losses: Vec<crate::resilience::DomainLoss>,
     /// An estimate of the time that a failover would lose; `None` if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposure: Option<Span>,
@@ -717,28 +717,28 @@ pub struct ClusterView {
     pub failover_unavailable: Option<String>,
     /// The cluster's part of its most recent evacuation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub evacuation: Option<super::evacuation::EvacuationPart>,
+    pub evacuation: Option<crate::evacuation::EvacuationPart>,
     /// The copies of data in regions that their class forbids.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub residency_violations: Vec<super::residency::Violation>,
+    pub residency_violations: Vec<crate::residency::Violation>,
     /// The preferred node, if it is a standby and has been healthy long enough for a failback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failback_ready: Option<NodeId>,
     /// Each route, once for every agent that updates it. In an agent's view each appears once, as unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub routes: Vec<super::route::RouteStatus>,
+    pub routes: Vec<crate::route::RouteStatus>,
     /// The state of each probe. Empty in an agent's view.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub probes: Vec<super::probe::ProbeStatus>,
+    pub probes: Vec<crate::probe::ProbeStatus>,
     /// The current or last rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rollout: Option<super::rollout::Rollout>,
+    pub rollout: Option<crate::rollout::Rollout>,
     /// The state of the backups; `None` if they are not configured, or there is no plane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<super::backup::BackupStatus>,
+    pub backup: Option<crate::backup::BackupStatus>,
     /// Each direction of the cluster's links.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub links: Vec<super::link::LinkStatus>,
+    pub links: Vec<crate::link::LinkStatus>,
     /// The cluster that this one's poolers lead to, after a diversion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diverted_to: Option<ClusterId>,
@@ -747,12 +747,12 @@ pub struct ClusterView {
     pub crossed_border: Option<bool>,
     /// The scheduled jobs; only the plane knows them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub jobs: Vec<super::schedule::JobStatus>,
+    pub jobs: Vec<crate::schedule::JobStatus>,
 }
 
 impl ClusterView {
     /// The command that rescues diverted clients, if the cluster that has them is lost.
-    pub(crate) fn rescue_command(&self) -> Option<String> {
+    pub fn rescue_command(&self) -> Option<String> {
         let sent_by =
             |id: &ClusterId| self.own_links().find(|link| link.active_active && link.from == *id);
         let writes = |id: &ClusterId| sent_by(id).is_some_and(|link| link.writer.is_some());
@@ -763,23 +763,23 @@ impl ClusterView {
     }
 
     /// Its links, without the directions between its two peers.
-    pub(crate) fn own_links(&self) -> impl Iterator<Item = &super::link::LinkStatus> {
+    pub fn own_links(&self) -> impl Iterator<Item = &crate::link::LinkStatus> {
         self.links.iter().filter(|link| link.third.as_ref() != Some(&self.cluster))
     }
 
     /// Whether a point-in-time recovery is running.
-    pub(crate) fn is_restoring(&self) -> bool {
+    pub fn is_restoring(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.outcome.is_none() && run.body.restore.is_some())
     }
 
     /// Whether a major upgrade is running, and no primary has resumed yet.
-    pub(crate) fn is_upgrading(&self) -> bool {
+    pub fn is_upgrading(&self) -> bool {
         let run = self.run.as_ref().filter(|run| run.outcome.is_none());
         run.is_some_and(|run| run.body.upgrade.is_some() && !self.has_resumed_after(&run.body))
     }
 
     /// Whether `plan` is an upgrade whose outage is over. Its later steps excuse no problem.
-    pub(crate) fn has_resumed_after(&self, plan: &Plan) -> bool {
+    pub fn has_resumed_after(&self, plan: &Plan) -> bool {
         let mut steps =
             self.run.iter().filter(|run| run.body.number == plan.number).flat_map(|run| &run.steps);
         plan.upgrade.is_some()
@@ -787,12 +787,12 @@ impl ClusterView {
     }
 
     /// Sets the state and its reason.
-    pub(crate) fn say(&mut self, state: ClusterState, reason: StateReason) {
+    pub fn say(&mut self, state: ClusterState, reason: StateReason) {
         (self.state, self.why, self.reason) = (state, reason.message(), reason);
     }
     /// The highest epoch that can have been won. `None` unless a majority of the voters was seen in
     /// the last 2 s, which ensures that every other majority includes one of them.
-    pub(crate) fn last_epoch(&self) -> Option<Epoch> {
+    pub fn last_epoch(&self) -> Option<Epoch> {
         let fresh = |n: &&NodeView| n.heartbeat_age.is_some_and(|age| age < Span::secs(2));
         let votes = || self.nodes.iter().filter(fresh).filter_map(|n| n.report.as_ref());
         let set = votes().map(|r| &r.vote).max_by_key(|v| v.voters_version)?;
@@ -808,30 +808,30 @@ impl ClusterView {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The cluster's id.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// When this explanation was made.
-    pub(crate) made: WallTime,
+    pub made: WallTime,
     /// What is happening, or why nothing is.
-    pub(crate) answer: Answer,
+    pub answer: Answer,
     /// The cluster's state.
-    pub(crate) state: ClusterState,
+    pub state: ClusterState,
     /// The reason for the state, as text.
-    pub(crate) why: String,
+    pub why: String,
     /// The same reason in machine-readable form.
-    #[serde(default, deserialize_with = "super::words::or_default")]
-    pub(crate) reason: StateReason,
+    #[serde(default, deserialize_with = "crate::words::or_default")]
+    pub reason: StateReason,
     /// The current phase of the role change, if any.
-    pub(crate) phase: PhaseView,
+    pub phase: PhaseView,
     /// Every node with its verdict, its reason and its votes.
-    pub(crate) nodes: Vec<NodeView>,
+    pub nodes: Vec<NodeView>,
     /// The policy's checks for a role change now.
-    pub(crate) constraints: Vec<super::plan::Check>,
+    pub constraints: Vec<crate::plan::Check>,
     /// Every node with the results of its checks.
-    pub(crate) candidates: Vec<Candidate>,
+    pub candidates: Vec<Candidate>,
     /// The node that fails the fewest checks, when none is eligible.
-    pub(crate) nearest: Option<NodeId>,
+    pub nearest: Option<NodeId>,
     /// The data that a failover would lose now.
     pub loss: Option<LossAccount>,
     /// Recent decisions, including refusals.
-    pub(crate) recent: Vec<ChainedRecord>,
+    pub recent: Vec<ChainedRecord>,
 }

@@ -5,43 +5,43 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Span;
-use super::sessions::Owner;
+use crate::Span;
+use crate::sessions::Owner;
 
 /// How often an agent collects them.
-pub(crate) const INTERVAL: Span = Span::secs(5);
+pub const INTERVAL: Span = Span::secs(5);
 /// From this latency of the test write, the subject of `RedisCommands` is the slowest command.
-pub(crate) const SLOW_REPLY_US: u64 = 100_000;
+pub const SLOW_REPLY_US: u64 = 100_000;
 /// The most values of one vital, such as slots or volumes.
 const LABELS_MAX: usize = 16;
 
 /// How a vital appears in the metrics.
 #[derive(Clone, Copy)]
-pub(crate) struct Metric {
-    pub(crate) name: &'static str,
+pub struct Metric {
+    pub name: &'static str,
     /// The label that tells its values apart; empty if it has one value.
-    pub(crate) label: &'static str,
+    pub label: &'static str,
     /// The vital's units in one of the metric's.
-    pub(crate) divisor: u32,
-    pub(crate) help: &'static str,
+    pub divisor: u32,
+    pub help: &'static str,
 }
 
 macro_rules! vitals {
     ($($name:ident $key:literal $metric:literal / $divisor:literal $label:literal $help:literal,)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Vital { $($name,)* }
+        pub enum Vital { $($name,)* }
 
         impl Vital {
-            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+            pub const ALL: &[Self] = &[$(Self::$name),*];
 
             /// The fields of `vitals` in a runbook's condition.
-            pub(crate) const FIELDS: &[&str] = &["id", $($key),*];
+            pub const FIELDS: &[&str] = &["id", $($key),*];
 
-            pub(crate) fn key(self) -> &'static str {
+            pub fn key(self) -> &'static str {
                 match self { $(Self::$name => $key,)* }
             }
 
-            pub(crate) fn metric(self) -> Metric {
+            pub fn metric(self) -> Metric {
                 match self {
                     $(Self::$name => Metric {
                         name: concat!("quorate_vital_", $metric),
@@ -114,38 +114,38 @@ vitals! {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Value {
+pub enum Value {
     One(u64),
     Each(BTreeMap<String, u64>),
 }
 
 /// One node's vitals at one moment. They are stored by key, so that a later agent may send more.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Vitals {
+pub struct Vitals {
     /// What a value belongs to, such as the database with the highest age.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     subjects: BTreeMap<String, String>,
     #[serde(flatten)]
-    pub(crate) values: BTreeMap<String, Value>,
+    pub values: BTreeMap<String, Value>,
 }
 
 impl Vitals {
-    pub(crate) fn set(&mut self, vital: Vital, value: Option<u64>) {
+    pub fn set(&mut self, vital: Vital, value: Option<u64>) {
         self.values.extend(value.map(|value| (vital.key().into(), Value::One(value))));
     }
 
     /// Sets the first values of a vital that has several.
-    pub(crate) fn set_each(&mut self, vital: Vital, all: impl IntoIterator<Item = (String, u64)>) {
+    pub fn set_each(&mut self, vital: Vital, all: impl IntoIterator<Item = (String, u64)>) {
         let all = BTreeMap::from_iter(all.into_iter().take(LABELS_MAX));
         self.values.extend((!all.is_empty()).then(|| (vital.key().into(), Value::Each(all))));
     }
 
-    pub(crate) fn name(&mut self, vital: Vital, subject: Option<String>) {
+    pub fn name(&mut self, vital: Vital, subject: Option<String>) {
         self.subjects.extend(subject.map(|subject| (vital.key().into(), subject)));
     }
 
     /// Each value with its label, which is empty if there is only one.
-    pub(crate) fn each(&self, vital: Vital) -> impl Iterator<Item = (&str, u64)> {
+    pub fn each(&self, vital: Vital) -> impl Iterator<Item = (&str, u64)> {
         let (one, each) = match self.values.get(vital.key()) {
             Some(Value::One(value)) => (Some(("", *value)), None),
             Some(Value::Each(all)) => (None, Some(all)),
@@ -155,24 +155,24 @@ impl Vitals {
         one.into_iter().chain(each).take(LABELS_MAX)
     }
 
-    pub(crate) fn get(&self, vital: Vital) -> Option<u64> {
+    pub fn get(&self, vital: Vital) -> Option<u64> {
         self.of(vital, "")
     }
 
-    pub(crate) fn of(&self, vital: Vital, label: &str) -> Option<u64> {
+    pub fn of(&self, vital: Vital, label: &str) -> Option<u64> {
         self.each(vital).find(|(own, _)| *own == label).map(|(_, value)| value)
     }
 
-    pub(crate) fn sum(&self, vital: Vital) -> Option<u64> {
+    pub fn sum(&self, vital: Vital) -> Option<u64> {
         self.each(vital).map(|(_, value)| value).reduce(u64::saturating_add)
     }
 
-    pub(crate) fn largest(&self, vital: Vital) -> Option<(&str, u64)> {
+    pub fn largest(&self, vital: Vital) -> Option<(&str, u64)> {
         self.each(vital).max_by_key(|(_, value)| *value)
     }
 
     /// How full the fullest volume is.
-    pub(crate) fn disk_percent(&self) -> Option<u64> {
+    pub fn disk_percent(&self) -> Option<u64> {
         let of = |(path, used): (&str, u64)| {
             Some(percent(used, used.saturating_add(self.of(Vital::FreeBytes, path)?)))
         };
@@ -180,12 +180,12 @@ impl Vitals {
     }
 
     /// Names the application and the user of `LargestGroup` in one state.
-    pub(crate) fn name_group(&mut self, state: &str, Owner { application, user }: Owner) {
+    pub fn name_group(&mut self, state: &str, Owner { application, user }: Owner) {
         self.subjects.extend(group_keys(state).into_iter().zip([application, user]));
     }
 
     /// The application and user with the most sessions in `state`, and their number.
-    pub(crate) fn largest_group(&self, state: &str) -> Option<(Owner, u64)> {
+    pub fn largest_group(&self, state: &str) -> Option<(Owner, u64)> {
         let [application, user] = group_keys(state).map(|key| self.subjects.get(&key).cloned());
         Some((
             Owner { application: application?, user: user? },
@@ -194,13 +194,13 @@ impl Vitals {
     }
 
     /// How many of the connections that ordinary roles may use are taken, and how many there are.
-    pub(crate) fn connections(&self) -> Option<(u64, u64)> {
+    pub fn connections(&self) -> Option<(u64, u64)> {
         // An older agent does not count its own.
         let used = self.get(Vital::Connections).or_else(|| Some(self.sum(Vital::Sessions)? + 4))?;
         self.get(Vital::SessionLimit).map(|limit| (used.min(limit), limit))
     }
 
-    pub(crate) fn subject(&self, vital: Vital) -> Option<&str> {
+    pub fn subject(&self, vital: Vital) -> Option<&str> {
         self.subjects.get(vital.key()).map(String::as_str)
     }
 }
@@ -210,12 +210,12 @@ fn group_keys(state: &str) -> [String; 2] {
 }
 
 /// Whether Redis can keep making room under this `maxmemory-policy`. A volatile one evicts only keys that expire.
-pub(crate) fn can_evict(policy: &str, keys: u64, expiring: u64) -> bool {
+pub fn can_evict(policy: &str, keys: u64, expiring: u64) -> bool {
     policy.starts_with("allkeys") || policy.starts_with("volatile") && percent(expiring, keys) >= 10
 }
 
 /// `used` as a percentage of `limit`, rounded down.
-pub(crate) fn percent(used: u64, limit: u64) -> u64 {
+pub fn percent(used: u64, limit: u64) -> u64 {
     (u128::from(used) * 100 / u128::from(limit.max(1))).try_into().unwrap_or(u64::MAX)
 }
 
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_every_vital() {
-        let page = std::fs::read_to_string("docs/reference/findings.md").unwrap();
+        let page = std::fs::read_to_string("../../docs/reference/findings.md").unwrap();
         for vital in Vital::ALL {
             assert!(page.contains(&format!("`{}`", vital.key())), "{vital:?}");
         }

@@ -5,18 +5,18 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::observation::NodeReport;
-use super::plan::{Plan, StepKind};
-use super::{Digest, NodeId, Span, WallTime};
+use crate::observation::NodeReport;
+use crate::plan::{Plan, StepKind};
+use crate::{Digest, NodeId, Span, WallTime};
 
 /// The `warming` section of a policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct WarmingPolicy {
-    pub(crate) continuous: bool,
+pub struct WarmingPolicy {
+    pub continuous: bool,
     /// How long a planned role change waits for its target.
-    pub(crate) wait: Span,
-    pub(crate) bytes_per_second: u64,
+    pub wait: Span,
+    pub bytes_per_second: u64,
 }
 
 impl Default for WarmingPolicy {
@@ -33,58 +33,58 @@ impl WarmingPolicy {
 
 /// What the plane wants warmed. It stands until the next one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WarmingRequest {
-    pub(crate) primary: NodeId,
-    pub(crate) standbys: Vec<NodeId>,
+pub struct WarmingRequest {
+    pub primary: NodeId,
+    pub standbys: Vec<NodeId>,
     /// The plan that waits for one pass. Without one, passes repeat.
-    pub(crate) plan: Option<Digest>,
+    pub plan: Option<Digest>,
 }
 
 /// The parts of its files that a primary has in its buffers, hottest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HotRanges {
+pub struct HotRanges {
     /// With the catalog version, it names the directory inside a tablespace.
-    pub(crate) major: u32,
-    pub(crate) catalog_version: u32,
-    pub(crate) ranges: Vec<HotRange>,
+    pub major: u32,
+    pub catalog_version: u32,
+    pub ranges: Vec<HotRange>,
 }
 
 /// The tablespace, database, file node, fork, segment, offset and length.
-pub(crate) type HotRange = [u32; 7];
+pub type HotRange = [u32; 7];
 
-pub(crate) const RANGES_MAX: usize = 1 << 16;
-pub(crate) const RANGE_BYTES_MAX: u32 = 1 << 20;
+pub const RANGES_MAX: usize = 1 << 16;
+pub const RANGE_BYTES_MAX: u32 = 1 << 20;
 
 /// A standby's report on its warming.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Warmth {
+pub struct Warmth {
     /// When the last complete pass ended, by the agent's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) warmed: Option<WallTime>,
+    pub warmed: Option<WallTime>,
     /// The current pass, or the last one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) pass: Option<Pass>,
+    pub pass: Option<Pass>,
 }
 
 /// One reading of a list of hot ranges. The sizes are in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Pass {
-    pub(crate) plan: Option<Digest>,
-    pub(crate) state: PassState,
+pub struct Pass {
+    pub plan: Option<Digest>,
+    pub state: PassState,
     /// What is to be read. It shrinks by the ranges that no longer exist.
-    pub(crate) total: u64,
-    pub(crate) read: u64,
+    pub total: u64,
+    pub read: u64,
     /// The part of `read` that was not cached yet.
-    pub(crate) fetched: u64,
+    pub fetched: u64,
     /// The coldest ranges, which exceed the available memory.
-    pub(crate) omitted: u64,
+    pub omitted: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum PassState {
+pub enum PassState {
     #[default]
     Listing,
     Reading,
@@ -96,13 +96,13 @@ pub(crate) enum PassState {
 /// What reading must not make worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Pressure {
+pub enum Pressure {
     Replay,
     Commits,
 }
 
 impl Pass {
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         matches!(self.state, PassState::Done | PassState::Failed(_))
     }
 }
@@ -143,18 +143,18 @@ const COMMIT_SLOW: Span = Span::secs(1);
 
 impl NodeReport {
     /// `None` without PostgreSQL, and from an agent that cannot warm.
-    pub(crate) fn warmth(&self) -> Option<&Warmth> {
+    pub fn warmth(&self) -> Option<&Warmth> {
         self.resource.strain.warmth.as_ref()
     }
 
     /// How long a primary's last test write took, or its current one has taken.
-    pub(crate) fn commit_time(&self) -> Option<Span> {
+    pub fn commit_time(&self) -> Option<Span> {
         self.resource.writes.as_ref().and_then(|writes| writes.latency.max(writes.waiting))
     }
 
     /// Why this standby has to pause its reading. It does so at half the lag that would make it ineligible.
     /// `usual` is the primary's commit time before the pass.
-    pub(crate) fn pressure(
+    pub fn pressure(
         &self,
         primary: Option<&NodeReport>,
         usual: Option<Span>,
@@ -174,12 +174,12 @@ impl NodeReport {
 impl Plan {
     /// Whether this step warms the target. It is stored as a checkpoint on that node, which earlier releases can
     /// parse, sign and run.
-    pub(crate) fn is_warming(&self, kind: StepKind, node: &NodeId) -> bool {
+    pub fn is_warming(&self, kind: StepKind, node: &NodeId) -> bool {
         kind == StepKind::Checkpoint && *node == self.to.node && self.demoted() != Some(node)
     }
 
     /// The word for one of its steps.
-    pub(crate) fn step_word(&self, kind: StepKind, node: &NodeId) -> &'static str {
+    pub fn step_word(&self, kind: StepKind, node: &NodeId) -> &'static str {
         if self.is_warming(kind, node) { "warm" } else { kind.word() }
     }
 }

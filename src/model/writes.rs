@@ -3,42 +3,42 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Span;
-use super::view::ClusterView;
+use crate::Span;
+use crate::view::ClusterView;
 
 /// What became of a primary's test writes, which commit as a client's do. Its times are ages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WriteRecord {
     /// The last write that completed; `None` if none has since the promotion or the agent's start.
-    pub(crate) completed: Option<Span>,
+    pub completed: Option<Span>,
     /// How long that one took.
-    pub(crate) latency: Option<Span>,
+    pub latency: Option<Span>,
     /// The write that has had no answer yet.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) waiting: Option<Span>,
+    pub waiting: Option<Span>,
     /// The server's error, unless a write has completed since.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) refused: Option<String>,
+    pub refused: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) clients: Option<Refusals>,
+    pub clients: Option<Refusals>,
     /// Another error that clients keep getting for their writes or logins.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) client_error: Option<String>,
+    pub client_error: Option<String>,
 }
 
 /// Clients' writes that the server has refused lately, by its own count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Refusals {
+pub struct Refusals {
     /// The error's code, such as `OOM`.
-    pub(crate) error: String,
+    pub error: String,
     /// For how long it has refused all of them; `None` if it accepts some.
-    pub(crate) of_all: Option<Span>,
+    pub of_all: Option<Span>,
 }
 
 impl WriteRecord {
     /// The time without a completed write, if there is evidence that writes fail.
-    pub(crate) fn failing_for(&self) -> Option<Span> {
+    pub fn failing_for(&self) -> Option<Span> {
         const SLOW: Span = Span::secs(1);
         let is_failing = self.refused.is_some() || self.waiting >= Some(SLOW);
         let own = self.completed.or(self.waiting).filter(|_| is_failing);
@@ -49,7 +49,7 @@ impl WriteRecord {
 /// The answer to "can applications write?". The order is from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Writes {
+pub enum Writes {
     Yes,
     Partly,
     Unknown,
@@ -58,12 +58,12 @@ pub(crate) enum Writes {
 
 impl Writes {
     /// Whether there is fresh evidence that some application can write.
-    pub(crate) fn is_possible(self) -> bool {
+    pub fn is_possible(self) -> bool {
         matches!(self, Self::Yes | Self::Partly)
     }
 
     /// The answer as one word, for a table's column.
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Yes => "yes",
             Self::Partly => "partly",
@@ -72,7 +72,7 @@ impl Writes {
         }
     }
 
-    pub(crate) fn sentence(self) -> &'static str {
+    pub fn sentence(self) -> &'static str {
         match self {
             Self::Yes => "Applications can write",
             Self::Partly => "Some applications cannot write",
@@ -84,17 +84,17 @@ impl Writes {
 
 impl ClusterView {
     /// Whether applications can write, through the routes if the cluster has any.
-    pub(crate) fn writes(&self) -> Writes {
+    pub fn writes(&self) -> Writes {
         self.assessment.as_ref().map_or(Writes::Unknown, |found| found.writes)
     }
 
     /// Whether a client that connects directly can write.
-    pub(crate) fn database_writes(&self) -> Writes {
+    pub fn database_writes(&self) -> Writes {
         self.assessment.as_ref().map_or(Writes::Unknown, |found| found.database_writes)
     }
 
     /// Whether the database accepts writes, but no application reaches it.
-    pub(crate) fn is_unrouted(&self) -> bool {
+    pub fn is_unrouted(&self) -> bool {
         self.writes() == Writes::No && self.database_writes().is_possible()
     }
 }

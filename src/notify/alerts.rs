@@ -3,24 +3,23 @@
 
 use std::collections::BTreeMap;
 
+use quorate_config::notifications::ErrorBudget;
+use quorate_model::notification::{Condition, EventKind};
+use quorate_model::rules::{self, RuleId};
+use quorate_model::{Span, WallTime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use crate::config::notifications::ErrorBudget;
-use crate::engine::{RuleId, rules};
-use crate::model::notification::{Condition, EventKind};
-use crate::model::{Span, WallTime};
 
 /// A problem counts as gone after this long, so that a value near its limit pages only once.
 const CLEAR_AFTER: Span = Span::secs(30);
 
 /// The alerts that are raised, by kind and subject, each with the time since when it looks gone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Alerts(BTreeMap<String, Option<WallTime>>);
+pub struct Alerts(BTreeMap<String, Option<WallTime>>);
 
 impl Alerts {
     /// The kind and the subject of each raised alert.
-    pub(crate) fn raised(&self) -> impl Iterator<Item = (EventKind, String)> {
+    pub fn raised(&self) -> impl Iterator<Item = (EventKind, String)> {
         self.0.keys().filter_map(|key| {
             let (kind, subject) = key.split_once('/')?;
             Some((EventKind::deserialize(&json!(kind)).ok()?, subject.to_owned()))
@@ -28,13 +27,13 @@ impl Alerts {
     }
 
     /// Whether `update` would change nothing.
-    pub(crate) fn has(&self, Condition { kind, subject, problem }: &Condition) -> bool {
+    pub fn has(&self, Condition { kind, subject, problem }: &Condition) -> bool {
         problem.is_some() && self.0.get(&format!("{}/{subject}", kind.word())) == Some(&None)
     }
 
     /// Takes in what is known now, and returns the rule, text and data of the record to write. A
     /// condition that is unknown is not passed in, so it stays as it was.
-    pub(crate) fn update(
+    pub fn update(
         &mut self,
         condition: &Condition,
         wall: WallTime,
@@ -58,7 +57,7 @@ impl Alerts {
 
 /// The state of the error budget after this much downtime. The budget is that of the whole window,
 /// even if the audit log is younger.
-pub(crate) fn error_budget(budget: ErrorBudget, downtime: Span) -> Condition {
+pub fn error_budget(budget: ErrorBudget, downtime: Span) -> Condition {
     let ErrorBudget { availability, days } = budget;
     let window = std::time::Duration::from_secs(days * 24 * 3_600);
     let allowed = Span::from(window.mul_f64((100.0 - availability) / 100.0));

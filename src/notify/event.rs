@@ -2,21 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use quorate_audit::fields::audit_id;
+use quorate_config::notifications::{Channel, Target};
+use quorate_model::event::EventFacts;
+use quorate_model::notification::{EventKind, Severity};
+use quorate_model::plan::{Plan, PlanKind};
+use quorate_model::record::{ChainedRecord, Record, RecordKind};
+use quorate_model::text::visible;
+use quorate_model::view::ClusterState;
+use quorate_model::{ClusterId, WallTime, rules};
+use quorate_presentation::events;
 use serde::{Deserialize, Serialize};
 
-use super::trace::Trace;
-use crate::audit::fields::audit_id;
-use crate::config::notifications::{Channel, Target};
-use crate::engine::rules;
-use crate::model::event::EventFacts;
-use crate::model::notification::{EventKind, Severity};
-use crate::model::plan::Plan;
-use crate::model::plan::PlanKind;
-use crate::model::record::{ChainedRecord, Record, RecordKind};
-use crate::model::text::visible;
-use crate::model::view::ClusterState;
-use crate::model::{ClusterId, WallTime};
-use crate::presentation::events;
+use crate::trace::Trace;
 
 /// One notification, in the form that a webhook receives.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -82,7 +80,7 @@ fn has_misleading_text(record: &Record) -> bool {
 /// What a channel remembers of the records before its cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Context {
+pub struct Context {
     /// The open incident's id and key.
     incident: Option<(String, String)>,
     /// The newest plan's summary, and whether it is a planned role change.
@@ -150,7 +148,7 @@ impl Context {
     }
 
     /// Writes the next record to the process's log, with the severity that a channel would get.
-    pub(crate) fn log(&mut self, record: &Record) {
+    pub fn log(&mut self, record: &Record) {
         self.follow_plan(record);
         let Record { rule, text, .. } = record;
         match self.kind_of(record).1 {
@@ -257,7 +255,7 @@ impl Context {
             rules::BREAK_GLASS => (BreakGlass, Critical),
             rules::ALERT_RAISED if alert() == AuditBroken => (AuditBroken, Critical),
             rules::ALERT_RAISED
-                if data["subject"] == crate::health::alerts::ALL_APPLICATIONS
+                if data["subject"] == quorate_health::alerts::ALL_APPLICATIONS
                     || alert() == EventKind::RegionalFailoverUnhealthy =>
             {
                 (alert(), Critical)

@@ -2,11 +2,11 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate_model::notification::Severity;
 use ring::hmac;
 use serde_json::{Value, json};
 
-use super::event::Event;
-use crate::model::notification::Severity;
+use crate::event::Event;
 
 /// PagerDuty's limit on `summary`.
 const PAGERDUTY_SUMMARY_MAX: usize = 1_024;

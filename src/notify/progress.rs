@@ -1,11 +1,11 @@
 //! A channel's cursor, its recent failures, and when to try again. No I/O.
 
+use quorate_config::notifications::{Channel, Target};
+use quorate_model::notification::{ChannelState, ChannelStatus, FailedDelivery};
+use quorate_model::{Span, WallTime};
 use serde::{Deserialize, Serialize};
 
-use super::event::Context;
-use crate::config::notifications::{Channel, Target};
-use crate::model::notification::{ChannelState, ChannelStatus, FailedDelivery};
-use crate::model::{Span, WallTime};
+use crate::event::Context;
 
 /// The delay after the first failure. It doubles with each further one.
 const BACKOFF_FIRST: Span = Span::millis(500);

@@ -6,31 +6,16 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use quorate_config::notifications::ErrorBudget;
+use quorate_model::notification::{ChannelState, Condition, EventKind};
+use quorate_model::{Span, WallTime, rules};
+use quorate_store::{Batch, Sqlite, Store as _};
+use serde_json::Value;
 
-use super::event::{Context, Event};
+use super::event::Event;
 use super::progress::Failure;
+use super::testing::channels;
 use super::*;
-use crate::config::notifications::{ErrorBudget, Notifications};
-use crate::engine::rules;
-use crate::model::notification::{ChannelState, Condition, EventKind};
-use crate::model::record::Record;
-use crate::model::{Span, WallTime};
-use crate::store::{Batch, Sqlite, Store as _};
-
-fn channels(directory: &Path, entries: &[&str]) -> Result<Vec<Channel>, String> {
-    let text = format!("channels:\n  - {}\n", entries.join("\n  - "));
-    let parsed = Notifications::parse(&directory.join("notifications.yaml"), &text);
-    parsed.map(|file| file.channels).map_err(|problem| problem.to_string())
-}
-
-/// The events that a channel, given as YAML, receives for these records.
-pub(crate) fn routed<'a>(entry: &str, records: impl Iterator<Item = &'a Record>) -> Vec<Value> {
-    let (channel, mut context) =
-        (&channels(Path::new(""), &[entry]).unwrap()[0], Context::default());
-    let chained = records.zip(1..).map(|(record, n)| crate::audit::seal(n, "", record.clone()));
-    chained.filter_map(|record| context.read(&record, channel)).map(|event| json!(event)).collect()
-}
 
 #[test]
 fn a_mistake_in_a_channel_is_reported_with_its_line() {
@@ -155,7 +140,7 @@ fn until(holds: impl Fn() -> bool) {
 fn a_hung_channel_delays_no_other_and_continues_from_its_cursor() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("plane.sqlite");
-    let records: Vec<_> = crate::audit::sample_chain(5).into_iter().map(|r| r.record).collect();
+    let records: Vec<_> = quorate_audit::sample_chain(5).into_iter().map(|r| r.record).collect();
     let mut store = Sqlite::open(&path).unwrap();
     store.append(&Batch { records: &records, ..Batch::default() }).unwrap();
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();

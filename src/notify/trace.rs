@@ -2,15 +2,14 @@
 //! quorate sets, and a `oneof` appears as the one member in use.
 
 use prost::Message;
+use quorate_model::record::Record;
+use quorate_model::text::visible;
+use quorate_model::view::{StepState, StepView};
+use quorate_model::{WallTime, rules};
 use serde::Deserialize as _;
 use sha2::{Digest as _, Sha256};
 
-use super::event::Event;
-use crate::engine::rules;
-use crate::model::WallTime;
-use crate::model::record::Record;
-use crate::model::text::visible;
-use crate::model::view::{StepState, StepView};
+use crate::event::Event;
 
 const KIND_INTERNAL: i32 = 1;
 const STATUS_OK: i32 = 1;
@@ -62,7 +61,7 @@ struct PartialSuccess {
 
 /// What a receiver has rejected, although it answered with success.
 pub(super) fn rejection(answer: &[u8]) -> Option<String> {
-    use crate::model::text::{shortened, visible};
+    use quorate_model::text::{shortened, visible};
     let partial = ExportResponse::decode(answer).ok()?.partial_success?;
     let why = shortened(&visible(&partial.error_message), 200);
     (partial.rejected_spans > 0)

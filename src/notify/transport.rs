@@ -10,6 +10,15 @@ use lettre::message::header::ContentType;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncTransport as _};
+use quorate_config::notifications::{
+    Channel, Endpoint, Mail, MailTls, Server, SyslogTransport, Target, http_url, is_loopback,
+};
+use quorate_config::secret::Secret;
+use quorate_model::{Span, WallTime};
+use quorate_os as os;
+use quorate_os::secrets;
+use quorate_wire::credentials::certificates;
+use quorate_wire::outbound::{cause, tls, tls_as};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::{Method, RequestBuilder};
 use secrecy::{ExposeSecret as _, SecretString};
@@ -18,18 +27,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::event::Event;
-use super::payload;
-use super::progress::Failure;
-use crate::config::notifications::{
-    Channel, Endpoint, Mail, MailTls, Server, SyslogTransport, Target, http_url, is_loopback,
-};
-use crate::config::secret::Secret;
-use crate::model::{Span, WallTime};
-use crate::os;
-use crate::os::secrets;
-use crate::wire::credentials::certificates;
-use crate::wire::outbound::{cause, tls, tls_as};
+use crate::event::Event;
+use crate::payload;
+use crate::progress::Failure;
 
 /// Secrets and CA certificates are read again after this time, and after every failure.
 const CACHE_TIME: Duration = Duration::from_secs(60);
@@ -106,7 +106,7 @@ impl<'a> Sender<'a> {
                 let request = self.request(Method::POST, url).await?;
                 let request = request
                     .header(CONTENT_TYPE, "application/x-protobuf")
-                    .body(super::trace::encode(event, os::wall()));
+                    .body(crate::trace::encode(event, os::wall()));
                 export(self.authorized(request, authorization.as_ref()).await?).await
             }
             Target::Slack(url) => {
@@ -331,7 +331,7 @@ async fn export(request: RequestBuilder) -> Result<(), Failure> {
     {
         body.extend(chunk);
     }
-    super::trace::rejection(&body).map_or(Ok(()), |why| Err(Failure { is_final, ..why.into() }))
+    crate::trace::rejection(&body).map_or(Ok(()), |why| Err(Failure { is_final, ..why.into() }))
 }
 
 fn check_status(response: &reqwest::Response) -> Result<(), Failure> {
@@ -372,7 +372,7 @@ mod tests {
             BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
             write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len())
         });
-        let _ = crate::wire::tls::provider().install_default();
+        let _ = quorate_wire::tls::provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         export(client.post(url)).await.err().map(|failure| failure.is_final)
     }

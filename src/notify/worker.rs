@@ -3,17 +3,17 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_config::notifications::{Channel, HEARTBEAT, Target};
+use quorate_model::record::ChainedRecord;
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
+use quorate_store::{Sqlite, Store as _};
 use tokio::sync::{Notify, watch};
 
-use super::Origin;
-use super::event::Event;
-use super::progress::Progress;
-use super::transport::Sender;
-use crate::config::notifications::{Channel, HEARTBEAT, Target};
-use crate::model::record::ChainedRecord;
-use crate::model::{Span, Timestamp};
-use crate::os;
-use crate::store::{Sqlite, Store as _};
+use crate::Origin;
+use crate::event::Event;
+use crate::progress::Progress;
+use crate::transport::Sender;
 
 /// The longest attempt, including the reading of secrets.
 const ATTEMPT_MAX: Duration = Duration::from_secs(10);
@@ -58,7 +58,7 @@ impl Worker {
 
     async fn follow(&self, mut head: watch::Receiver<u64>) {
         let mut sender = Sender::new(&self.channel);
-        crate::os::secrets::remember(self.channel.target.secrets());
+        quorate_os::secrets::remember(self.channel.target.secrets());
         loop {
             let cursor = self.progress().cursor;
             if head.wait_for(|head| *head > cursor).await.is_err() {

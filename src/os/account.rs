@@ -20,16 +20,16 @@ fn has_foreign_link(path: &Path, owner: u32, depth: usize) -> bool {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Account {
-    pub(crate) name: String,
-    pub(crate) uid: u32,
+pub struct Account {
+    pub name: String,
+    pub uid: u32,
     /// The primary group is first.
     groups: Vec<u32>,
 }
 
 impl Account {
     /// Finds a user by name or number.
-    pub(crate) fn named(user: &str) -> io::Result<Self> {
+    pub fn named(user: &str) -> io::Result<Self> {
         let ask = |flag| {
             let answer = std::process::Command::new("id").args([flag, "--", user]).output().ok()?;
             answer
@@ -47,7 +47,7 @@ impl Account {
 
     /// The owner of a path; `None` if that is root, or the path does not exist. It is an error if
     /// another user's link leads there, because that user would choose whom root acts as.
-    pub(crate) fn owning(path: &Path) -> Option<io::Result<Self>> {
+    pub fn owning(path: &Path) -> Option<io::Result<Self>> {
         let uid = path.metadata().ok()?.uid();
         if has_foreign_link(path, uid, LINKS_MAX) {
             let why =
@@ -57,20 +57,20 @@ impl Account {
         (uid != 0).then(|| Self::named(&uid.to_string()))
     }
 
-    pub(crate) fn gid(&self) -> u32 {
+    pub fn gid(&self) -> u32 {
         self.groups[0]
     }
 
     /// Does the work on a thread that has only this user's rights, as have the threads and programs
     /// that it starts.
-    pub(crate) fn act<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    pub fn act<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         if self.uid == rustix::process::geteuid().as_raw() {
             return Ok(work());
         }
         std::thread::scope(|scope| {
-            let thread = super::threads::named("as-user");
+            let thread = crate::threads::named("as-user");
             let work = || {
-                super::sys::switch_thread_to(self.uid, self.gid(), &self.groups).map(|()| work())
+                crate::sys::switch_thread_to(self.uid, self.gid(), &self.groups).map(|()| work())
             };
             thread
                 .spawn_scoped(scope, work)?

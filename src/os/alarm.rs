@@ -3,32 +3,32 @@
 
 use std::os::fd::OwnedFd;
 
+use quorate_model::Timestamp;
 use tokio::net::unix::pipe;
 
-use super::{now, short_of, sys};
-use crate::model::Timestamp;
+use crate::{now, short_of, sys};
 
 /// A blocking timer that any thread may set.
 #[derive(Debug)]
-pub(crate) struct Alarm(OwnedFd);
+pub struct Alarm(OwnedFd);
 
 impl Alarm {
     /// Creates an alarm that is not set.
     ///
     /// # Errors
     /// If no file descriptor is available.
-    pub(crate) fn new() -> std::io::Result<Self> {
+    pub fn new() -> std::io::Result<Self> {
         sys::timer().map(Self)
     }
 
     /// Sets the alarm to fire no later than `by`, usually a little earlier. Replaces any earlier
     /// setting.
-    pub(crate) fn set(&self, by: Timestamp) {
+    pub fn set(&self, by: Timestamp) {
         sys::set_timer(&self.0, || short_of(now().until(by)));
     }
 
     /// Blocks until the alarm fires or a signal arrives. The caller must check the clock.
-    pub(crate) fn wait(&self) {
+    pub fn wait(&self) {
         let _ = rustix::io::read(&self.0, &mut [0_u8; 8]);
     }
 }
@@ -36,7 +36,7 @@ impl Alarm {
 /// An async `Alarm` for a permanent loop that waits several times a second. Tokio's timers would
 /// wake it two or three times per deadline, once for each level of their wheel.
 #[derive(Debug)]
-pub(crate) struct Timer {
+pub struct Timer {
     /// Polled like a pipe and never read: setting the timer clears an earlier expiry.
     alarm: pipe::Receiver,
     /// The time that the alarm is set for; `None` if it is not set.
@@ -48,12 +48,12 @@ impl Timer {
     ///
     /// # Errors
     /// If no file descriptor is available.
-    pub(crate) fn new() -> std::io::Result<Self> {
+    pub fn new() -> std::io::Result<Self> {
         Ok(Self { alarm: pipe::Receiver::from_owned_fd_unchecked(Alarm::new()?.0)?, set_for: None })
     }
 
     /// Waits until [`now`] reaches `moment`. At most a tenth late while the host's clock is slewed.
-    pub(crate) async fn until(&mut self, moment: Timestamp) {
+    pub async fn until(&mut self, moment: Timestamp) {
         while now() < moment {
             if self.set_for.replace(moment) != Some(moment) {
                 sys::set_timer(&self.alarm, || now().until(moment).std());
@@ -73,8 +73,9 @@ impl Timer {
 mod tests {
     use std::time::Duration;
 
+    use quorate_model::Span;
+
     use super::*;
-    use crate::model::Span;
 
     #[tokio::test]
     async fn a_cancelled_wait_does_not_affect_the_next_one() {

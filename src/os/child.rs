@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-use crate::config::secret::Secret;
+use quorate_config::secret::Secret;
 
 /// The variables of Vault's and OpenBao's clients, which hold the login of a secret's command.
 const LOGIN_PREFIXES: [&str; 2] = ["VAULT_", "BAO_"];
@@ -13,7 +13,7 @@ const LOGIN_PREFIXES: [&str; 2] = ["VAULT_", "BAO_"];
 static SOURCES: Mutex<Vec<Secret>> = Mutex::new(vec![]);
 
 /// Withholds the variables of this secret from now on.
-pub(crate) fn note_source(secret: &Secret) {
+pub fn note_source(secret: &Secret) {
     let mut sources = SOURCES.lock().unwrap_or_else(PoisonError::into_inner);
     if !sources.contains(secret) {
         sources.push(secret.clone());
@@ -30,7 +30,7 @@ fn reveals(variable: &str, secret: &Secret) -> bool {
 
 /// Like [`command`], without the variables that hold this process's secrets. It is for a database and
 /// whatever runs in its place.
-pub(crate) fn without_secrets(program: impl AsRef<OsStr>) -> Command {
+pub fn without_secrets(program: impl AsRef<OsStr>) -> Command {
     let mut command = command(program);
     let sources = SOURCES.lock().unwrap_or_else(PoisonError::into_inner);
     for (name, _) in std::env::vars_os() {
@@ -50,7 +50,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 fn lowered(program: &OsStr, own_niceness: i32) -> Command {
-    let Some(nice) = (own_niceness < 0).then(|| super::on_path("nice")).flatten() else {
+    let Some(nice) = (own_niceness < 0).then(|| crate::on_path("nice")).flatten() else {
         return Command::new(program);
     };
     let mut command = Command::new(nice);

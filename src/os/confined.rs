@@ -8,11 +8,11 @@ use std::path::Path;
 ///
 /// # Errors
 /// If the limit cannot be set up, or `start`'s own.
-pub(crate) fn writing_only_in<T: Send>(
+pub fn writing_only_in<T: Send>(
     directories: &[&Path],
     start: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
-    let run = || super::sys::confine_writes(directories).and_then(|()| start());
+    let run = || crate::sys::confine_writes(directories).and_then(|()| start());
     std::thread::scope(|scope| scope.spawn(run).join())
         .map_err(|_| io::Error::other("the thread panicked"))?
 }

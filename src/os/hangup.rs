@@ -7,20 +7,20 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// Receives SIGHUP. On a terminal the signal keeps its default action, so that closing the terminal
 /// still ends the process.
 #[derive(Debug)]
-pub(crate) struct Hangup(Option<Signal>);
+pub struct Hangup(Option<Signal>);
 
 impl Hangup {
     /// Installs the handler.
     ///
     /// # Errors
     /// If the operating system refuses.
-    pub(crate) fn listen() -> std::io::Result<Self> {
+    pub fn listen() -> std::io::Result<Self> {
         let is_service = !std::io::stderr().is_terminal();
         is_service.then(|| signal(SignalKind::hangup())).transpose().map(Self)
     }
 
     /// Waits for the next signal.
-    pub(crate) async fn recv(&mut self) {
+    pub async fn recv(&mut self) {
         match &mut self.0 {
             Some(signal) => _ = signal.recv().await,
             None => std::future::pending().await,

@@ -7,24 +7,24 @@ use std::path::Path;
 
 use tokio::net::TcpSocket;
 
-use super::processes::{self, command_of};
+use crate::processes::{self, command_of};
 
 const TCP_TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
 
 /// A listening socket and its process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Listener {
+pub struct Listener {
     /// The address for display: `port 5432`, `socket /run/postgresql/.s.PGSQL.5432`.
-    pub place: String,
+    pub(crate) place: String,
     /// The process that has the socket open; `None` if it is not visible to this process.
     pub pid: Option<u32>,
     /// The user id that opened the socket; `None` if the kernel does not report it.
-    pub user: Option<u32>,
+    pub(crate) user: Option<u32>,
 }
 
 impl Listener {
     /// The same for a server with one of these process names.
-    pub(crate) fn may_be(&self, names: &[&str]) -> bool {
+    pub fn may_be(&self, names: &[&str]) -> bool {
         let of = |user: u32| processes::all().filter(move |pid| owner(*pid) == Some(user));
         // `/proc` may hide other users' processes (its `hidepid`).
         let told = std::fs::read_to_string("/proc/1/comm").is_ok();
@@ -50,7 +50,7 @@ impl std::fmt::Display for Listener {
 
 /// The listeners on this TCP port or Unix socket, without those that are bound to one address that is
 /// not among `own`. With no `own` addresses, none is left out.
-pub(crate) fn at_addresses(own: &[IpAddr], port: u16, socket: &Path) -> Vec<Listener> {
+pub fn at_addresses(own: &[IpAddr], port: u16, socket: &Path) -> Vec<Listener> {
     let counts = |ip: &IpAddr| own.is_empty() || ip.is_unspecified() || own.contains(ip);
     let mut sockets: Vec<(u64, Option<u32>, String)> = Vec::new();
     let everywhere: [(IpAddr, _); 2] = [
@@ -76,24 +76,24 @@ pub(crate) fn at_addresses(own: &[IpAddr], port: u16, socket: &Path) -> Vec<List
 }
 
 /// Whether several sockets listen on one address with this port, as `SO_REUSEPORT` allows.
-pub(crate) fn is_shared(port: u16) -> bool {
+pub fn is_shared(port: u16) -> bool {
     let mut seen = std::collections::BTreeSet::new();
     TCP_TABLES.into_iter().flat_map(|table| tcp(table, port)).any(|(ip, ..)| !seen.insert(ip))
 }
 
 /// Whether anything listens on this port, on any address.
-pub(crate) fn is_in_use(port: u16) -> bool {
+pub fn is_in_use(port: u16) -> bool {
     TCP_TABLES.into_iter().any(|table| !tcp(table, port).is_empty())
 }
 
 /// Whether anything would accept a connection to this address, if the host had it.
-pub(crate) fn would_accept(own: Ipv4Addr, port: u16) -> bool {
+pub fn would_accept(own: Ipv4Addr, port: u16) -> bool {
     let mut listeners = TCP_TABLES.into_iter().flat_map(|table| tcp(table, port));
     listeners.any(|(ip, ..)| ip.is_unspecified() || ip == own)
 }
 
 /// Whether a connection has this local address. It outlives the address's removal.
-pub(crate) fn has_connections(own: Ipv4Addr) -> bool {
+pub fn has_connections(own: Ipv4Addr) -> bool {
     const ESTABLISHED: &str = "01";
     TCP_TABLES.into_iter().flat_map(lines).any(|line| {
         let fields = Vec::from_iter(line.split_ascii_whitespace().take(4));

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 /// The percentage of the last 10 s in which a task of this process's control group waited for `cpu`, `memory`
 /// or `io`. It is the host's without cgroup v2, and `None` without pressure stall information.
-pub(crate) fn pressure(pid: u32, resource: &str) -> Option<u64> {
+pub fn pressure(pid: u32, resource: &str) -> Option<u64> {
     let read = |path: String| std::fs::read_to_string(path).ok();
     let groups = read(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     let group = groups.lines().find_map(|line| line.strip_prefix("0::"));
@@ -15,9 +15,9 @@ pub(crate) fn pressure(pid: u32, resource: &str) -> Option<u64> {
 }
 
 /// Both figures are the whole host's, whatever this process may use.
-pub(crate) fn runnable_per_cpu() -> Option<u64> {
+pub fn runnable_per_cpu() -> Option<u64> {
     static CPUS: LazyLock<u64> = LazyLock::new(|| {
-        let all = super::read_text("/proc/stat").unwrap_or_default();
+        let all = crate::read_text("/proc/stat").unwrap_or_default();
         all.lines().skip(1).take_while(|line| line.starts_with("cpu")).count() as u64
     });
     let text = std::fs::read_to_string("/proc/loadavg").ok()?;
@@ -26,7 +26,7 @@ pub(crate) fn runnable_per_cpu() -> Option<u64> {
 
 /// The bytes that this process can keep in the page cache: the least of what the host and each of its control
 /// groups have available. What is cached already counts as available.
-pub(crate) fn available_memory() -> Option<u64> {
+pub fn available_memory() -> Option<u64> {
     available_memory_under(Path::new("/"))
 }
 
@@ -65,13 +65,13 @@ fn available_memory_under(root: &Path) -> Option<u64> {
 
 /// As `df` counts it: what is reserved for root is neither used nor free.
 #[derive(Clone, Copy)]
-pub(crate) struct Usage {
-    pub(crate) used: u64,
-    pub(crate) free: u64,
+pub struct Usage {
+    pub used: u64,
+    pub free: u64,
 }
 
 /// The bytes and the inodes of the file system that holds `path`. Some file systems count no inodes.
-pub(crate) fn volume(path: &Path) -> Option<(Usage, Option<Usage>)> {
+pub fn volume(path: &Path) -> Option<(Usage, Option<Usage>)> {
     let found = rustix::fs::statvfs(path).ok().filter(|found| found.f_blocks > 0)?;
     let bytes = Usage {
         used: found.f_blocks.saturating_sub(found.f_bfree) * found.f_frsize,

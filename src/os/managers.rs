@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::processes;
+use crate::processes;
 
 /// Pacemaker's configuration, which only root and the group `haclient` can read.
 const PACEMAKER_CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
@@ -10,15 +10,15 @@ const PACEMAKER_CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
 const PATRONI_FILE: &str = "patroni.dynamic.json";
 
 /// The tool that runs the server in `data_dir`, and how to stop it; `None` if there is none.
-pub(crate) fn of(data_dir: &Path) -> Option<&'static str> {
+pub fn of(data_dir: &Path) -> Option<&'static str> {
     let names: Vec<String> = processes::all().filter_map(program).collect();
-    among(&names, data_dir, || super::read_text(PACEMAKER_CIB).ok())
+    among(&names, data_dir, || crate::read_text(PACEMAKER_CIB).ok())
         .or_else(|| enabled_patroni(Path::new("/etc/systemd/system"), data_dir))
 }
 
 /// Whether Patroni was paused when it last saved its configuration; `None` if it never ran this server.
-pub(crate) fn is_patroni_paused(data_dir: &Path) -> Option<bool> {
-    let text = super::read_text(data_dir.join(PATRONI_FILE)).ok()?;
+pub fn is_patroni_paused(data_dir: &Path) -> Option<bool> {
+    let text = crate::read_text(data_dir.join(PATRONI_FILE)).ok()?;
     Some(serde_json::from_str::<serde_json::Value>(&text).is_ok_and(|saved| saved["pause"] == true))
 }
 
@@ -30,7 +30,7 @@ fn enabled_patroni(units: &Path, data_dir: &Path) -> Option<&'static str> {
 }
 
 /// Says how to keep systemd from starting this process again, if it would.
-pub(crate) async fn restarting_unit(pid: u32) -> Option<String> {
+pub async fn restarting_unit(pid: u32) -> Option<String> {
     let unit = processes::service_of(pid)?.file_name()?.to_str()?.to_owned();
     let mut show = tokio::process::Command::new("systemctl");
     show.args(["show", "--property=MainPID,Restart,UnitFileState", "--", &unit]).kill_on_drop(true);
@@ -51,11 +51,11 @@ fn unit_problem(unit: &str, pid: u32, properties: &str) -> Option<String> {
 
 /// The name of a process's program, or of the script that Python runs.
 fn program(pid: u32) -> Option<String> {
-    let name = super::read_text(format!("/proc/{pid}/comm")).ok()?.trim().to_owned();
+    let name = crate::read_text(format!("/proc/{pid}/comm")).ok()?.trim().to_owned();
     if !name.starts_with("python") {
         return Some(name);
     }
-    let command = super::read_text(format!("/proc/{pid}/cmdline")).ok()?;
+    let command = crate::read_text(format!("/proc/{pid}/cmdline")).ok()?;
     let script = command.split('\0').skip(1).find(|word| !word.starts_with('-'))?;
     Some(Path::new(script).file_stem()?.to_string_lossy().into_owned())
 }

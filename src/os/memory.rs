@@ -5,8 +5,8 @@
 use std::path::Path;
 
 /// The segment id from line 7 of `postmaster.pid`, if that file belongs to `pid`.
-pub(crate) fn segment_of(data_dir: &Path, pid: u32) -> Option<u64> {
-    let text = super::read_text(data_dir.join("postmaster.pid")).ok()?;
+pub fn segment_of(data_dir: &Path, pid: u32) -> Option<u64> {
+    let text = crate::read_text(data_dir.join("postmaster.pid")).ok()?;
     segment_in(&text, pid)
 }
 
@@ -19,23 +19,23 @@ fn segment_in(text: &str, pid: u32) -> Option<u64> {
 
 /// The processes attached to `segment`. No process's mappings are read if the kernel's attach count
 /// is zero.
-pub(crate) fn attached_to(segment: u64) -> Vec<u32> {
-    let table = super::read_text("/proc/sysvipc/shm").unwrap_or_default();
+pub fn attached_to(segment: u64) -> Vec<u32> {
+    let table = crate::read_text("/proc/sysvipc/shm").unwrap_or_default();
     if !is_attached(&table, segment) {
         return vec![];
     }
     let Ok(processes) = std::fs::read_dir("/proc") else { return vec![] };
     let pids = processes.flatten().filter_map(|e| e.file_name().to_string_lossy().parse().ok());
     pids.filter(|pid: &u32| {
-        let maps = super::read_text(format!("/proc/{pid}/maps"));
+        let maps = crate::read_text(format!("/proc/{pid}/maps"));
         maps.is_ok_and(|maps| maps_it(&maps, segment))
     })
     .collect()
 }
 
 /// The PIDs that created the segments in use; `None` if the kernel's table is unreadable.
-pub(crate) fn makers() -> Option<Vec<u32>> {
-    let table = super::read_text("/proc/sysvipc/shm").ok()?;
+pub fn makers() -> Option<Vec<u32>> {
+    let table = crate::read_text("/proc/sysvipc/shm").ok()?;
     let maker = |line: &str| {
         let mut words = line.split_whitespace();
         let (maker, attached) = (words.nth(4)?, words.nth(1)?);

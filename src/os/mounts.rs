@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::config::real;
+use quorate_config::real;
 
 /// Network file systems, on which `stat` may block forever.
 const NETWORK_FILE_SYSTEMS: [&str; 9] =
@@ -19,7 +19,7 @@ pub(super) struct Mount {
 
 /// All mounts that this process sees.
 pub(super) fn all() -> Vec<Mount> {
-    listed(&super::read_text("/proc/self/mountinfo").unwrap_or_default())
+    listed(&crate::read_text("/proc/self/mountinfo").unwrap_or_default())
 }
 
 pub(super) fn listed(text: &str) -> Vec<Mount> {
@@ -28,7 +28,7 @@ pub(super) fn listed(text: &str) -> Vec<Mount> {
         let distant = NETWORK_FILE_SYSTEMS.iter().any(|name| kind.starts_with(name));
         let mut fields = own.split(' ').skip(2);
         let (major, minor) = fields.next()?.split_once(':')?;
-        let dev = super::sys::device(major.parse().ok()?, minor.parse().ok()?);
+        let dev = crate::sys::device(major.parse().ok()?, minor.parse().ok()?);
         Some(Mount { point: plain(fields.nth(1)?), dev, distant })
     };
     text.lines().filter_map(mount).collect()
@@ -47,7 +47,7 @@ fn plain(name: &str) -> PathBuf {
 }
 
 /// The mount points below `directory`, as paths relative to it.
-pub(crate) fn below(directory: &Path) -> Vec<PathBuf> {
+pub fn below(directory: &Path) -> Vec<PathBuf> {
     let Ok(directory) = directory.canonicalize() else { return vec![] };
     let points = all().into_iter().map(|mount| mount.point);
     let below = points.filter_map(|point| point.strip_prefix(&directory).ok().map(Path::to_owned));
@@ -55,14 +55,14 @@ pub(crate) fn below(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// The mount point of the file system that holds `path`.
-pub(crate) fn of(path: &Path) -> Option<PathBuf> {
+pub fn of(path: &Path) -> Option<PathBuf> {
     let path = real(path);
     let above = all().into_iter().map(|m| m.point).filter(|point| path.starts_with(point));
     above.max_by_key(|point| point.as_os_str().len())
 }
 
 /// Whether `name` is not part of a database: `lost+found` or a hidden file.
-pub(crate) fn is_left_alone(name: &str) -> bool {
+pub fn is_left_alone(name: &str) -> bool {
     name == "lost+found" || name.starts_with('.')
 }
 

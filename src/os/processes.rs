@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_model::Timestamp;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 
-use super::mounts::{self, Mount};
-use crate::model::Timestamp;
+use crate::mounts::{self, Mount};
 
 /// The identity of a directory, independent of its path. The creation time distinguishes two
 /// directories that had the same inode one after the other.
@@ -19,11 +19,11 @@ use crate::model::Timestamp;
 )]
 pub struct FolderId {
     /// The device that holds the file system (`st_dev`).
-    pub(crate) dev: u64,
+    pub dev: u64,
     /// The inode number on that device (`st_ino`).
-    pub(crate) ino: u64,
+    pub ino: u64,
     /// Creation time in nanoseconds since the Unix epoch; 0 if the file system does not report it.
-    pub(crate) born: u64,
+    pub born: u64,
 }
 
 /// A set of directory identities.
@@ -44,7 +44,7 @@ impl FolderId {
 
     /// Whether this may be the same directory as `before`. Ignores the device number, which can
     /// change at a reboot.
-    pub(crate) fn outlives(&self, before: &Self) -> bool {
+    pub fn outlives(&self, before: &Self) -> bool {
         (self.ino, self.born) == (before.ino, before.born)
     }
 }
@@ -104,8 +104,8 @@ pub fn state_of(raw: u32) -> Option<char> {
 
 /// Whether the process sleeps in `select`, `poll` or `epoll_wait`, where a client can wake it, and
 /// not in a blocked write. Also false if the kernel does not report it (`proc_pid_wchan(5)`).
-pub(crate) fn waits_for_callers(raw: u32) -> bool {
-    let place = super::read_text(format!("/proc/{raw}/wchan"));
+pub fn waits_for_callers(raw: u32) -> bool {
+    let place = crate::read_text(format!("/proc/{raw}/wchan"));
     place.is_ok_and(|place| place.contains("select") || place.contains("poll"))
 }
 
@@ -130,8 +130,8 @@ impl Process {
 }
 
 /// Identifies the current boot. PIDs and start times are meaningless after a reboot.
-pub(crate) fn boot_id() -> String {
-    let text = super::read_text("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+pub fn boot_id() -> String {
+    let text = crate::read_text("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     text.trim().to_owned()
 }
 
@@ -167,22 +167,22 @@ pub fn command_of(raw: u32) -> String {
     let bytes = std::fs::read(format!("/proc/{raw}/cmdline")).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes).replace('\0', " ");
     match text.trim() {
-        "" => super::read_text(format!("/proc/{raw}/comm"))
+        "" => crate::read_text(format!("/proc/{raw}/comm"))
             .map_or_else(|_| "gone".into(), |name| name.trim().to_owned()),
         command => command.chars().take(80).collect(),
     }
 }
 
 /// The names of a PostgreSQL server in the process table.
-pub(crate) const POSTGRES: &[&str] = &["postgres", "postmaster"];
+pub const POSTGRES: &[&str] = &["postgres", "postmaster"];
 
 /// Whether the command line suggests PostgreSQL. Errs towards true.
-pub(crate) fn is_postgres(raw: u32) -> bool {
+pub fn is_postgres(raw: u32) -> bool {
     let command = command_of(raw);
     POSTGRES.iter().any(|name| command.contains(name))
 }
 
-pub(crate) fn all() -> impl Iterator<Item = u32> {
+pub fn all() -> impl Iterator<Item = u32> {
     std::fs::read_dir("/proc")
         .into_iter()
         .flatten()
@@ -208,7 +208,7 @@ pub fn processes_in(directories: &Folders) -> Vec<u32> {
 }
 
 /// The given processes and all their descendants.
-pub(crate) fn with_descendants(of: impl Iterator<Item = u32>) -> Vec<u32> {
+pub fn with_descendants(of: impl Iterator<Item = u32>) -> Vec<u32> {
     let mut all: Vec<u32> = of.collect();
     let mut at = 0;
     while let Some(pid) = all.get(at) {
@@ -220,13 +220,13 @@ pub(crate) fn with_descendants(of: impl Iterator<Item = u32>) -> Vec<u32> {
 }
 
 /// Whether the process's `comm` is a name of the PostgreSQL server.
-pub(crate) fn has_servers_name(raw: u32) -> bool {
+pub fn has_servers_name(raw: u32) -> bool {
     is_named(raw, POSTGRES)
 }
 
 /// Whether the process's `comm` is one of `names`.
-pub(crate) fn is_named(raw: u32, names: &[&str]) -> bool {
-    let name = super::read_text(format!("/proc/{raw}/comm"));
+pub fn is_named(raw: u32, names: &[&str]) -> bool {
+    let name = crate::read_text(format!("/proc/{raw}/comm"));
     name.is_ok_and(|name| names.contains(&name.trim()))
 }
 
@@ -240,17 +240,17 @@ fn is_on_network_mount(mounts: &[Mount], directories: &Folders, directory: &Path
 
 /// A path to the process's working directory that stays valid if the directory is renamed or
 /// removed.
-pub(crate) fn folder(raw: u32) -> PathBuf {
+pub fn folder(raw: u32) -> PathBuf {
     PathBuf::from(format!("/proc/{raw}/cwd"))
 }
 
 /// Whether the process's working directory is one of `directories`.
-pub(crate) fn works_in(raw: u32, directories: &Folders) -> bool {
+pub fn works_in(raw: u32, directories: &Folders) -> bool {
     FolderId::of(&folder(raw)).is_ok_and(|id| directories.contains(&id))
 }
 
 /// The current parent's PID; `None` if the process does not exist.
-pub(crate) fn parent(raw: u32) -> Option<u32> {
+pub fn parent(raw: u32) -> Option<u32> {
     stat(raw).map(|s| s.parent)
 }
 
@@ -261,7 +261,7 @@ pub fn working_below(directory: &Path, program: &str) -> Vec<u32> {
         std::fs::read_link(self::folder(*pid)).is_ok_and(|cwd| cwd.starts_with(directory))
     };
     let named = |pid: &u32| {
-        super::read_text(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == program)
+        crate::read_text(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == program)
     };
     all().filter(|pid| below(pid) && named(pid) && runs(*pid)).collect()
 }
@@ -270,21 +270,21 @@ pub fn working_below(directory: &Path, program: &str) -> Vec<u32> {
 ///
 /// # Errors
 /// If the process has exited or belongs to another user.
-pub(crate) fn environment_of(raw: u32) -> std::io::Result<Vec<String>> {
-    let text = super::read_text(format!("/proc/{raw}/environ"))?;
+pub fn environment_of(raw: u32) -> std::io::Result<Vec<String>> {
+    let text = crate::read_text(format!("/proc/{raw}/environ"))?;
     Ok(text.split('\0').map(str::to_owned).collect())
 }
 
 /// Every other process that has this `NAME=value` in its initial environment.
-pub(crate) fn with_environment(entry: &str) -> Vec<u32> {
+pub fn with_environment(entry: &str) -> Vec<u32> {
     let has = |pid: &u32| environment_of(*pid).is_ok_and(|all| all.iter().any(|e| e == entry));
     all().filter(|pid| *pid != std::process::id() && has(pid) && runs(*pid)).collect()
 }
 
 /// The cgroup directory of the process's service, which exists until the service manager has
 /// stopped the whole service. `None` if the process is in no service, or in this process's own.
-pub(crate) fn service_of(raw: u32) -> Option<PathBuf> {
-    let groups = |of: &str| super::read_text(format!("/proc/{of}/cgroup"));
+pub fn service_of(raw: u32) -> Option<PathBuf> {
+    let groups = |of: &str| crate::read_text(format!("/proc/{of}/cgroup"));
     let (its, own) = (groups(&raw.to_string()).ok()?, groups("self").unwrap_or_default());
     if its == own {
         return None;
@@ -317,7 +317,7 @@ pub fn children(raw: u32) -> Vec<u32> {
 
 /// Waits for the children that this process had before it replaced its program. A server that stayed a
 /// zombie would keep the next one from starting.
-pub(crate) fn reap_inherited() {
+pub fn reap_inherited() {
     use rustix::process::{WaitOptions, waitpid};
     for child in few_children(std::process::id()).into_iter().filter_map(pid) {
         std::thread::spawn(move || {
@@ -328,17 +328,17 @@ pub(crate) fn reap_inherited() {
 
 /// Like `children`, without scanning all processes. Only for a process with one thread and few
 /// children.
-pub(crate) fn few_children(raw: u32) -> Vec<u32> {
-    match super::read_text(format!("/proc/{raw}/task/{raw}/children")) {
+pub fn few_children(raw: u32) -> Vec<u32> {
+    match crate::read_text(format!("/proc/{raw}/task/{raw}/children")) {
         Ok(list) => list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
         Err(_) => children(raw),
     }
 }
 
 /// The children that started within `age`, to the nearest clock tick.
-pub(crate) fn children_younger_than(raw: u32, age: crate::model::Span) -> Vec<u32> {
+pub fn children_younger_than(raw: u32, age: quorate_model::Span) -> Vec<u32> {
     // Start times and the uptime are both in hundredths of a second.
-    let uptime = super::read_text("/proc/uptime").unwrap_or_default().replace('.', "");
+    let uptime = crate::read_text("/proc/uptime").unwrap_or_default().replace('.', "");
     let now = uptime.split(' ').next().and_then(|ticks| ticks.parse().ok()).unwrap_or(u64::MAX);
     let oldest = now.saturating_sub(age.as_millis() / 10 + 2);
     let newest_first = few_children(raw).into_iter().rev().filter_map(Process::of);
@@ -365,7 +365,7 @@ fn children_of(parents: &[u32]) -> Vec<u32> {
 }
 
 /// Whether the process descends from `server`, or is an orphan of it that has not left its group.
-pub(crate) fn descends(raw: u32, server: Process) -> bool {
+pub fn descends(raw: u32, server: Process) -> bool {
     let Some(own) = stat(raw) else { return false };
     if own.group == server.pid && own.started >= server.started {
         return true;
@@ -386,7 +386,7 @@ pub(crate) fn descends(raw: u32, server: Process) -> bool {
 ///
 /// The server and its children are found in the process table alone, so a hung disk cannot delay
 /// killing them.
-pub(crate) fn kill_all_in(
+pub fn kill_all_in(
     directories: &Folders,
     server: Option<Process>,
     until: Timestamp,
@@ -420,7 +420,7 @@ pub(crate) fn kill_all_in(
             signal(pid, Signal::KILL);
             killed.insert(pid);
         }
-        if left.is_empty() || super::now() >= until {
+        if left.is_empty() || crate::now() >= until {
             return (u32::try_from(killed.len()).unwrap_or(u32::MAX), left);
         }
         std::thread::sleep(std::time::Duration::from_millis(1));
@@ -428,8 +428,8 @@ pub(crate) fn kill_all_in(
 }
 
 /// Becomes true as soon as the process exits (pidfd). `None` if the process does not exist.
-pub(crate) fn watch_exit(raw: u32) -> Option<tokio::sync::watch::Receiver<bool>> {
-    let process = super::sys::open_process(pid(raw)?).ok()?;
+pub fn watch_exit(raw: u32) -> Option<tokio::sync::watch::Receiver<bool>> {
+    let process = crate::sys::open_process(pid(raw)?).ok()?;
     let (sender, receiver) = tokio::sync::watch::channel(false);
     std::thread::spawn(move || {
         let mut waits = [rustix::event::PollFd::new(&process, rustix::event::PollFlags::IN)];
@@ -443,7 +443,7 @@ pub(crate) fn watch_exit(raw: u32) -> Option<tokio::sync::watch::Receiver<bool>>
 /// The PID in `postmaster.pid`, if that process is running with `data_dir` as its working
 /// directory.
 pub fn postmaster(data_dir: &Path) -> Option<u32> {
-    let text = super::read_text(data_dir.join("postmaster.pid")).ok()?;
+    let text = crate::read_text(data_dir.join("postmaster.pid")).ok()?;
     let pid: u32 = text.lines().next()?.trim().parse().ok()?;
     let directory = Folders::from([FolderId::of(data_dir).ok()?]);
     (works_in(pid, &directory) && runs(pid)).then_some(pid)
@@ -547,7 +547,7 @@ mod tests {
                 assert!(processes_in(&[FolderId::of(&directory).unwrap()].into()).is_empty());
             }
             assert_eq!(processes_in(&[id].into()), [child.id()], "{how}");
-            let end = crate::os::now() + crate::model::Span::secs(10);
+            let end = crate::now() + quorate_model::Span::secs(10);
             let reaper = std::thread::spawn(move || child.wait());
             assert_eq!(kill_all_in(&[id].into(), None, end), (1, vec![]), "{how}");
             reaper.join().unwrap().unwrap();

@@ -2,20 +2,19 @@
 
 use std::process::Stdio;
 
+use quorate_model::Span;
+use quorate_model::invocation::Exit;
+use quorate_model::text::{shortened, visible};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
-
-use crate::model::Span;
-use crate::model::invocation::Exit;
-use crate::model::text::{shortened, visible};
 
 /// How much of each output is kept.
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
 const MESSAGE_CHARS_MAX: usize = 300;
 const LINES_MAX: usize = 10;
 /// The end of the error of a program that failed silently.
-pub(crate) const NO_OUTPUT: &str = "no output";
+pub const NO_OUTPUT: &str = "no output";
 
 /// Kills a process group unless it is emptied first.
 pub(super) struct Group(pub(super) Option<Pid>);
@@ -26,7 +25,7 @@ pub(super) fn start(
     prepare: impl FnOnce(&mut Command),
 ) -> Result<(Child, Group), String> {
     let (program, arguments) = words.split_first().ok_or("the command is empty")?;
-    let mut command = Command::from(super::child::command(program.as_ref()));
+    let mut command = Command::from(crate::child::command(program.as_ref()));
     prepare(
         command.args(arguments.iter().map(AsRef::as_ref)).stdin(Stdio::null()).process_group(0),
     );
@@ -52,9 +51,8 @@ async fn read(stream: Option<impl AsyncRead + Unpin>) -> String {
 }
 
 /// Checks that a program exists and may be run, without running it.
-pub(crate) fn check(program: &str) -> Result<(), String> {
-    let path =
-        if program.contains('/') { Some(program.into()) } else { crate::os::on_path(program) };
+pub fn check(program: &str) -> Result<(), String> {
+    let path = if program.contains('/') { Some(program.into()) } else { crate::on_path(program) };
     let path: std::path::PathBuf = path.ok_or_else(|| format!("{program} is not on PATH"))?;
     rustix::fs::access(&path, rustix::fs::Access::EXEC_OK)
         .map_err(|error| format!("cannot run {program}: {error}"))
@@ -62,7 +60,7 @@ pub(crate) fn check(program: &str) -> Result<(), String> {
 
 /// Returns the standard output. Dropping the future kills the program and its children, so that a late
 /// one cannot undo a newer update.
-pub(crate) async fn run(
+pub async fn run(
     words: &[impl AsRef<str>],
     variables: &[(&str, String)],
     input: &str,
@@ -90,7 +88,7 @@ pub(crate) async fn run(
 }
 
 /// Runs a program for at most `limit`. Returns how it ended, and the last lines of both its outputs.
-pub(crate) async fn observe(words: &[String], limit: Span) -> (Exit, Vec<String>) {
+pub async fn observe(words: &[String], limit: Span) -> (Exit, Vec<String>) {
     let pipe = std::io::pipe().and_then(|(reader, writer)| {
         Ok((
             tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into())?,

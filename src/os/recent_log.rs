@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-use crate::model::inspection::{CHARS_MAX, LINES_MAX};
+use quorate_model::inspection::{CHARS_MAX, LINES_MAX};
 
 /// The number of lines dropped, and the others.
 static KEPT: Mutex<(u64, VecDeque<Vec<u8>>)> = Mutex::new((0, VecDeque::new()));
 
 /// Takes one line with each write.
-pub(crate) struct Writer;
+pub struct Writer;
 
 impl std::io::Write for Writer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -22,7 +22,7 @@ impl std::io::Write for Writer {
                     b'4' => "WARN",
                     _ => "INFO",
                 };
-                [format!("{} {level} ", super::wall().rfc3339()).as_bytes(), text].concat()
+                [format!("{} {level} ", crate::wall().rfc3339()).as_bytes(), text].concat()
             }
             line => line.to_vec(),
         };
@@ -41,7 +41,7 @@ impl std::io::Write for Writer {
 }
 
 /// The numbers of the lines, and the lines, oldest first.
-pub(crate) fn lines() -> (Range<u64>, VecDeque<Vec<u8>>) {
+pub fn lines() -> (Range<u64>, VecDeque<Vec<u8>>) {
     let (dropped, lines) = KEPT.lock().unwrap_or_else(PoisonError::into_inner).clone();
     (dropped..dropped + lines.len() as u64, lines)
 }

@@ -4,19 +4,18 @@ use std::process::Stdio;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_config::secret::Secret;
+use quorate_model::Span;
+use quorate_model::backoff::{Attempts, Backoff};
 use secrecy::SecretString;
 use tokio::sync::watch;
-
-use crate::config::secret::Secret;
-use crate::model::Span;
-use crate::model::backoff::{Attempts, Backoff};
 
 /// The largest secret, in bytes.
 const SECRET_BYTES_MAX: u64 = 16 << 10;
 /// How long a process that cannot go on without a secret waits for it.
-pub(crate) const NEEDED_MAX: Duration = Duration::from_secs(30);
+pub const NEEDED_MAX: Duration = Duration::from_secs(30);
 /// A source that takes longer than this is reported.
-pub(crate) const CHECK_MAX: Duration = Duration::from_secs(10);
+pub const CHECK_MAX: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The least time after a check that a refused login has asked for.
 const REFUSAL_BACKOFF: Backoff = Backoff::steep(Span::secs(1), Span::secs(10));
@@ -24,12 +23,12 @@ const REFUSAL_BACKOFF: Backoff = Backoff::steep(Span::secs(1), Span::secs(10));
 static REFUSALS: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
 
 /// Has the watched secrets read again soon, because a login has failed and its password may be old.
-pub(crate) fn note_refused_login() {
+pub fn note_refused_login() {
     REFUSALS.send_replace(());
 }
 
 fn checked(source: &str, text: &str) -> Result<SecretString, String> {
-    match crate::model::text::decoded(text.as_bytes()).trim() {
+    match quorate_model::text::decoded(text.as_bytes()).trim() {
         "" => Err(format!("{source} is empty")),
         text if text.contains(char::is_control) => Err(format!("{source} has more than one line")),
         text => Ok(text.into()),
@@ -37,10 +36,10 @@ fn checked(source: &str, text: &str) -> Result<SecretString, String> {
 }
 
 /// Reads a file or a variable; `None` for a command. May wait for the disk.
-pub(crate) fn read_local(secret: &Secret) -> Option<Result<SecretString, String>> {
+pub fn read_local(secret: &Secret) -> Option<Result<SecretString, String>> {
     let (source, text) = match secret {
         Secret::File(path) => {
-            let text = crate::config::read_limited(path, SECRET_BYTES_MAX);
+            let text = quorate_config::read_limited(path, SECRET_BYTES_MAX);
             (path.display().to_string(), text.map_err(|problem| problem.to_string()))
         }
         Secret::Env(name) => {
@@ -53,7 +52,7 @@ pub(crate) fn read_local(secret: &Secret) -> Option<Result<SecretString, String>
 }
 
 /// Reads any secret. Dropping the future kills the command and its children.
-pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
+pub async fn read(secret: &Secret) -> Result<SecretString, String> {
     let Secret::Command(program, arguments) = secret else {
         let secret = secret.clone();
         let read = tokio::task::spawn_blocking(move || read_local(&secret)).await;
@@ -61,7 +60,7 @@ pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
     };
     let failed = |error| format!("cannot run {program}: {error}");
     let words = Vec::from_iter([program].into_iter().chain(arguments));
-    let (mut child, mut group) = super::program::start(&words, |command| {
+    let (mut child, mut group) = crate::program::start(&words, |command| {
         _ = command.stdout(Stdio::piped()).stderr(Stdio::null())
     })?;
     let mut output = String::new();
@@ -81,7 +80,7 @@ pub(crate) async fn read(secret: &Secret) -> Result<SecretString, String> {
 }
 
 /// Like [`read`], with a time limit.
-pub(crate) async fn read_within(secret: &Secret, limit: Duration) -> Result<SecretString, String> {
+pub async fn read_within(secret: &Secret, limit: Duration) -> Result<SecretString, String> {
     let read = tokio::time::timeout(limit, read(secret)).await;
     read.unwrap_or_else(|_| Err(format!("it was not read within {} s", limit.as_secs())))
 }
@@ -94,10 +93,7 @@ fn last() -> MutexGuard<'static, Vec<(Secret, Option<SecretString>)>> {
 }
 
 /// Like [`read`], but a command that fails, or takes longer than `patience`, gives its last value.
-pub(crate) async fn read_or_last(
-    secret: &Secret,
-    patience: Duration,
-) -> Result<SecretString, String> {
+pub async fn read_or_last(secret: &Secret, patience: Duration) -> Result<SecretString, String> {
     let known = last().iter().find(|(own, _)| own == secret).and_then(|(_, value)| value.clone());
     let value = match read_within(secret, if known.is_some() { patience } else { NEEDED_MAX }).await
     {
@@ -116,7 +112,7 @@ pub(crate) async fn read_or_last(
 }
 
 /// Runs new commands in the background, so that they have a last value before it is needed.
-pub(crate) fn remember<'a>(secrets: impl IntoIterator<Item = &'a Secret>) {
+pub fn remember<'a>(secrets: impl IntoIterator<Item = &'a Secret>) {
     let mut last = last();
     for secret in
         secrets.into_iter().filter(|secret| matches!(secret, Secret::Command(..))).cloned()
@@ -124,7 +120,7 @@ pub(crate) fn remember<'a>(secrets: impl IntoIterator<Item = &'a Secret>) {
         if last.iter().all(|(own, _)| *own != secret) {
             last.push((secret.clone(), None));
             // A delivery reports any failure.
-            let _ = super::on_own_thread("secrets", || async move {
+            let _ = crate::on_own_thread("secrets", || async move {
                 _ = read_or_last(&secret, NEEDED_MAX).await
             });
         }
@@ -133,13 +129,13 @@ pub(crate) fn remember<'a>(secrets: impl IntoIterator<Item = &'a Secret>) {
 
 /// Repeats `check` on a thread of its own, and publishes the problems that it returns. A refused login
 /// makes the next check due.
-pub(crate) fn watch<T: From<String> + Send + Sync + 'static>(
+pub fn watch<T: From<String> + Send + Sync + 'static>(
     check: impl AsyncFn() -> Vec<T> + Send + 'static,
 ) -> watch::Receiver<Vec<T>> {
     let (sender, problems) = watch::channel(vec![]);
     let own = sender.clone();
     let mut refusals = REFUSALS.subscribe();
-    let started = super::on_own_thread("secrets", || async move {
+    let started = crate::on_own_thread("secrets", || async move {
         let mut asked = Attempts::default();
         while own.send(check().await).is_ok() {
             let interval =
@@ -148,8 +144,8 @@ pub(crate) fn watch<T: From<String> + Send + Sync + 'static>(
                 asked.reset();
                 continue;
             }
-            tokio::time::sleep(asked.wait(super::now()).unwrap_or_default().std()).await;
-            asked.count(REFUSAL_BACKOFF, super::now());
+            tokio::time::sleep(asked.wait(crate::now()).unwrap_or_default().std()).await;
+            asked.count(REFUSAL_BACKOFF, crate::now());
             refusals.mark_unchanged();
         }
     });

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 /// Shuts down the connections with these local and remote addresses in every process of this name. It skips a process
 /// that this one may not trace.
 #[cfg(target_os = "linux")]
-pub(crate) fn shut_down(program: &str, ends: &BTreeSet<(SocketAddr, SocketAddr)>) {
+pub fn shut_down(program: &str, ends: &BTreeSet<(SocketAddr, SocketAddr)>) {
     use std::net::{Shutdown, TcpStream};
 
     use rustix::process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
-    use super::processes;
+    use crate::processes;
 
     let of_process = |pid: u32| {
         let process = pidfd_open(processes::pid(pid)?, PidfdFlags::empty()).ok()?;

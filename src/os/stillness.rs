@@ -1,12 +1,13 @@
 //! Detects stalled processes. A process that cannot be queried is judged by how much it reads and
 //! writes. Waiting for the disk counts as progress.
 
-use super::processes::stat;
-use crate::model::{Span, Timestamp};
+use quorate_model::{Span, Timestamp};
+
+use crate::processes::stat;
 
 /// Tracks how long a set of processes has made no progress.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Stillness {
+pub struct Stillness {
     work: u64,
     since: Option<Timestamp>,
 }
@@ -14,7 +15,7 @@ pub(crate) struct Stillness {
 impl Stillness {
     /// How long `pids` together have read and written fewer than `least` bytes; zero if `pids` is
     /// empty.
-    pub(crate) fn look(&mut self, pids: &[u32], least: u64, now: Timestamp) -> Span {
+    pub fn look(&mut self, pids: &[u32], least: u64, now: Timestamp) -> Span {
         let each: Vec<Option<u64>> = pids.iter().map(|pid| work(*pid)).collect();
         let work = each.iter().flatten().sum();
         let busy = pids.iter().any(|pid| stat(*pid).is_some_and(|s| s.waits_for_disk()));
@@ -26,7 +27,7 @@ impl Stillness {
     }
 
     /// The length of the stall, when the caller knows by other means that it continues.
-    pub(crate) fn goes_on(&mut self, now: Timestamp) -> Span {
+    pub fn goes_on(&mut self, now: Timestamp) -> Span {
         now.since(*self.since.get_or_insert(now))
     }
 
@@ -43,7 +44,7 @@ impl Stillness {
 
 /// Bytes that a process has read and written so far, pipes and sockets included (proc(5), `io`).
 fn work(raw: u32) -> Option<u64> {
-    let text = super::read_text(format!("/proc/{raw}/io")).ok()?;
+    let text = crate::read_text(format!("/proc/{raw}/io")).ok()?;
     let counted = |line: &str| {
         let (name, count) = line.split_once(": ")?;
         matches!(name, "rchar" | "wchar").then(|| count.parse::<u64>().ok())?

@@ -8,19 +8,17 @@ use tokio::task::JoinHandle;
 
 /// Hides a future's type. A large `async fn` is compiled in each codegen unit that awaits it, but
 /// only once if a plain function returns it like this.
-pub(crate) fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
+pub fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
     Box::pin(future)
 }
 
 /// Use this in place of `tokio::spawn`.
-pub(crate) fn spawn<T: Send + 'static>(
-    task: impl Future<Output = T> + Send + 'static,
-) -> JoinHandle<T> {
+pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(boxed(task))
 }
 
 /// Tokio's runtime, with methods that hide their future's type.
-pub(crate) struct Runtime(tokio::runtime::Runtime);
+pub struct Runtime(tokio::runtime::Runtime);
 
 impl From<tokio::runtime::Runtime> for Runtime {
     fn from(runtime: tokio::runtime::Runtime) -> Self {
@@ -29,7 +27,7 @@ impl From<tokio::runtime::Runtime> for Runtime {
 }
 
 impl Runtime {
-    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         self.block_on_boxed(Box::pin(future))
     }
 
@@ -43,7 +41,7 @@ impl Runtime {
         self.0.block_on(future);
     }
 
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         self.0.spawn(boxed(task))
     }
 
@@ -51,11 +49,11 @@ impl Runtime {
         self.0.handle()
     }
 
-    pub(crate) fn enter(&self) -> tokio::runtime::EnterGuard<'_> {
+    pub fn enter(&self) -> tokio::runtime::EnterGuard<'_> {
         self.0.enter()
     }
 
-    pub(crate) fn shutdown_background(self) {
+    pub fn shutdown_background(self) {
         self.0.shutdown_background();
     }
 }

@@ -6,18 +6,18 @@
 use std::io;
 use std::thread::{JoinHandle, Scope, ScopedJoinHandle};
 
-use super::tasks::Runtime;
+use crate::tasks::Runtime;
 
 /// The same as the usual limit of the main thread.
 const STACK_BYTES: usize = 8 << 20;
 
 /// The builder of a thread.
-pub(crate) fn named(name: &str) -> std::thread::Builder {
+pub fn named(name: &str) -> std::thread::Builder {
     std::thread::Builder::new().name(name.into()).stack_size(STACK_BYTES)
 }
 
 /// Starts a thread. Like `std::thread::spawn`, it panics if the system refuses.
-pub(crate) fn spawn<T: Send + 'static>(
+pub fn spawn<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
@@ -25,7 +25,7 @@ pub(crate) fn spawn<T: Send + 'static>(
 }
 
 /// Like [`spawn`], for a thread that borrows from its scope.
-pub(crate) fn spawn_in<'scope, T: Send + 'scope>(
+pub fn spawn_in<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     name: &str,
     work: impl FnOnce() -> T + Send + 'scope,
@@ -38,19 +38,19 @@ fn refused(name: &str, error: &io::Error) -> ! {
 }
 
 /// The builder of a runtime whose tasks run on the calling thread.
-pub(crate) fn local_builder() -> tokio::runtime::Builder {
+pub fn local_builder() -> tokio::runtime::Builder {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.thread_stack_size(STACK_BYTES);
     builder
 }
 
 /// A runtime with I/O and timers, whose tasks run on the calling thread.
-pub(crate) fn local_runtime() -> io::Result<Runtime> {
+pub fn local_runtime() -> io::Result<Runtime> {
     local_builder().enable_all().build().map(Runtime::from)
 }
 
 /// A runtime with I/O and timers, and its own worker threads.
-pub(crate) fn pool(name: &str, workers: usize) -> io::Result<Runtime> {
+pub fn pool(name: &str, workers: usize) -> io::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .thread_name(name)

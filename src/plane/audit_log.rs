@@ -7,19 +7,20 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_audit::exporter::Known;
+use quorate_audit::{Broken, Verifier};
+use quorate_messages::CallReply;
+use quorate_model::NotDone;
+use quorate_model::record::{ChainVerdict, ChainedRecord};
+use quorate_model::seal::{ExportRequest, Head};
+use quorate_model::text::{TEXT_MAX, shortened};
+use quorate_store as store;
+use quorate_store::{Location, Sqlite, Store, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
-use super::exports::Exports;
-use super::witnesses::Witnesses;
-use super::workers::{self, READS, VERIFICATIONS};
-use crate::audit::exporter::Known;
-use crate::audit::{Broken, Verifier};
-use crate::model::NotDone;
-use crate::model::record::{ChainVerdict, ChainedRecord};
-use crate::model::seal::{ExportRequest, Head};
-use crate::model::text::{TEXT_MAX, shortened};
-use crate::store::{self, Location, Sqlite, Store, StoreError};
-use crate::wire::message::CallReply;
+use crate::exports::Exports;
+use crate::witnesses::Witnesses;
+use crate::workers::{self, READS, VERIFICATIONS};
 
 /// Records in the view.
 const RECORDS_SHOWN: usize = 100;
@@ -272,18 +273,19 @@ async fn verify_periodically(store: Location, chain: Shared, mut ended: oneshot:
 mod tests {
     use std::sync::mpsc;
 
+    use quorate_store::Batch;
+
     use super::*;
-    use crate::store::Batch;
 
     fn append(store: &mut Sqlite, count: u64) {
         let records: Vec<_> =
-            crate::audit::sample_chain(count).into_iter().map(|r| r.record).collect();
+            quorate_audit::sample_chain(count).into_iter().map(|r| r.record).collect();
         store.append(&Batch { records: &records, ..Batch::default() }).unwrap();
     }
 
     fn open(store: &Sqlite) -> Result<AuditLog, StoreError> {
         let directory = std::path::Path::new(store.place()).parent().unwrap();
-        let credentials = crate::wire::signing::tests::issue(directory, &["plane"]);
+        let credentials = quorate_wire::testing::issue(directory, &["plane"]);
         AuditLog::open(store, Exports::new("c".into(), credentials[0].clone()))
     }
 
@@ -308,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_store_that_is_truncated_or_rechained_under_a_running_plane_is_never_sealed_as_intact() {
-        use crate::model::seal::{ExportFormat, Filter};
+        use quorate_model::seal::{ExportFormat, Filter};
         for (rechain, words) in [(false, "removed from the store"), (true, "rewritten")] {
             let directory = tempfile::tempdir().unwrap();
             let path = directory.path().join("plane.sqlite");
@@ -327,7 +329,7 @@ mod tests {
             exporting.export("auditor".into(), request, move |page| sender.send(page).unwrap());
             let CallReply::Export(page) = page.recv().unwrap() else { panic!() };
             let (_, statement) =
-                crate::audit::check::check(page.lines.as_bytes()).unwrap().seal.unwrap();
+                quorate_audit::check::check(page.lines.as_bytes()).unwrap().seal.unwrap();
             assert!(statement.export.unwrap().broken.unwrap().contains(words));
             assert!(exporting.verdict().is_broken());
         }
@@ -361,7 +363,7 @@ mod tests {
     fn the_view_abridges_the_long_records_of_earlier_releases() {
         let directory = tempfile::tempdir().unwrap();
         let mut store = Sqlite::open(&directory.path().join("plane.sqlite")).unwrap();
-        let mut record = crate::audit::sample_chain(1).remove(0).record;
+        let mut record = quorate_audit::sample_chain(1).remove(0).record;
         (record.text, record.data) = ("x".repeat(100_000), "x".repeat(100_000).into());
         store.append(&Batch { records: &vec![record; 3], ..Batch::default() }).unwrap();
         let log = open(&store).unwrap();

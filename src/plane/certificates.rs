@@ -4,23 +4,25 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
+use quorate_access::certificates::CertificateChange;
+use quorate_access::revision::sign_off;
+use quorate_config::plane::PlaneFiles;
+use quorate_config::store::EtcdConfig;
+use quorate_model::NotDone;
+use quorate_model::permission::Privilege;
+use quorate_model::rules::{RECONFIGURED, REQUEST_REFUSED};
+use quorate_model::words::joined;
+use quorate_os as os;
+use quorate_os::processes;
+use quorate_store::etcd::member;
+use quorate_wire::certificates::{LeaderRequest, Recipient, Reply, Request, refusal};
+use quorate_wire::renewed::Renewable as _;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use super::clusters::Cluster;
-use super::runtime::Request as Inward;
-use super::supervisor::Host;
-use crate::access::certificates::CertificateChange;
-use crate::access::revision::sign_off;
-use crate::config::plane::PlaneFiles;
-use crate::config::rbac::Privilege;
-use crate::config::store::EtcdConfig;
-use crate::engine::rules::{RECONFIGURED, REQUEST_REFUSED};
-use crate::model::NotDone;
-use crate::model::words::joined;
-use crate::os::{self, processes};
-use crate::store::etcd::member;
-use crate::wire::certificates::{LeaderRequest, Recipient, Reply, Request, refusal};
+use crate::clusters::Cluster;
+use crate::runtime::Request as Inward;
+use crate::supervisor::Host;
 
 const PROPOSED_MAX: usize = 8;
 /// The largest request to the leader, which has space for about 3,000 revoked certificates.
@@ -61,7 +63,7 @@ fn record(
 
 impl Certificates {
     pub(super) fn new(host: Host, files: &PlaneFiles) -> Self {
-        let state_dir = crate::config::whole(&files.state_dir);
+        let state_dir = quorate_config::whole(&files.state_dir);
         let member = files.store.etcd.as_ref().and_then(EtcdConfig::member_files);
         Self {
             recipient: Recipient::new(

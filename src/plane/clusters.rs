@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use quorate_config::Allowlist;
+use quorate_engine::regions;
+use quorate_model::fleet::ClusterSummary;
+use quorate_model::permission::Privilege;
+use quorate_model::region::{RegionDecision, RegionHealth, RegionPlan};
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Span, Timestamp};
+use quorate_presentation::summary::{self, Summary};
+use quorate_wire::feed::Feed;
+use quorate_wire::tls::Credentials;
 use tokio::sync::{mpsc, watch};
 
-use super::monitoring::Published;
-use super::running::Running;
-use super::runtime::{Inbox, Request};
-use crate::config::Allowlist;
-use crate::config::rbac::Privilege;
-use crate::engine::regions;
-use crate::model::fleet::ClusterSummary;
-use crate::model::region::{RegionDecision, RegionHealth, RegionPlan};
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Span, Timestamp};
-use crate::presentation::summary::{self, Summary};
-use crate::wire::feed::Feed;
-use crate::wire::tls::Credentials;
+use crate::monitoring::Published;
+use crate::running::Running;
+use crate::runtime::{Inbox, Request};
 
 /// The way to one cluster's main loop.
 pub(super) struct Cluster {

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::engine::fleet;
-use crate::model::ClusterId;
+use quorate_engine::fleet;
+use quorate_model::ClusterId;
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {

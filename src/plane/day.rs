@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use super::recorder;
-use crate::model::WallTime;
-use crate::model::charts::{DAY_MS, Sample};
-use crate::store::Keys;
+use quorate_model::WallTime;
+use quorate_model::charts::{DAY_MS, Sample};
+use quorate_store::Keys;
+
+use crate::recorder;
 
 pub(super) const DIRECTORY: &str = "charts";
 
@@ -38,7 +39,7 @@ pub(super) fn append(state_dir: &Path, keys: &Keys, minute: &Sample) -> std::io:
 pub(super) fn read(state_dir: &Path, keys: &Keys, now: WallTime) -> std::io::Result<String> {
     let mut lines = String::new();
     for path in paths(state_dir, now).iter().filter(|path| path.exists()) {
-        let text = crate::os::read_text(path)?;
+        let text = quorate_os::read_text(path)?;
         let samples = text
             .lines()
             .filter_map(|line| serde_json::from_str::<Sample>(&keys.decrypt_line(line).ok()?).ok());
@@ -50,11 +51,11 @@ pub(super) fn read(state_dir: &Path, keys: &Keys, now: WallTime) -> std::io::Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::charts::Samples;
+    use quorate_model::charts::Samples;
 
     #[test]
     fn the_first_version_opens_whole() {
-        let state = Path::new("tests/formats/0.18.0");
+        let state = Path::new("../../tests/formats/0.18.0");
         let stored = std::fs::read_to_string(state.join("charts/2027-01-08.charts")).unwrap();
         let text = read(state, &Keys::new(None, vec![]), WallTime(1_799_412_300_000)).unwrap();
         let found = Vec::from_iter(text.lines());
@@ -65,7 +66,7 @@ mod tests {
     fn a_day_outlasts_a_torn_line_and_a_new_key_and_older_files_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path();
-        let key = |digit: &str| crate::store::Key::parse(&digit.repeat(64)).unwrap();
+        let key = |digit: &str| quorate_store::Key::parse(&digit.repeat(64)).unwrap();
         let keys = Keys::new(Some(key("a")), vec![]);
         let at = |hour: i64| WallTime(20_000 * DAY_MS + hour * 3_600_000);
         for hour in [1, 25, 30, 49, 50] {

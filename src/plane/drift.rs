@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::access_rules;
-use crate::config::drift::{self, Process};
-use crate::config::sources::Texts;
-use crate::model::drift::{Difference, Settings};
-use crate::model::notification::Severity;
-use crate::model::text::counted;
-use crate::model::topology::Cluster;
-use crate::model::view::ClusterView;
-use crate::model::{NodeId, freshness};
+use quorate_config::access_rules;
+use quorate_config::drift::{self, Process};
+use quorate_config::sources::Texts;
+use quorate_model::drift::{Difference, Settings};
+use quorate_model::notification::Severity;
+use quorate_model::text::counted;
+use quorate_model::topology::Cluster;
+use quorate_model::view::ClusterView;
+use quorate_model::{NodeId, freshness};
 
 const WAITING_MAX: usize = 2;
 
@@ -68,7 +68,7 @@ impl Drift {
         let process = |name: String, settings| Process { name, region: String::new(), settings };
         let mut all = vec![process("plane".into(), drift::settings(own))];
         all.extend(self.agents.iter().map(|(node, own)| process(node.to_string(), own.clone())));
-        let is_critical = |one: &crate::model::drift::Drift| one.severity == Severity::Critical;
+        let is_critical = |one: &quorate_model::drift::Drift| one.severity == Severity::Critical;
         let (differences, lesser): (Vec<_>, Vec<_>) =
             drift::compare(&cluster.cluster_id, &all).into_iter().partition(is_critical);
         self.lesser = lesser.first().map(|first| (lesser.len(), first.key.clone()));
@@ -125,12 +125,13 @@ impl Drift {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::drift::Setting;
+    use quorate_model::drift::Setting;
 
     #[test]
     fn a_critical_difference_is_a_problem_even_while_a_server_is_down() {
         let cluster =
-            crate::config::cluster::read("packaging/examples/cluster.yaml".as_ref()).unwrap();
+            quorate_config::cluster::read("../../packaging/examples/cluster.yaml".as_ref())
+                .unwrap();
         let server = |fsync: &str, work_mem: &str| {
             let keys = [("fsync", fsync), ("work_mem", work_mem)];
             let keys = keys.map(|(key, value)| (key.to_owned(), Setting::Text(value.into())));

@@ -6,16 +6,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_config::store::EtcdConfig;
+use quorate_engine::evidence::certificates::is_ending;
+use quorate_model::WallTime;
+use quorate_presentation::number;
+use quorate_store::StoreError;
+use quorate_store::etcd::{Client, member};
+use quorate_wire::credentials::certificate_in;
+use quorate_wire::outbound::{cause, tls_as};
+use quorate_wire::renewed::Renewable as _;
 use tokio::sync::watch;
-
-use crate::config::store::EtcdConfig;
-use crate::engine::evidence::certificates::is_ending;
-use crate::model::WallTime;
-use crate::presentation::number;
-use crate::store::StoreError;
-use crate::store::etcd::{Client, member};
-use crate::wire::credentials::certificate_in;
-use crate::wire::outbound::{cause, tls_as};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A member that has used this share of its quota is warned about.
@@ -24,11 +24,11 @@ const WARN_AT: f64 = 0.8;
 /// The warning about the first member that is nearly full.
 pub(super) fn watch(
     client: Option<Client>,
-    files: &crate::config::plane::PlaneFiles,
+    files: &quorate_config::plane::PlaneFiles,
 ) -> watch::Receiver<Option<String>> {
     let (warning, receiver) = watch::channel(None);
     let paths = (files.tls.clone(), files.state_dir.clone());
-    crate::os::tasks::spawn(async move {
+    quorate_os::tasks::spawn(async move {
         while let Some(client) = client.as_ref().filter(|_| !warning.is_closed()) {
             let own = client.clone();
             let Ok(config) = &tokio::task::spawn_blocking(move || own.config_in_use()).await else {
@@ -85,7 +85,7 @@ fn first_expiring(client: &Client, own: &PathBuf) -> Option<WallTime> {
     let all = for_etcd
         .chain([own])
         .chain(served.iter().map(|(_, file)| file))
-        .filter_map(|file| certificate_in(file, "", crate::os::wall()).ok());
+        .filter_map(|file| certificate_in(file, "", quorate_os::wall()).ok());
     all.filter(is_ending).map(|certificate| certificate.until).min()
 }
 

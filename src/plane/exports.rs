@@ -4,13 +4,12 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
-use crate::audit::exporter::{Exporter, Known};
-use crate::model::ClusterId;
-use crate::model::seal::ALSO_MAX;
-use crate::model::seal::{ExportPage, ExportRequest};
-use crate::os;
-use crate::store::Sqlite;
-use crate::wire::tls::Credentials;
+use quorate_audit::exporter::{Exporter, Known};
+use quorate_model::ClusterId;
+use quorate_model::seal::{ALSO_MAX, ExportPage, ExportRequest};
+use quorate_os as os;
+use quorate_store::Sqlite;
+use quorate_wire::tls::Credentials;
 
 /// Beginning one more export drops the one that has been idle longest.
 const OPEN_MAX: usize = 16;

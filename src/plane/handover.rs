@@ -1,8 +1,8 @@
 //! When a leader on the primary's host lets another plane lead, so that one failure does not take both. No I/O.
 
-use crate::model::topology::Cluster;
-use crate::model::view::{ClusterView, Phase};
-use crate::model::{Epoch, Span, Timestamp};
+use quorate_model::topology::Cluster;
+use quorate_model::view::{ClusterView, Phase};
+use quorate_model::{Epoch, Span, Timestamp};
 
 /// The wait before each handover in one epoch. If the lead comes back, the other planes may be unable to work.
 const WAITS_S: [u64; 4] = [5, 60, 600, 3_600];
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn the_leader_leaves_the_primarys_host_less_and_less_often_and_never_during_a_plan() {
-        let world = crate::sim::region_tests::warm_cluster(&[3], "");
+        let world = quorate_sim::testing::warm_cluster(&[3], "");
         let cluster = world.cluster();
         let seconds = |host: &String, change: fn(&mut ClusterView)| {
             let (mut view, mut state) = (world.view(), Handover::default());

@@ -3,17 +3,17 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use quorate_audit::stored::Stored;
+use quorate_incident::Ledger;
+use quorate_messages::{CallReply, HistoryRequest};
+use quorate_model::NotDone;
+use quorate_model::incident::Incident;
+use quorate_os as os;
+use quorate_store::{Location, Sqlite, Store as _, StoreError};
 use tokio::sync::mpsc;
 
-use super::recorder;
-use super::workers::READS;
-use crate::audit::stored::Stored;
-use crate::incident::Ledger;
-use crate::model::NotDone;
-use crate::model::incident::Incident;
-use crate::os;
-use crate::store::{Location, Sqlite, Store as _, StoreError};
-use crate::wire::message::{CallReply, HistoryRequest};
+use crate::recorder;
+use crate::workers::READS;
 
 /// Questions that may wait for an answer.
 const WAITING_MAX: usize = 64;
@@ -114,7 +114,7 @@ impl Reader {
                 CallReply::Journal { lines, next }
             }
             HistoryRequest::Day => {
-                let lines = super::day::read(&self.state_dir, store.keys(), os::wall());
+                let lines = crate::day::read(&self.state_dir, store.keys(), os::wall());
                 CallReply::Journal { lines: lines.map_err(|e| e.to_string())?, next: None }
             }
             HistoryRequest::Charts { incident, offset } => {

@@ -3,8 +3,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::model::{Span, Timestamp};
-use crate::os;
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
 
 const CHECK_INTERVAL: Span = Span::millis(100);
 /// With a longer gap between two checks, the threads are late.

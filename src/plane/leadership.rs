@@ -9,16 +9,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_config::plane::listed_clusters;
+use quorate_model::ClusterId;
+use quorate_model::leader::{LeaderToken, PlaneStatus};
+use quorate_os as os;
+use quorate_store::StateDir;
+use quorate_store::etcd::{Client, Standby, Step, Term, Upkeep};
+use quorate_wire::NotLeading;
 use tokio::sync::watch;
 
-use super::clusters::Clusters;
-use crate::config::plane::listed_clusters;
-use crate::model::ClusterId;
-use crate::model::leader::{LeaderToken, PlaneStatus};
-use crate::os;
-use crate::store::StateDir;
-use crate::store::etcd::{Client, Standby, Step, Term, Upkeep};
-use crate::wire::NotLeading;
+use crate::clusters::Clusters;
 
 /// How often a standby reads etcd, and a leader checks its term.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -131,7 +131,7 @@ impl Candidate {
         let own = Arc::clone(term);
         let state = self.state.clone();
         let planes = self.planes.clone();
-        crate::os::threads::spawn("etcd-upkeep", move || {
+        quorate_os::threads::spawn("etcd-upkeep", move || {
             let mut upkeep = Upkeep::new(Arc::clone(&own), state);
             let mut logged = None;
             while own.check().is_ok() {

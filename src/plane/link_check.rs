@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use color_eyre::Result;
 use color_eyre::eyre::{OptionExt as _, bail};
+use quorate_client::links::comparison::{are_equal, compare, obstacles};
+use quorate_client::links::{Side, describe, pairs};
+use quorate_model::ClusterId;
+use quorate_model::text::counted;
+use quorate_wire::Client;
 use tokio::sync::oneshot;
 
-use super::clusters::Clusters;
-use crate::model::ClusterId;
-use crate::model::text::counted;
-use crate::wire::Client;
-use crate::wire::links::comparison::{are_equal, compare, obstacles};
-use crate::wire::links::{Side, describe, pairs};
+use crate::clusters::Clusters;
 
 const PING_AFTER: Duration = Duration::from_secs(10);
 
@@ -22,7 +22,7 @@ pub(super) fn start(
     id: ClusterId,
     mut answer: oneshot::Sender<Result<String, String>>,
 ) {
-    let started = crate::os::on_own_thread("link check", move || async move {
+    let started = quorate_os::on_own_thread("link check", move || async move {
         tokio::select! {
             result = verify(&clusters, &id) => drop(answer.send(result.map_err(|why| why.to_string()))),
             () = answer.closed() => {}

@@ -13,13 +13,13 @@ use std::io::{BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use quorate_model::charts::{Sample, Samples};
+use quorate_model::view::ClusterView;
+use quorate_store::{Keys, Location, Sqlite, blocks};
 use tokio::sync::mpsc;
 
-use super::day;
-use super::workers::RECORDINGS;
-use crate::model::charts::{Sample, Samples};
-use crate::model::view::ClusterView;
-use crate::store::{Keys, Location, Sqlite, blocks};
+use crate::day;
+use crate::workers::RECORDINGS;
 
 /// A recording stops at this size.
 const FILE_MAX: u64 = 128 << 20;
@@ -172,7 +172,7 @@ fn prepare(path: &Path, is_resumed: bool) -> std::io::Result<()> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
     // A store that was restored from a backup uses the numbers of lost incidents again.
     if !is_resumed && path.exists() {
-        std::fs::rename(path, path.with_added_extension(format!("lost-{}", crate::os::wall().0)))?;
+        std::fs::rename(path, path.with_added_extension(format!("lost-{}", quorate_os::wall().0)))?;
     }
     let file = File::options().create(true).read(true).append(true).open(path)?;
     let mut reader = BufReader::new(&file);
@@ -218,7 +218,7 @@ fn plain(keys: &Keys, line: &str) -> std::io::Result<String> {
 }
 
 /// Stores every recording again with the key for new values.
-pub(crate) fn reencrypt(state_dir: &Path, keys: &Keys) -> std::io::Result<()> {
+pub fn reencrypt(state_dir: &Path, keys: &Keys) -> std::io::Result<()> {
     for name in ["incidents", day::DIRECTORY] {
         let entries = match std::fs::read_dir(state_dir.join(name)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
@@ -231,7 +231,7 @@ pub(crate) fn reencrypt(state_dir: &Path, keys: &Keys) -> std::io::Result<()> {
             let lines = whole.map(|line| stored(keys, &plain(keys, line)?));
             // Only a day's file goes on after half a line.
             let lines = lines.filter(|line| line.is_ok() || name != day::DIRECTORY);
-            crate::os::write_durably(&path, &lines.collect::<std::io::Result<String>>()?)?;
+            quorate_os::write_durably(&path, &lines.collect::<std::io::Result<String>>()?)?;
         }
     }
     Ok(())
@@ -276,12 +276,12 @@ fn page_of(path: &Path, keys: &Keys, offset: u64) -> std::io::Result<(String, Op
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Batch, Store as _};
+    use quorate_store::{Batch, Store as _};
 
     #[test]
     fn a_recording_begins_one_segment_early_and_continues_after_a_crash() {
         let directory = tempfile::tempdir().unwrap();
-        let keys = Keys::new(crate::store::Key::parse(&"ab".repeat(32)).ok(), vec![]);
+        let keys = Keys::new(quorate_store::Key::parse(&"ab".repeat(32)).ok(), vec![]);
         let mut store =
             Sqlite::open_with_keys(&directory.path().join("store"), keys.clone()).unwrap();
         let lines = |text: &str| {

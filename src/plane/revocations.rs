@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-
-use crate::config::plane::PlaneFiles;
-use crate::model::topology::Node;
-use crate::wire::Client;
-use crate::wire::tls::Credentials;
+use quorate_config::plane::PlaneFiles;
+use quorate_model::topology::Node;
+use quorate_wire::Client;
+use quorate_wire::tls::Credentials;
 
 /// How often each cluster's agents are asked, if the plane has few clusters.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -24,7 +23,7 @@ pub(super) fn start(files: &PlaneFiles, credentials: Credentials) {
     else {
         return;
     };
-    crate::os::tasks::spawn(async move {
+    quorate_os::tasks::spawn(async move {
         while !ask_all(&clusters, &credentials, Duration::ZERO).await {
             tokio::time::sleep(RETRY).await;
         }

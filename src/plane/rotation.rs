@@ -7,16 +7,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_config::plane::{PlaneFiles, read_store};
+use quorate_model::WallTime;
+use quorate_model::leader::{PlaneRole, PlaneStatus};
+use quorate_os as os;
+use quorate_os::program;
+use quorate_store::{Key, StateDir};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{recorder, storage};
-use crate::config::plane::{PlaneFiles, read_store};
-use crate::model::WallTime;
-use crate::model::leader::{PlaneRole, PlaneStatus};
-use crate::os;
-use crate::os::program;
-use crate::store::{Key, StateDir};
+use crate::{recorder, storage};
 
 /// The limit for `rotate_command`, and for each wait for the other planes.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -156,7 +156,7 @@ impl Rotator {
         state.keys.switch_to(key);
         // Not a blocking task, which would delay a shutdown.
         let (done, result) = oneshot::channel();
-        crate::os::threads::spawn("rotation", move || {
+        quorate_os::threads::spawn("rotation", move || {
             let one = |id| -> Result<u64, Box<dyn std::error::Error>> {
                 recorder::reencrypt(&state.of(&id), &state.keys)?;
                 Ok(state.open(&id)?.reencrypt_rows(|| std::thread::sleep(PAUSE))?)

@@ -3,20 +3,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::access::reload::{self, Files, invalid};
-use crate::config::notifications::Notifications;
-use crate::config::probes::Probe;
-use crate::config::sources::{Sources, Texts};
-use crate::config::{PlaneConfig, Problem};
-use crate::control::Setup;
-use crate::model::notification::{EventKind, Severity};
-use crate::model::reload::Change;
-use crate::model::revision::Revision;
-use crate::model::{NotDone, WallTime};
-use crate::os::secrets;
-use crate::runbook::{Library, Runbook};
-use crate::wire::credentials::certificates;
-use crate::wire::tls::Credentials;
+use quorate_access::reload::{self, Files, invalid};
+use quorate_config::notifications::Notifications;
+use quorate_config::probes::Probe;
+use quorate_config::sources::{Sources, Texts};
+use quorate_config::{PlaneConfig, Problem};
+use quorate_control::Setup;
+use quorate_model::notification::{EventKind, Severity};
+use quorate_model::reload::Change;
+use quorate_model::revision::Revision;
+use quorate_model::{NotDone, WallTime};
+use quorate_os::secrets;
+use quorate_runbook::{Library, Runbook};
+use quorate_wire::credentials::certificates;
+use quorate_wire::tls::Credentials;
 
 /// A cluster's files at a moment when they needed no reload to take effect.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ impl Running {
         };
         let has_rbac = sources.texts().contains_key("rbac.yaml");
         let ignored_rbac =
-            if has_rbac { None } else { crate::config::misnamed(sources.path("rbac.yaml")) };
+            if has_rbac { None } else { quorate_config::misnamed(sources.path("rbac.yaml")) };
         Ok(Self {
             setup,
             notifications,

@@ -3,30 +3,32 @@
 
 use std::sync::Arc;
 
+use quorate_config::allowlist::Permission;
+use quorate_config::{Allowlist, pins};
+use quorate_messages::{CallReply, CallRequest, FromAgent, ToAgent};
+use quorate_model::NodeId;
+use quorate_model::fleet::ClusterSummary;
+use quorate_model::permission::Privilege;
+use quorate_wire as wire;
+use quorate_wire::channel::DOCUMENT_BYTES_MAX;
+use quorate_wire::feed::{AUDITOR, EventStream, MAY, PERMISSIONS};
+use quorate_wire::heartbeats::{CHANGE, ReportDecoder};
+use quorate_wire::proto::attach_server::{Attach, AttachServer};
+use quorate_wire::proto::console_server::{Console, ConsoleServer};
+use quorate_wire::proto::{Envelope, WatchRequest};
+use quorate_wire::refusals::Refusals;
+use quorate_wire::{leader, tls, warming};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::certificates::Certificates;
-use super::clusters::{Cluster, NotFound};
-use super::runtime::{AGENT_SILENCE_MAX, Request as Inward, StartError};
-use super::supervisor::Host;
-use super::workers::LISTS;
-use crate::config::allowlist::Permission;
-use crate::config::rbac::Privilege;
-use crate::config::{Allowlist, pins};
-use crate::model::NodeId;
-use crate::model::fleet::ClusterSummary;
-use crate::wire::feed::{AUDITOR, EventStream, MAY, PERMISSIONS};
-use crate::wire::heartbeats::{CHANGE, ReportDecoder};
-use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
-use crate::wire::proto::attach_server::{Attach, AttachServer};
-use crate::wire::proto::console_server::{Console, ConsoleServer};
-use crate::wire::proto::{Envelope, WatchRequest};
-use crate::wire::refusals::Refusals;
-use crate::wire::{self, channel::DOCUMENT_BYTES_MAX, leader, tls, warming};
+use crate::certificates::Certificates;
+use crate::clusters::{Cluster, NotFound};
+use crate::runtime::{AGENT_SILENCE_MAX, Request as Inward, StartError};
+use crate::supervisor::Host;
+use crate::workers::LISTS;
 
 struct Service {
     host: Host,
@@ -100,7 +102,7 @@ impl Service {
         (who, from): (&str, Option<std::net::SocketAddr>),
         request: CallRequest,
     ) -> Result<CallReply, Status> {
-        let reply = super::runtime::ask(cluster, (who, from.map(|from| from.ip())), request).await;
+        let reply = crate::runtime::ask(cluster, (who, from.map(|from| from.ip())), request).await;
         let reply =
             reply.ok_or_else(|| Status::unavailable("the control plane is shutting down"))?;
         reply.map_err(|why| self.deny(who, why))
@@ -147,7 +149,7 @@ impl Service {
 pub(super) fn start(
     listener: std::net::TcpListener,
     host: Host,
-    files: &crate::config::plane::PlaneFiles,
+    files: &quorate_config::plane::PlaneFiles,
 ) -> Result<(), StartError> {
     let other =
         |e: std::io::Error| StartError::Other(format!("cannot serve agents and users: {e}"));
@@ -164,7 +166,7 @@ pub(super) fn start(
                 .max_decoding_message_size(DOCUMENT_BYTES_MAX),
         )
         .add_service(ConsoleServer::from_arc(service));
-    crate::os::tasks::spawn(async move {
+    quorate_os::tasks::spawn(async move {
         if let Err(error) = server.serve_with_incoming(incoming).await {
             tracing::error!("the gRPC server stopped: {error}");
         }
@@ -321,7 +323,7 @@ impl Attach for Service {
         }
         let others = workload_requests(&cluster).merge(warming_requests(&cluster, node.clone()));
         let (reading, has_ended) = oneshot::channel::<()>();
-        crate::os::tasks::spawn(async move {
+        quorate_os::tasks::spawn(async move {
             receive(&cluster, node, request.into_inner(), down, allowed).await;
             drop(reading);
         });
@@ -364,7 +366,8 @@ impl Console for Service {
         let stream = cluster.feed.stream(request.get_ref()).take_while(move |_| allowed());
         let mut answer = Response::new(Box::pin(self.host.while_leading(stream)) as EventStream);
         answer.metadata_mut().insert(MAY, MetadataValue::from_static(Self::offers(&list, &name)));
-        if let Ok(words) = crate::access::permissions::Permissions::of(&list, &name).words().parse()
+        if let Ok(words) =
+            quorate_access::permissions::Permissions::of(&list, &name).words().parse()
         {
             answer.metadata_mut().insert(PERMISSIONS, words);
         }

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use quorate_config::plane::PlaneFiles;
+use quorate_config::secret::Secret;
+use quorate_model::ClusterId;
+use quorate_model::leader::{LeaderToken, PlaneStatus};
+use quorate_os::secrets;
+use quorate_store as store;
+use quorate_store::etcd::{self, Etcd, Term};
+use quorate_store::{Batch, Key, Keys, Sqlite, StateDir, Store, StoreError};
 use secrecy::ExposeSecret as _;
 use tokio::sync::watch;
 
-use super::runtime::StartError;
-use crate::config::plane::PlaneFiles;
-use crate::config::secret::Secret;
-use crate::model::ClusterId;
-use crate::model::leader::{LeaderToken, PlaneStatus};
-use crate::os::secrets;
-use crate::store::etcd::{self, Etcd, Term};
-use crate::store::{self, Batch, Key, Keys, Sqlite, StateDir, Store, StoreError};
+use crate::runtime::StartError;
 
 async fn read(setting: &str, secret: &Secret) -> Result<secrecy::SecretString, StartError> {
     let read = secrets::read_within(secret, secrets::NEEDED_MAX).await;
@@ -28,7 +29,7 @@ pub(super) async fn read_key(setting: &str, secret: &Secret) -> Result<Key, Star
 pub(super) fn watch_secrets(files: &PlaneFiles) -> watch::Receiver<Vec<String>> {
     let (file, at_start) = (files.file.clone(), files.store.clone());
     secrets::watch(async move || {
-        let store = crate::config::plane::read_store(&file).unwrap_or_else(|_| at_start.clone());
+        let store = quorate_config::plane::read_store(&file).unwrap_or_else(|_| at_start.clone());
         let mut problems = vec![];
         let key = store.key.iter().map(|key| ("encryption.key", key));
         let previous = store.previous_keys.iter().map(|key| ("encryption.previous_keys", key));
@@ -53,7 +54,7 @@ pub(super) fn watch_secrets(files: &PlaneFiles) -> watch::Receiver<Vec<String>> 
 ///
 /// # Errors
 /// [`StartError`] if a key cannot be read.
-pub(crate) async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError> {
+pub async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError> {
     let mut current = None;
     let mut previous = vec![];
     if let Some(secret) = &files.store.key {
@@ -70,7 +71,7 @@ pub(crate) async fn state_dir(files: &PlaneFiles) -> Result<StateDir, StartError
 ///
 /// # Errors
 /// [`StartError`] if the password cannot be read.
-pub(crate) async fn etcd_client(files: &PlaneFiles) -> Result<Option<etcd::Client>, StartError> {
+pub async fn etcd_client(files: &PlaneFiles) -> Result<Option<etcd::Client>, StartError> {
     let Some(config) = files.store.etcd.clone() else { return Ok(None) };
     let password = match &config.login {
         Some((_, secret)) => Some(read("etcd.password", secret).await?),
@@ -122,9 +123,9 @@ pub(super) struct Storage {
     /// The warning that etcd is nearly full.
     pub(super) space: watch::Receiver<Option<String>>,
     pub(super) secret_problems: watch::Receiver<Vec<String>>,
-    pub(super) rotations: tokio::sync::mpsc::UnboundedSender<super::rotation::Request>,
+    pub(super) rotations: tokio::sync::mpsc::UnboundedSender<crate::rotation::Request>,
     /// It outlasts the terms.
-    pub(super) handover: Arc<std::sync::Mutex<super::handover::Handover>>,
+    pub(super) handover: Arc<std::sync::Mutex<crate::handover::Handover>>,
 }
 
 impl Storage {

@@ -9,31 +9,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
+use quorate_access::reload::{invalid, privilege};
+use quorate_config::plane::{Directory, PlaneFiles};
+use quorate_config::{Allowlist, PlaneConfig, Problem};
+use quorate_model::fleet::ClustersChange;
+use quorate_model::leader::LeaderToken;
+use quorate_model::reload::{ReloadRequest, SIGHUP};
+use quorate_model::text::TEXT_MAX;
+use quorate_model::{ClusterId, NotDone, WallTime};
+use quorate_os as os;
+use quorate_wire::NotLeading;
+use quorate_wire::tls::Credentials;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tracing::Instrument as _;
 
-use super::clusters::{Clusters, Slot};
-use super::coordination::Coordination;
-use super::lateness::Lateness;
-use super::leadership::{Candidate, Role};
-use super::resignation::{Reach, Resignation};
-use super::running::{Approved, Running};
-use super::runtime::{self, Request, StartError, Surroundings};
-use super::storage::{self, Storage};
-use super::{api, monitoring, server};
-use crate::access::reload::{invalid, privilege};
-use crate::config::plane::{Directory, PlaneFiles};
-use crate::config::{Allowlist, PlaneConfig, Problem};
-use crate::model::fleet::ClustersChange;
-use crate::model::leader::LeaderToken;
-use crate::model::reload::{ReloadRequest, SIGHUP};
-use crate::model::text::TEXT_MAX;
-use crate::model::{ClusterId, NotDone, WallTime};
-use crate::os;
-use crate::wire::NotLeading;
-use crate::wire::tls::Credentials;
+use crate::clusters::{Clusters, Slot};
+use crate::coordination::Coordination;
+use crate::lateness::Lateness;
+use crate::leadership::{Candidate, Role};
+use crate::resignation::{Reach, Resignation};
+use crate::running::{Approved, Running};
+use crate::runtime::{self, Request, StartError, Surroundings};
+use crate::storage::{self, Storage};
+use crate::{api, monitoring, server};
 
 /// The delay before a cluster is started again. It doubles up to the second value.
 const RESTART_AFTER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
@@ -136,7 +136,7 @@ fn other(what: &str, error: impl std::fmt::Display) -> StartError {
 ///
 /// # Errors
 /// [`StartError`] if it cannot start, or if the disk of its only cluster fails later.
-pub(crate) async fn run(files: PlaneFiles) -> Result<(), StartError> {
+pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let PlaneFiles { listen, http, tls, directory, .. } = files.clone();
     let mut hangup = os::Hangup::listen().map_err(|e| other("signals", e))?;
     let mut end = signal(SignalKind::terminate()).map_err(|e| other("signals", e))?;
@@ -152,8 +152,8 @@ pub(crate) async fn run(files: PlaneFiles) -> Result<(), StartError> {
         credentials.repin(shared.pins());
         os::raise_file_limit();
     }
-    os::tasks::spawn(super::runtime::refresh_certificates(credentials.clone()));
-    super::revocations::start(&files, credentials.clone());
+    os::tasks::spawn(crate::runtime::refresh_certificates(credentials.clone()));
+    crate::revocations::start(&files, credentials.clone());
     let (allowlist, (rescans, mut rescan)) = (watch::Sender::new(shared), mpsc::channel(4));
     let role = watch::Sender::new(Role::starting());
     let state = storage::state_dir(&files).await?;
@@ -176,11 +176,11 @@ pub(crate) async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let channels =
         files.clusters.values().flatten().flat_map(|config| &config.notifications.channels);
     os::secrets::remember(channels.flat_map(|channel| channel.target.secrets()));
-    let space = super::etcd_space::watch(etcd.clone(), &files);
-    let rotations = super::rotation::start(&files, state.clone(), planes.subscribe());
+    let space = crate::etcd_space::watch(etcd.clone(), &files);
+    let rotations = crate::rotation::start(&files, state.clone(), planes.subscribe());
     let storage = Storage {
         rotations,
-        secret_problems: super::storage::watch_secrets(&files),
+        secret_problems: crate::storage::watch_secrets(&files),
         state: state.clone(),
         term: None,
         planes: planes.subscribe(),
@@ -555,11 +555,11 @@ impl Supervisor {
     }
 
     async fn record(&self, id: &ClusterId, who: &str, text: String) {
-        tracing::info!(cluster = %id, "{}", crate::model::text::visible(&text));
+        tracing::info!(cluster = %id, "{}", quorate_model::text::visible(&text));
         if let Ok(cluster) = self.host.clusters.find(Some(id.as_str())) {
             let actor = if who == SIGHUP { "plane" } else { who }.to_owned();
             let (stored, recorded) = oneshot::channel();
-            let rule = crate::engine::rules::RECONFIGURED;
+            let rule = quorate_model::rules::RECONFIGURED;
             let record =
                 Request::Record { rule, actor, text, data: serde_json::Value::Null, stored };
             if cluster.requests.try_send(record).is_ok() {

@@ -10,17 +10,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_model::outlook::{ForecastView, Rehearsed};
+use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_os as os;
+use quorate_sim::forecast::{self, Sample};
+use quorate_sim::{WarmCluster, whatif};
+use quorate_wire::feed::Feed;
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
 
-use super::monitoring::Published;
-use super::running::Running;
-use super::runtime::Request;
-use crate::model::outlook::{ForecastView, Rehearsed};
-use crate::model::view::{ClusterState, ClusterView, NodeView};
-use crate::os;
-use crate::sim::forecast::{self, Sample};
-use crate::sim::{WarmCluster, whatif};
-use crate::wire::feed::Feed;
+use crate::monitoring::Published;
+use crate::running::Running;
+use crate::runtime::Request;
 
 /// How often the published view is read.
 const VIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -174,7 +174,7 @@ impl Simulations {
 
     /// Simulates each pending plan.
     pub(super) async fn simulate_plans(self) {
-        let mut timer = super::runtime::every(VIEW_INTERVAL);
+        let mut timer = crate::runtime::every(VIEW_INTERVAL);
         let mut last = None::<Basis>;
         let mut retry_at = None;
         loop {
@@ -213,7 +213,7 @@ impl Simulations {
     }
 
     async fn withdraw_outdated(&self, shown: &watch::Sender<Option<Basis>>) {
-        let mut timer = super::runtime::every(VIEW_INTERVAL);
+        let mut timer = crate::runtime::every(VIEW_INTERVAL);
         let mut unlike = 0;
         loop {
             timer.tick().await;
@@ -228,7 +228,7 @@ impl Simulations {
     }
 
     async fn run_batches(&self, feed: Feed, shown: &watch::Sender<Option<Basis>>) {
-        let mut timer = super::runtime::every(VIEW_INTERVAL);
+        let mut timer = crate::runtime::every(VIEW_INTERVAL);
         let mut last = None::<Forecast>;
         loop {
             timer.tick().await;

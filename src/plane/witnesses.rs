@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::NodeId;
-use crate::model::seal::Head;
+use quorate_model::NodeId;
+use quorate_model::seal::Head;
 
 #[derive(Debug, Default)]
 struct Witness {

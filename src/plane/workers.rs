@@ -8,11 +8,10 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use quorate_os as os;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tracing::Instrument as _;
-
-use crate::os;
 
 /// Failovers and operators' changes. They mostly wait for the disk, so more of them run at once.
 pub(super) static URGENT: LazyLock<Pool> = LazyLock::new(|| Pool::new("urgent", 4, 50, 0));
@@ -52,7 +51,7 @@ pub(super) struct Place {
 impl Pool {
     fn new(name: &str, jobs_per_core: usize, patience_ms: u64, nice: i32) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from).clamp(2, 8);
-        let threads = crate::os::threads::local_builder()
+        let threads = quorate_os::threads::local_builder()
             .thread_name(name)
             .max_blocking_threads(THREADS_MAX)
             .on_thread_start(move || _ = rustix::process::nice(nice))

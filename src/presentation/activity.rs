@@ -1,23 +1,23 @@
 //! A node's sessions and clients, as the console and the command line show them.
 
-use super::number;
-use crate::model::Span;
-use crate::model::inspection::{
+use quorate_model::Span;
+use quorate_model::inspection::{
     Activity, Backend, Clients, Prepared, RedisClient, RoleLimit, SlowCommand,
 };
-use crate::model::sessions::{Doing, Group, Grouping, Member};
-use crate::model::text::counted;
-use crate::model::words::joined;
+use quorate_model::sessions::{Doing, Group, Grouping, Member};
+use quorate_model::text::counted;
+use quorate_model::words::joined;
 
-pub(crate) const SESSION: [&str; 7] =
-    ["PID", "USER", "DATABASE", "APPLICATION", "STATE", "AGE", "QUERY"];
-pub(crate) const CLIENT: [&str; 6] = ["ID", "ADDRESS", "USER", "NAME", "IDLE", "COMMAND"];
-pub(crate) const SLOW: [&str; 3] = ["TIME", "TOOK", "COMMAND"];
-pub(crate) const PREPARED: [&str; 5] = ["OWNER", "DATABASE", "AGE", "BLOCKS", "GID"];
-pub(crate) const LIMIT: [&str; 3] = ["ROLE", "LIMIT", "BEFORE"];
+use crate::number;
+
+pub const SESSION: [&str; 7] = ["PID", "USER", "DATABASE", "APPLICATION", "STATE", "AGE", "QUERY"];
+pub const CLIENT: [&str; 6] = ["ID", "ADDRESS", "USER", "NAME", "IDLE", "COMMAND"];
+pub const SLOW: [&str; 3] = ["TIME", "TOOK", "COMMAND"];
+pub const PREPARED: [&str; 5] = ["OWNER", "DATABASE", "AGE", "BLOCKS", "GID"];
+pub const LIMIT: [&str; 3] = ["ROLE", "LIMIT", "BEFORE"];
 
 /// What differs between the groups of PostgreSQL's sessions and those of Redis's clients.
-pub(crate) trait Grouped: Member + Sized {
+pub trait Grouped: Member + Sized {
     const NOUN: &str;
     /// In the order in which a key goes through them.
     const GROUPINGS: &[Grouping];
@@ -66,7 +66,7 @@ impl Grouped for RedisClient {
     }
 }
 
-pub(crate) fn group<M: Grouped>(group: &Group<'_, M>, by: Grouping) -> [String; 5] {
+pub fn group<M: Grouped>(group: &Group<'_, M>, by: Grouping) -> [String; 5] {
     let counts = group.doing();
     let part = |(doing, count): &(Doing, usize)| match doing {
         _ if counts.len() == 1 => doing.words().into(),
@@ -94,12 +94,12 @@ pub(crate) fn group<M: Grouped>(group: &Group<'_, M>, by: Grouping) -> [String; 
     ]
 }
 
-pub(crate) fn prepared(one: &Prepared) -> [String; 5] {
+pub fn prepared(one: &Prepared) -> [String; 5] {
     let blocks = if one.blocks == 0 { String::new() } else { one.blocks.to_string() };
     [one.owner.clone(), one.database.clone(), age(one.age_ms), blocks, one.gid.clone()]
 }
 
-pub(crate) fn limit(one: &RoleLimit) -> [String; 3] {
+pub fn limit(one: &RoleLimit) -> [String; 3] {
     let former = one.former.filter(|former| *former >= 0);
     [one.role.clone(), one.limit.to_string(), former.map_or("none".into(), |it| it.to_string())]
 }
@@ -112,11 +112,11 @@ pub(crate) fn age(ms: u64) -> String {
 }
 
 /// A query on one line.
-pub(crate) fn query(session: &Backend) -> String {
+pub fn query(session: &Backend) -> String {
     Vec::from_iter(session.query.split_ascii_whitespace()).join(" ")
 }
 
-pub(crate) fn session(one: &Backend) -> [String; 7] {
+pub fn session(one: &Backend) -> [String; 7] {
     [
         one.branch(),
         one.user.clone(),
@@ -130,7 +130,7 @@ pub(crate) fn session(one: &Backend) -> [String; 7] {
     ]
 }
 
-pub(crate) fn client(one: &RedisClient) -> [String; 6] {
+pub fn client(one: &RedisClient) -> [String; 6] {
     [
         one.id.to_string(),
         one.address.clone(),
@@ -141,7 +141,7 @@ pub(crate) fn client(one: &RedisClient) -> [String; 6] {
     ]
 }
 
-pub(crate) fn slow(one: &SlowCommand) -> [String; 3] {
+pub fn slow(one: &SlowCommand) -> [String; 3] {
     [
         one.at.seconds(),
         number::span(Span(one.duration_us.saturating_mul(1_000))),
@@ -149,7 +149,7 @@ pub(crate) fn slow(one: &SlowCommand) -> [String; 3] {
     ]
 }
 
-pub(crate) fn load(activity: &Activity) -> String {
+pub fn load(activity: &Activity) -> String {
     let rate = activity
         .transactions_per_second
         .map(|rate| format!(", {} transactions/s", number::count(rate)));
@@ -162,7 +162,7 @@ pub(crate) fn load(activity: &Activity) -> String {
     )
 }
 
-pub(crate) fn redis_load(found: &Clients) -> String {
+pub fn redis_load(found: &Clients) -> String {
     let unlisted = unlisted(found.connections.saturating_sub(found.clients.len() as u64));
     format!(
         "{} connections, {} commands/s{unlisted}",
@@ -176,7 +176,7 @@ fn unlisted(count: u64) -> String {
 }
 
 /// The worst blocker, and the oldest transaction.
-pub(crate) fn transactions(activity: &Activity) -> String {
+pub fn transactions(activity: &Activity) -> String {
     let blocker = activity.sessions.first().filter(|first| first.blocks > 0);
     let blocker = blocker
         .map(|one| format!("{} blocks {}; ", one.id.pid, blocked(activity, one)))
@@ -192,7 +192,7 @@ pub(crate) fn transactions(activity: &Activity) -> String {
 }
 
 /// How many sessions wait for this one.
-pub(crate) fn blocked(activity: &Activity, session: &Backend) -> String {
+pub fn blocked(activity: &Activity, session: &Backend) -> String {
     match (activity.lacks_blockers(), session.blocks) {
         (false, count) => counted(count, "session"),
         (true, 0) => "an unknown number of sessions".into(),

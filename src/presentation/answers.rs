@@ -4,25 +4,27 @@
 //! Each line is one short sentence that is never dropped. Details follow as optional clauses. The findings
 //! decide what they say.
 
-use super::headline::{Label, Line, Mark};
-use super::number;
-use super::text::{Ink, SPARE, Said};
-use crate::model::finding::{Answer, Code, DataEffect, Finding};
-use crate::model::loss::LossAccount;
-use crate::model::notification::Severity;
-use crate::model::outlook::{IfDied, Then};
-use crate::model::plan::Plan;
-use crate::model::recovery::Keeps;
-use crate::model::resilience::{Hint, Lost};
-use crate::model::view::ClusterView;
-use crate::model::writes::Writes;
-use crate::model::{DatabaseKind, Span};
+use quorate_health::Assessed as _;
+use quorate_model::finding::{Answer, Code, DataEffect, Finding};
+use quorate_model::loss::LossAccount;
+use quorate_model::notification::Severity;
+use quorate_model::outlook::{IfDied, Then};
+use quorate_model::plan::Plan;
+use quorate_model::recovery::Keeps;
+use quorate_model::resilience::{Hint, Lost};
+use quorate_model::view::ClusterView;
+use quorate_model::writes::Writes;
+use quorate_model::{DatabaseKind, Span};
+
+use crate::headline::{Label, Line, Mark};
+use crate::number;
+use crate::text::{Ink, SPARE, Said};
 
 /// How long the data loss of a failover stays in the summary.
 const LOSS_SHOWN_FOR: Span = Span::secs(3_600);
 
 /// The three lines. `since` is the age of the view.
-pub(crate) fn lines(view: &ClusterView, since: Span) -> Vec<Line> {
+pub fn lines(view: &ClusterView, since: Span) -> Vec<Line> {
     let (mark, ink) = appearance(view.writes());
     let label = |word: &str| Label::Word(Mark::None, Ink::Muted, word.into());
     vec![
@@ -33,7 +35,7 @@ pub(crate) fn lines(view: &ClusterView, since: Span) -> Vec<Line> {
 }
 
 /// The symbol and the colour of an answer.
-pub(crate) fn appearance(writes: Writes) -> (Mark, Ink) {
+pub fn appearance(writes: Writes) -> (Mark, Ink) {
     match writes {
         Writes::Yes => (Mark::Holds, Ink::Good),
         Writes::Partly => (Mark::Degraded, Ink::Warn),
@@ -43,7 +45,7 @@ pub(crate) fn appearance(writes: Writes) -> (Mark, Ink) {
 }
 
 /// Whether applications can write, and where to or since when not.
-pub(crate) fn writes(view: &ClusterView, since: Span) -> Said {
+pub fn writes(view: &ClusterView, since: Span) -> Said {
     let view = &*view.assessed();
     let answer = view.writes();
     let sentence = Said::new().say(Ink::Strong, answer.sentence());
@@ -105,7 +107,7 @@ fn despite(view: &ClusterView, primary: &str) -> Option<&'static str> {
 }
 
 /// `text` with a capital letter, unless it begins with a name.
-pub(crate) fn sentence(view: &ClusterView, text: &str) -> String {
+pub fn sentence(view: &ClusterView, text: &str) -> String {
     let names = view.nodes.iter().flat_map(|node| [node.node.as_str(), node.region()]);
     let first_word = text.split([' ', ':', ',', '\'']).next().unwrap_or_default();
     let is_name =
@@ -118,7 +120,7 @@ pub(crate) fn sentence(view: &ClusterView, text: &str) -> String {
 }
 
 /// The symbol and the colour of a finding.
-pub(crate) fn weight(finding: &Finding) -> (Mark, Ink) {
+pub fn weight(finding: &Finding) -> (Mark, Ink) {
     match (finding.severity, finding.answer) {
         _ if !finding.is_problem() => (Mark::None, Ink::Muted),
         (_, Answer::Unknown) => (Mark::Unknown, Ink::Unknown),
@@ -129,7 +131,7 @@ pub(crate) fn weight(finding: &Finding) -> (Mark, Ink) {
 }
 
 /// What is wrong: the cause of the worst effect, and the next cause.
-pub(crate) fn cause(view: &ClusterView) -> Said {
+pub fn cause(view: &ClusterView) -> Said {
     let view = &*view.assessed();
     let mut causes = view.causes().into_iter().map(|cause| cause.finding);
     let Some(first) = causes.next() else {
@@ -151,7 +153,7 @@ pub(crate) fn cause(view: &ClusterView) -> Said {
 }
 
 /// Whether data is at risk: in the plan at hand, in the last failover, and if the primary failed now.
-pub(crate) fn data(view: &ClusterView) -> Said {
+pub fn data(view: &ClusterView) -> Said {
     let view = &*view.assessed();
     let running = view.run.as_ref().filter(|run| run.outcome.is_none()).map(|run| &run.body);
     if let Some(plan) = running
@@ -160,11 +162,11 @@ pub(crate) fn data(view: &ClusterView) -> Said {
     {
         return of_plan(view, plan);
     }
-    let is_recent = |ended: crate::model::WallTime| ended.until(view.made) <= LOSS_SHOWN_FOR;
+    let is_recent = |ended: quorate_model::WallTime| ended.until(view.made) <= LOSS_SHOWN_FOR;
     let recent = view.run.as_ref().filter(|run| run.ended.is_some_and(is_recent));
     if let Some(run) = recent.filter(|run| {
         matches!(run.rpo, Some(LossAccount::None { .. })) && risk(view).0 == Ink::Good
-    }) && let Some(problem) = crate::model::words::slot_problem(&run.verification)
+    }) && let Some(problem) = quorate_model::words::slot_problem(&run.verification)
     {
         return Said::new()
             .say(Ink::Warn, format!("The {} lost no commit; {problem}", run.body.kind.word()));
@@ -212,11 +214,11 @@ pub(crate) fn data(view: &ClusterView) -> Said {
             (Ink::Bad, format!("The failover lost up to {}", number::bytes(*bytes)))
         }
         _ if let Some((node, kept)) = kept => {
-            let tables = crate::model::text::visible(&kept.tables);
+            let tables = quorate_model::text::visible(&kept.tables);
             (Ink::Warn, format!("Unlogged rows are only on {node}: {tables}"))
         }
         Some(LossAccount::None { .. }) if let Some((node, commits)) = unreplicated(view) => {
-            let commits = crate::model::text::counted(commits as usize, "commit");
+            let commits = quorate_model::text::counted(commits as usize, "commit");
             (
                 Ink::Warn,
                 format!("No synchronous commit lost; {node} saved {commits} that no standby had"),
@@ -255,7 +257,7 @@ fn estimated(view: &ClusterView, lag: Span) -> String {
     match measured {
         Some((_, wal)) => format!(
             "The failover lost {} (measured)",
-            crate::model::text::counted(wal.commits as usize, "commit")
+            quorate_model::text::counted(wal.commits as usize, "commit")
         ),
         None => format!(
             "Loss in the failover unknown (estimate: {:.1} s or more)",
@@ -274,7 +276,7 @@ fn of_plan(view: &ClusterView, plan: &Plan) -> Said {
             if view
                 .warnings(&plan.digest())
                 .iter()
-                .any(|one| one.topic == super::costs::EMPTIED) =>
+                .any(|one| one.topic == crate::costs::EMPTIED) =>
         {
             (Ink::Warn, format!("At risk: the {kind} empties unlogged tables"))
         }

@@ -1,17 +1,18 @@
 //! The rollout, routes, links, probes and backups, as text.
 
-use super::{Ink, number};
-use crate::model::WallTime;
-use crate::model::backup::BackupStatus;
-use crate::model::probe::{ProbeState, ProbeStatus};
-use crate::model::rollout::{Gates, Rollout, RolloutState};
-use crate::model::route::{RouteState, RouteStatus};
-use crate::model::view::ClusterView;
-use crate::model::words::joined;
+use quorate_model::WallTime;
+use quorate_model::backup::BackupStatus;
+use quorate_model::probe::{ProbeState, ProbeStatus};
+use quorate_model::rollout::{Gates, Rollout, RolloutState};
+use quorate_model::route::{RouteState, RouteStatus};
+use quorate_model::view::ClusterView;
+use quorate_model::words::joined;
+
+use crate::{Ink, number};
 
 /// One of them on a screen.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Row {
+pub struct Row {
     /// `rollout`, `route`, `probe` or `backup`.
     pub what: &'static str,
     /// Its name.
@@ -67,7 +68,7 @@ fn probe(probe: &ProbeStatus) -> Row {
 }
 
 /// A rollout's progress.
-pub(crate) fn rollout(rollout: &Rollout) -> Row {
+pub fn rollout(rollout: &Rollout) -> Row {
     let schedule = &rollout.schedule;
     let to = joined(&rollout.schedule.to, ", ");
     let (ink, details) = match rollout.state {
@@ -104,7 +105,7 @@ pub(crate) fn rollout(rollout: &Rollout) -> Row {
 }
 
 /// The age of the last backup, and the recoverable range.
-pub(crate) fn backup(status: &BackupStatus, now: WallTime) -> Row {
+pub fn backup(status: &BackupStatus, now: WallTime) -> Row {
     let (state, ink) = match (status.is_current(), &status.repository) {
         _ if !status.failures.is_empty() => ("failed", Ink::Bad),
         (Some(true), _) => ("current", Ink::Good),
@@ -140,11 +141,11 @@ pub(crate) fn backup(status: &BackupStatus, now: WallTime) -> Row {
 }
 
 /// A copy that has failed no longer exists, and is not shown.
-fn copy(node: &crate::model::view::NodeView) -> Option<Row> {
+fn copy(node: &quorate_model::view::NodeView) -> Option<Row> {
     let copy = node.report.as_ref()?.backup.as_ref()?.copy.as_ref()?;
     let how = copy.result.clone().transpose().ok()?;
     let (state, ink) = match how {
-        _ if super::nodes::current(node, Default::default()).is_none() => ("unknown", Ink::Unknown),
+        _ if crate::nodes::current(node, Default::default()).is_none() => ("unknown", Ink::Unknown),
         Some(_) => ("running", Ink::Good),
         None => ("restoring", Ink::Warn),
     };
@@ -153,7 +154,7 @@ fn copy(node: &crate::model::view::NodeView) -> Option<Row> {
 }
 
 /// The cluster's rollout, routes, probes and backups, with those that need attention first.
-pub(crate) fn rows(view: &ClusterView) -> Vec<Row> {
+pub fn rows(view: &ClusterView) -> Vec<Row> {
     let routes =
         view.routes.chunk_by(|a, b| (&a.name, a.state, &a.why) == (&b.name, b.state, &b.why));
     let mut all: Vec<Row> = view
@@ -161,12 +162,12 @@ pub(crate) fn rows(view: &ClusterView) -> Vec<Row> {
         .iter()
         .map(rollout)
         .chain(routes.filter_map(route))
-        .chain(view.own_links().map(|link| super::links::row(view, link)))
+        .chain(view.own_links().map(|link| crate::links::row(view, link)))
         .chain(view.probes.iter().map(probe))
         .collect();
     all.extend(view.backup.iter().map(|status| backup(status, view.made)));
     all.extend(view.nodes.iter().filter_map(copy));
-    all.extend(view.jobs.iter().filter_map(super::jobs::problem));
+    all.extend(view.jobs.iter().filter_map(crate::jobs::problem));
     let command = view.rescue_command().unwrap_or("quorate link divert --back".into());
     all.extend(view.diverted_to.iter().map(|peer| Row {
         what: "route",

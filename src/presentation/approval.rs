@@ -1,21 +1,22 @@
 //! Formats an approval request for the Change screen and `quorate approvals`.
 
-use super::text::{Ink, Said};
-use super::{number, recovery_options};
-use crate::model::WallTime;
-use crate::model::approval::{ApprovalsView, RequestView, Review};
-use crate::model::maintenance::describe;
-use crate::model::outlook::Rehearsed;
-use crate::model::plan::Plan;
-use crate::model::text::{counted, visible};
-use crate::model::words::joined;
+use quorate_model::WallTime;
+use quorate_model::approval::{ApprovalsView, RequestView, Review};
+use quorate_model::maintenance::describe;
+use quorate_model::outlook::Rehearsed;
+use quorate_model::plan::Plan;
+use quorate_model::text::{counted, visible};
+use quorate_model::words::joined;
+
+use crate::text::{Ink, Said};
+use crate::{number, recovery_options};
 
 /// A label and its text.
-pub(crate) type Row = (&'static str, Said);
+pub type Row = (&'static str, Said);
 
 /// The plan as shown to an approver. The digest is computed from `plan`, so it covers what is
 /// shown.
-pub(crate) fn card(
+pub fn card(
     request: &RequestView,
     plan: &Plan,
     simulation: Option<&Rehearsed>,
@@ -57,7 +58,7 @@ pub(crate) fn card(
 }
 
 /// The most data that the plan may lose.
-pub(crate) fn tolerated(plan: &Plan) -> Said {
+pub fn tolerated(plan: &Plan) -> Said {
     match plan.accept_unknown_loss {
         true => Said::new().say(Ink::Bad, "any amount: the plan accepts unknown data loss"),
         false if let Some(limits) = plan.accept_estimated_loss => Said::new()
@@ -67,7 +68,7 @@ pub(crate) fn tolerated(plan: &Plan) -> Said {
 }
 
 /// What the plan changes that its title does not say. It is taken from the fields that the agents act on.
-pub(crate) fn effects(plan: &Plan) -> Vec<String> {
+pub fn effects(plan: &Plan) -> Vec<String> {
     let mut lines = vec![];
     if let Some(wanted) = &plan.maintenance {
         lines.extend(wanted.changes.iter().map(|(name, value)| {
@@ -107,7 +108,7 @@ pub(crate) fn effects(plan: &Plan) -> Vec<String> {
 }
 
 /// What has changed since the plan was made.
-pub(crate) fn changes(request: &RequestView) -> Vec<Said> {
+pub fn changes(request: &RequestView) -> Vec<Said> {
     let replaced = request.replaces.iter().map(|old| {
         let (plan, by) = (old.plan.short(), old.approved_by.join(" and "));
         let text = format!("Replaces plan {plan} ({}); the approval by {by} is void", old.summary);
@@ -127,7 +128,7 @@ pub(crate) fn changes(request: &RequestView) -> Vec<Said> {
 }
 
 /// The approval status, in one sentence.
-pub(crate) fn progress(request: &RequestView) -> Said {
+pub fn progress(request: &RequestView) -> Said {
     let by: Vec<&str> = request.approvals.iter().map(|approval| approval.by.as_str()).collect();
     match request.missing() {
         _ if request.required == 0 => Said::text("no approval required"),
@@ -140,7 +141,7 @@ pub(crate) fn progress(request: &RequestView) -> Said {
 }
 
 /// An open break-glass review.
-pub(crate) fn review(review: &Review) -> Said {
+pub fn review(review: &Review) -> Said {
     let Review { plan, summary, executed } = review;
     let (by, at) = (&executed.by, executed.at.seconds());
     Said::new().say(Ink::Bad, format!("{by} executed plan {} without approvers", plan.short())).say(
@@ -150,7 +151,7 @@ pub(crate) fn review(review: &Review) -> Said {
 }
 
 /// The warning that some agents' approval workflows differ from the control plane's.
-pub(crate) fn mismatch(approvals: &ApprovalsView) -> Option<Said> {
+pub fn mismatch(approvals: &ApprovalsView) -> Option<Said> {
     let nodes: Vec<&str> = approvals.mismatched.iter().map(|node| node.as_str()).collect();
     (!nodes.is_empty()).then(|| {
         let text =
@@ -163,8 +164,8 @@ pub(crate) fn mismatch(approvals: &ApprovalsView) -> Option<Said> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::maintenance::{Maintenance, parse_changes};
-    use crate::model::{Epoch, Member};
+    use quorate_model::maintenance::{Maintenance, parse_changes};
+    use quorate_model::{Epoch, Member};
 
     #[test]
     fn an_approver_sees_the_values_that_the_agents_will_write() {

@@ -1,20 +1,20 @@
 //! Finds the last change before a problem that could be related to it.
 
-use super::events;
-use crate::engine::rules;
-use crate::model::error::ErrorKind;
-use crate::model::event::objects::{ObjectChange, ObjectKind};
-use crate::model::event::{EventFacts, ServerChange};
-use crate::model::finding::{Code, Finding, Part};
-use crate::model::record::Record;
-use crate::model::view::{ClusterView, Maker};
-use crate::model::{NodeId, Span, WallTime};
+use quorate_model::error::ErrorKind;
+use quorate_model::event::objects::{ObjectChange, ObjectKind};
+use quorate_model::event::{EventFacts, ServerChange};
+use quorate_model::finding::{Code, Finding, Part};
+use quorate_model::record::Record;
+use quorate_model::view::{ClusterView, Maker};
+use quorate_model::{NodeId, Span, WallTime};
+
+use crate::events;
 
 /// How far back a change may be to blame.
 const BEFORE: Span = Span::secs(3_600);
 
 /// That change with its time, or else what is known about there being none.
-pub(crate) fn change(
+pub fn change(
     view: &ClusterView,
     finding: &Finding,
     clock: impl Fn(WallTime) -> String,
@@ -46,7 +46,7 @@ pub(crate) fn change(
 
 /// When the change in `record` was made, if it could have led to `finding`.
 fn related(view: &ClusterView, finding: &Finding, record: &Record) -> Option<WallTime> {
-    use rules::*;
+    use quorate_model::rules::*;
     let is_involved = |node: &NodeId| {
         finding.subject == node.as_str()
             || finding.error.as_ref().is_some_and(|error| error.host.as_ref() == Some(node))

@@ -1,33 +1,34 @@
 //! What a problem's card says: its effect, the change before it, and its remedy with the alternatives.
 
-use super::answers::sentence;
-use super::next_step::{self, Target};
-use super::{Ink, Said, recovery_options};
-use crate::model::finding::{Action, Cause, Code, DataEffect, FailoverEffect, Finding, Shell};
-use crate::model::recovery::Act;
-use crate::model::view::ClusterView;
-use crate::model::writes::Writes;
+use quorate_model::finding::{Action, Cause, Code, DataEffect, FailoverEffect, Finding, Shell};
+use quorate_model::recovery::Act;
+use quorate_model::view::ClusterView;
+use quorate_model::writes::Writes;
+
+use crate::answers::sentence;
+use crate::next_step::{self, Target};
+use crate::{Ink, Said, recovery_options};
 
 const RUNNING_OUT: [Code; 3] = [Code::SequenceFilling, Code::WraparoundNear, Code::MemoryFilling];
 
 /// A remedy, or an alternative to it.
 #[derive(Default)]
-pub(crate) struct Choice {
+pub struct Choice {
     /// It stays the same while the figures in the label change.
-    pub(crate) key: String,
-    pub(crate) label: String,
+    pub key: String,
+    pub label: String,
     /// Its data loss and downtime.
-    pub(crate) cost: Said,
+    pub cost: Said,
     /// What it involves, with its command if the console cannot carry it out.
-    pub(crate) about: Said,
-    pub(crate) target: Option<Target>,
+    pub about: Said,
+    pub target: Option<Target>,
 }
 
 fn choice(key: &str, label: String, target: Option<Target>) -> Choice {
     Choice { key: key.into(), label, target, ..Choice::default() }
 }
 
-pub(crate) fn effect(finding: &Finding) -> Said {
+pub fn effect(finding: &Finding) -> Said {
     let effect = finding.effect;
     let writes = match effect.writes {
         Writes::Yes if finding.is_watched() => (Ink::Text, "Too early to tell"),
@@ -60,7 +61,7 @@ pub(crate) fn effect(finding: &Finding) -> Said {
 }
 
 /// What follows from a cause, worst first; empty if nothing does.
-pub(crate) fn consequences(view: &ClusterView, cause: &Cause<'_>) -> String {
+pub fn consequences(view: &ClusterView, cause: &Cause<'_>) -> String {
     let mut all: Vec<String> = vec![];
     // A route that passes on the server's refusal works.
     let is_refusal = [Code::DatabaseReadOnly, Code::WritesRefused, Code::Wraparound]
@@ -125,7 +126,7 @@ fn recoveries(view: &ClusterView, plane: &str, is_outage: bool) -> Vec<Choice> {
 
 /// The remedy of a finding, and then the alternatives. Those of the whole cluster go to its worst problem,
 /// or to `None` if it has none.
-pub(crate) fn choices(view: &ClusterView, cause: Option<&Cause<'_>>, plane: &str) -> Vec<Choice> {
+pub fn choices(view: &ClusterView, cause: Option<&Cause<'_>>, plane: &str) -> Vec<Choice> {
     let causes = view.causes();
     let finding = cause.map(|cause| &cause.finding);
     let id = finding.map(Finding::id);

@@ -1,19 +1,19 @@
 //! Notification channels and their failed deliveries, as text.
 
-use crate::model::WallTime;
-use crate::model::notification::{ChannelStatus, FailedDelivery};
-use crate::model::text::counted;
+use quorate_model::WallTime;
+use quorate_model::notification::{ChannelStatus, FailedDelivery};
+use quorate_model::text::counted;
 
 /// What to show if there are no channels.
-pub(crate) const NONE: &str =
+pub const NONE: &str =
     "No channel is configured. Add notifications.yaml beside plane.yaml, and run `quorate reload`.";
 
 /// The headings of [`row`].
-pub(crate) const COLUMNS: [&str; 7] =
+pub const COLUMNS: [&str; 7] =
     ["CHANNEL", "KIND", "STATE", "BEHIND", "SENT", "LAST SENT", "RETRY AT"];
 
 /// One channel in a table.
-pub(crate) fn row(channel: &ChannelStatus) -> [String; 7] {
+pub fn row(channel: &ChannelStatus) -> [String; 7] {
     let time = |at: Option<WallTime>| at.map_or("-".into(), |at| format!("{:.8}Z", at.clock()));
     [
         channel.name.clone(),
@@ -27,7 +27,7 @@ pub(crate) fn row(channel: &ChannelStatus) -> [String; 7] {
 }
 
 /// The failed deliveries of all channels, newest first.
-pub(crate) fn failures(channels: &[ChannelStatus]) -> Vec<(WallTime, String)> {
+pub fn failures(channels: &[ChannelStatus]) -> Vec<(WallTime, String)> {
     let of = |channel: &ChannelStatus| {
         let line = |failed: &FailedDelivery| (failed.at, failure(channel, failed));
         channel.failures.iter().map(line).collect::<Vec<_>>()

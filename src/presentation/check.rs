@@ -1,16 +1,17 @@
 //! Formats a check. The measured value is always shown; the remedy, the requirement and the age
 //! follow in order of importance.
 
-use super::number;
-use super::text::{Ink, Said};
-use crate::model::Span;
-use crate::model::plan::{Candidate, Check};
+use quorate_model::Span;
+use quorate_model::plan::{Candidate, Check};
+
+use crate::number;
+use crate::text::{Ink, Said};
 
 /// The age of a value is shown from this age on.
 const OLD: Span = Span::secs(1);
 
 /// The check's result, without its name.
-pub(crate) fn found(check: &Check) -> Said {
+pub fn found(check: &Check) -> Said {
     let ink = if check.passed { Ink::Text } else { Ink::Bad };
     let mut sentence = Said::new().say(ink, check.value.as_ref());
     // A passing check shows its requirement only beside a number that it can be compared with.
@@ -40,7 +41,7 @@ pub(crate) fn named(check: &Check) -> Said {
 }
 
 /// A candidate's rank or its failing checks, without its name.
-pub(crate) fn candidate(candidate: &Candidate) -> Said {
+pub fn candidate(candidate: &Candidate) -> Said {
     let (passed, all) =
         (candidate.checks.iter().filter(|c| c.passed).count(), candidate.checks.len());
     let sentence = if candidate.eligible {

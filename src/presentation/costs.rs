@@ -1,13 +1,14 @@
 //! What a plan would cost, one line for each answer.
 
-use super::number;
-use crate::model::avoidable_loss::Unlogged;
-use crate::model::cost::{Cost, Gap, Warning, Work, WorkKind};
-use crate::model::text::{counted, visible};
-use crate::model::words::joined;
+use quorate_model::avoidable_loss::Unlogged;
+use quorate_model::cost::{Cost, Gap, Warning, Work, WorkKind};
+use quorate_model::text::{counted, visible};
+use quorate_model::words::joined;
+
+use crate::number;
 
 pub(crate) const EMPTIED: &str = "emptied";
-pub(crate) const CLIENTS: &str = "clients";
+pub const CLIENTS: &str = "clients";
 
 /// The topics, gravest first, each with its words in a summary.
 const TOPICS: [(&str, &str); 7] = [
@@ -21,14 +22,14 @@ const TOPICS: [(&str, &str); 7] = [
 ];
 
 /// One line for each cost, gravest first.
-pub(crate) fn warnings(costs: &[Cost]) -> Vec<Warning> {
+pub fn warnings(costs: &[Cost]) -> Vec<Warning> {
     let mut all = Vec::from_iter(costs.iter().map(warning));
     all.sort_by_key(|one| TOPICS.iter().position(|(topic, _)| *topic == one.topic));
     all
 }
 
 /// The topics of these warnings in a few words.
-pub(crate) fn summary(warnings: &[Warning]) -> String {
+pub fn summary(warnings: &[Warning]) -> String {
     let present = TOPICS.iter().filter(|(topic, _)| warnings.iter().any(|one| one.topic == *topic));
     joined(present.map(|(_, words)| words), ", ")
 }
@@ -133,7 +134,7 @@ mod tests {
             pid: 7,
             user: "app".into(),
             database: "d".into(),
-            age: crate::model::Span::secs(68),
+            age: quorate_model::Span::secs(68),
             percent: Some(22),
         };
         let largest = vec![("a\nb".into(), "d".into(), 2 << 20)];

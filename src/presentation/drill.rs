@@ -1,18 +1,19 @@
 //! Formats a drill's results for the Drill screen, the command line and evidence packs.
 
-use super::number;
-use super::text::Ink;
-use crate::model::Span;
-use crate::model::drill::{DrillReport, LoadResult, ObjectiveResult, ObjectiveState};
-use crate::model::text::{counted, visible};
+use quorate_model::Span;
+use quorate_model::drill::{DrillReport, LoadResult, ObjectiveResult, ObjectiveState};
+use quorate_model::text::{counted, visible};
+
+use crate::number;
+use crate::text::Ink;
 
 /// The drill's clock, such as `1:05`.
-pub(crate) fn clock(ms: u64) -> String {
+pub fn clock(ms: u64) -> String {
     format!("{}:{:02}", ms / 60_000, ms / 1_000 % 60)
 }
 
 /// An objective's checkbox, in ASCII.
-pub(crate) fn mark(state: ObjectiveState) -> (&'static str, Ink) {
+pub fn mark(state: ObjectiveState) -> (&'static str, Ink) {
     match state {
         ObjectiveState::Open => ("[ ]", Ink::Muted),
         ObjectiveState::Met => ("[x]", Ink::Good),
@@ -22,7 +23,7 @@ pub(crate) fn mark(state: ObjectiveState) -> (&'static str, Ink) {
 }
 
 /// An objective's time limit, the time taken and its points.
-pub(crate) fn columns(objective: &ObjectiveResult) -> [String; 3] {
+pub fn columns(objective: &ObjectiveResult) -> [String; 3] {
     let time = |ms: Option<u64>| ms.map(|ms| number::span(Span::millis(ms))).unwrap_or_default();
     let earned = match objective.state {
         ObjectiveState::Open => "-".to_owned(),
@@ -36,7 +37,7 @@ pub(crate) fn columns(objective: &ObjectiveResult) -> [String; 3] {
 }
 
 /// The score, the pass mark and the cost of hints.
-pub(crate) fn score(report: &DrillReport) -> String {
+pub fn score(report: &DrillReport) -> String {
     let mut text = format!("score {} of 100, {} to pass", report.score, report.pass);
     let hints = report.hints.len();
     text.extend((hints > 0).then(|| format!(", {} used", counted(hints, "hint"))));
@@ -44,7 +45,7 @@ pub(crate) fn score(report: &DrillReport) -> String {
 }
 
 /// What the write load counted.
-pub(crate) fn load(load: &LoadResult) -> String {
+pub fn load(load: &LoadResult) -> String {
     let lost = load.lost.map_or("an unknown number".into(), number::count);
     format!(
         "{} writes acknowledged, {lost} lost; longest gap {}; {}",
@@ -59,7 +60,7 @@ pub(crate) fn load(load: &LoadResult) -> String {
 }
 
 /// A finished drill as lines of text.
-pub(crate) fn report(report: &DrillReport) -> Vec<String> {
+pub fn report(report: &DrillReport) -> Vec<String> {
     let result = if report.passed { "PASSED" } else { "NOT PASSED" };
     let scripted = if report.scripted { " (scripted)" } else { "" };
     let simulated = if report.simulated { ", simulated databases" } else { "" };

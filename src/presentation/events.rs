@@ -1,23 +1,22 @@
 //! Audit records as one-line events, written from their facts. The Audit screen has their full text.
 
+use quorate_model::backup::BackupTask;
+use quorate_model::event::{AlertFacts, EventFacts, Loss, PlanEnd, ServerChange};
+use quorate_model::finding::Code;
+use quorate_model::observation::Found;
+use quorate_model::plan::Plan;
+use quorate_model::record::{Record, RecordKind};
+use quorate_model::text::counted;
+use quorate_model::view::{ClusterState, Verdict};
+use quorate_model::words::joined;
+use quorate_model::{Span, WallTime, rules};
 use serde::Deserialize;
 
-use super::headline::Mark;
-use super::{Ink, number};
-use crate::engine::rules;
-use crate::model::backup::BackupTask;
-use crate::model::event::{AlertFacts, EventFacts, Loss, PlanEnd, ServerChange};
-use crate::model::finding::Code;
-use crate::model::observation::Found;
-use crate::model::plan::Plan;
-use crate::model::record::{Record, RecordKind};
-use crate::model::text::counted;
-use crate::model::view::{ClusterState, Verdict};
-use crate::model::words::joined;
-use crate::model::{Span, WallTime};
+use crate::headline::Mark;
+use crate::{Ink, number};
 
 /// Whether a record only repeats, leads up to or follows from what a notable one says.
-pub(crate) fn is_routine(record: &Record) -> bool {
+pub fn is_routine(record: &Record) -> bool {
     use ClusterState::{Critical, Unknown};
     if matches!(record.kind(), RecordKind::Command | RecordKind::Step | RecordKind::Phase) {
         return true;
@@ -48,23 +47,23 @@ pub(crate) fn is_routine(record: &Record) -> bool {
 }
 
 /// Whether a record is worth a line beside those of other clusters.
-pub(crate) fn is_main(record: &Record) -> bool {
+pub fn is_main(record: &Record) -> bool {
     !is_routine(record) && (mark(record).0 != Mark::None || is_operators_change(record))
 }
 
 /// Whether a user changed something in the cluster.
-pub(crate) fn is_operators_change(record: &Record) -> bool {
+pub fn is_operators_change(record: &Record) -> bool {
     rules::OPERATORS_CHANGES.contains(&record.rule)
 }
 
 /// A record's symbol, colour and text.
-pub(crate) fn event(record: &Record) -> (Mark, Ink, String) {
+pub fn event(record: &Record) -> (Mark, Ink, String) {
     let (mark, ink) = mark(record);
     (mark, ink, line(record))
 }
 
 fn mark(record: &Record) -> (Mark, Ink) {
-    use rules::*;
+    use quorate_model::rules::*;
     match (record.rule, record.data["to"].as_str()) {
         (VERDICT, Some("healthy"))
         | (VERIFIED | APPROVED | INCIDENT_RESOLVED | ALERT_CLEARED | HEARD_AGAIN, _) => {
@@ -92,15 +91,15 @@ fn mark(record: &Record) -> (Mark, Ink) {
     }
 }
 
-pub(crate) fn has_lost_rows(record: &Record) -> bool {
+pub fn has_lost_rows(record: &Record) -> bool {
     record.rule == rules::FOUND
         && matches!(record.facts(), Some(EventFacts::Server { change: ServerChange::Objects { changes, .. }, .. })
             if changes.iter().any(|change| change.loses_rows()))
 }
 
 /// A record in one line.
-pub(crate) fn line(record: &Record) -> String {
-    let plan = || Plan::from_evidence(&record.data).map(|plan| super::next_step::title(&plan));
+pub fn line(record: &Record) -> String {
+    let plan = || Plan::from_evidence(&record.data).map(|plan| crate::next_step::title(&plan));
     let short = match record.rule {
         rules::PLAN_WAITS => plan().map(|plan| format!("The policy proposes a {plan}")),
         rules::PLAN_RUNS => plan().map(|plan| format!("The policy started a {plan}")),

@@ -1,16 +1,19 @@
 //! The lines at the top of a screen. `answers` and `next_step` decide what a cluster's say.
 
-use super::answers;
-use super::next_step::{self, User};
-pub(crate) use super::role_change::changed_without_plan;
-pub(crate) use super::role_change::{cost, moved};
-use super::text::{Ink, Said};
-use crate::model::Span;
-use crate::model::view::{ClusterState, ClusterView, NodeView};
+use quorate_health::Assessed as _;
+
+use crate::answers;
+use crate::next_step::{self, User};
+pub use crate::role_change::changed_without_plan;
+pub use crate::role_change::{cost, moved};
+use quorate_model::Span;
+use quorate_model::view::{ClusterState, ClusterView, NodeView};
+
+use crate::text::{Ink, Said};
 
 /// A status symbol. The client maps it to a character, with an ASCII fallback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub enum Mark {
     None,
     Healthy,
     Degraded,
@@ -24,7 +27,7 @@ pub(crate) enum Mark {
 
 /// The label in the first twelve cells of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Label {
+pub enum Label {
     /// A label on a coloured background. A summary has at most one.
     Badge(Mark, Ink, String),
     /// A plain label, with or without a symbol.
@@ -33,7 +36,7 @@ pub(crate) enum Label {
 
 impl Label {
     /// The label's text.
-    pub(crate) fn word(&self) -> &str {
+    pub fn word(&self) -> &str {
         match self {
             Label::Badge(_, _, word) | Label::Word(_, _, word) => word,
         }
@@ -42,7 +45,7 @@ impl Label {
 
 /// One line: label and sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Line {
+pub struct Line {
     /// The label in the first twelve cells.
     pub label: Label,
     /// The text after the label, as ranked clauses that are dropped to fit the width.
@@ -51,16 +54,16 @@ pub(crate) struct Line {
 
 impl Line {
     /// A line with a muted label.
-    pub(crate) fn quiet(label: &str, sentence: Said) -> Self {
+    pub fn quiet(label: &str, sentence: Said) -> Self {
         Self { label: Label::Word(Mark::None, Ink::Muted, label.to_owned()), said: sentence }
     }
     /// A line with a badge.
-    pub(crate) fn badge(mark: Mark, ink: Ink, word: &str, sentence: Said) -> Self {
+    pub fn badge(mark: Mark, ink: Ink, word: &str, sentence: Said) -> Self {
         Self { label: Label::Badge(mark, ink, word.to_owned()), said: sentence }
     }
     /// The line for a read-only user, who cannot be asked to act.
     #[must_use]
-    pub(crate) fn for_reader(self) -> Self {
+    pub fn for_reader(self) -> Self {
         let label = match self.label {
             Label::Badge(Mark::Yours, ink, _) => {
                 Label::Badge(Mark::Degraded, ink, "WAITING".into())
@@ -72,7 +75,7 @@ impl Line {
 }
 
 /// The symbol and the ink for a cluster state.
-pub(crate) fn state(state: ClusterState) -> (Mark, Ink) {
+pub fn state(state: ClusterState) -> (Mark, Ink) {
     match state {
         ClusterState::Healthy => (Mark::Healthy, Ink::Good),
         ClusterState::Degraded => (Mark::Degraded, Ink::Warn),
@@ -82,7 +85,7 @@ pub(crate) fn state(state: ClusterState) -> (Mark, Ink) {
 }
 
 /// Whether the cluster accepts writes, and why.
-pub(crate) fn verdict(view: &ClusterView) -> Said {
+pub fn verdict(view: &ClusterView) -> Said {
     let view = &*view.assessed();
     let rank = u8::from(view.problems().next().is_none());
     answers::writes(view, Span::ZERO).and(rank, ". ", answers::cause(view))
@@ -95,19 +98,19 @@ pub(crate) fn has_no_vote(node: &NodeView) -> bool {
 }
 
 /// Whether the text mentions the node as a whole word: `db` does not match `db2`.
-pub(crate) fn names(words: &str, node: &str) -> bool {
+pub fn names(words: &str, node: &str) -> bool {
     let inside = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
     words.split(|c| !inside(c)).any(|word| word.trim_end_matches('.') == node)
 }
 
 /// WRITES, CAUSE, DATA and NEXT. `since` is the age of the view, so that countdowns keep running.
-pub(crate) fn of(view: &ClusterView, since: Span) -> Vec<Line> {
+pub fn of(view: &ClusterView, since: Span) -> Vec<Line> {
     let mut lines = answers::lines(view, since);
     lines.push(next_step::of_cluster(view, User::ANY, since).line());
     lines
 }
 
 /// The text of NEXT.
-pub(crate) fn yours(view: &ClusterView) -> Said {
+pub fn yours(view: &ClusterView) -> Said {
     next_step::of_cluster(view, User::ANY, Span::ZERO).line().said
 }

@@ -1,10 +1,11 @@
 //! Formats what a cluster view says about incidents and past failovers.
 
-use super::number;
-use crate::model::view::ClusterView;
+use quorate_model::view::ClusterView;
+
+use crate::number;
 
 /// When a failover last succeeded on the cluster.
-pub(crate) fn last_failover(view: &ClusterView) -> String {
+pub fn last_failover(view: &ClusterView) -> String {
     let Some(last) = &view.incidents.last_failover else { return "none on record".into() };
     let drill = if last.drill.is_some() { " in a drill" } else { "" };
     let (age, outage) = (number::lasting(last.at.until(view.made)), number::span(last.outage));
@@ -13,15 +14,15 @@ pub(crate) fn last_failover(view: &ClusterView) -> String {
 }
 
 /// How long applications could not write, or else how long only some could.
-pub(crate) fn outage(
-    incident: &crate::model::incident::Incident,
-    now: crate::model::WallTime,
+pub fn outage(
+    incident: &quorate_model::incident::Incident,
+    now: quorate_model::WallTime,
 ) -> String {
     match (incident.application_outage(now), incident.partial_outage(now)) {
         (full, partial) if full.0 == 0 && partial.0 > 0 => {
-            format!("{}, partial", super::number::span(partial))
+            format!("{}, partial", crate::number::span(partial))
         }
         _ if incident.outages_of_applications().is_empty() => "none".into(),
-        (full, _) => incident.at_least().to_owned() + &super::number::span(full),
+        (full, _) => incident.at_least().to_owned() + &crate::number::span(full),
     }
 }

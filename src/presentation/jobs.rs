@@ -1,15 +1,16 @@
 //! Scheduled jobs as text, for the console, the command line and the report.
 
-use super::applications::Row;
-use super::text::Ink;
-use crate::model::WallTime;
-use crate::model::schedule::{JobRun, JobState, JobStatus};
+use quorate_model::WallTime;
+use quorate_model::schedule::{JobRun, JobState, JobStatus};
 
-pub(crate) const COLUMNS: [&str; 5] = ["JOB", "KIND", "LAST RESULT", "ENDED (UTC)", "NEXT (UTC)"];
-pub(crate) const NONE: &str =
+use crate::applications::Row;
+use crate::text::Ink;
+
+pub const COLUMNS: [&str; 5] = ["JOB", "KIND", "LAST RESULT", "ENDED (UTC)", "NEXT (UTC)"];
+pub const NONE: &str =
     "No job is scheduled. Put schedules.yaml beside plane.yaml (docs/operate/schedules.md).";
 
-pub(crate) fn ink(run: Option<&JobRun>) -> Ink {
+pub fn ink(run: Option<&JobRun>) -> Ink {
     match run.map(|run| run.state) {
         None => Ink::Muted,
         Some(JobState::Succeeded) => Ink::Good,
@@ -19,7 +20,7 @@ pub(crate) fn ink(run: Option<&JobRun>) -> Ink {
     }
 }
 
-pub(crate) fn cells(job: &JobStatus) -> [String; 5] {
+pub fn cells(job: &JobStatus) -> [String; 5] {
     let minute = |time: WallTime| format!("{:.16}", time.seconds());
     let last = job.last.as_ref();
     let next = job.current.as_ref().map(|run| run.state.word().into()).or(job.next.map(minute));
@@ -33,7 +34,7 @@ pub(crate) fn cells(job: &JobStatus) -> [String; 5] {
 }
 
 /// The current and last occurrences of all jobs, those that need attention first.
-pub(crate) fn runs(jobs: &[JobStatus]) -> Vec<&JobRun> {
+pub fn runs(jobs: &[JobStatus]) -> Vec<&JobRun> {
     let mut all = Vec::from_iter(jobs.iter().flat_map(|job| job.current.iter().chain(&job.last)));
     all.sort_by_key(|run| (!run.state.is_bad(), run.ended.is_some()));
     all

@@ -1,12 +1,13 @@
 //! Links and their writers, as text.
 
-use super::applications::{Row, details};
-use super::number;
-use super::text::{Ink, Said};
-use crate::model::link::{LinkState, LinkStatus};
-use crate::model::text::counted;
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Span};
+use quorate_model::link::{LinkState, LinkStatus};
+use quorate_model::text::counted;
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Span};
+
+use crate::applications::{Row, details};
+use crate::number;
+use crate::text::{Ink, Said};
 
 fn ink(link: &LinkStatus) -> Ink {
     match link.state {
@@ -17,12 +18,12 @@ fn ink(link: &LinkStatus) -> Ink {
     }
 }
 
-pub(crate) fn lag(link: &LinkStatus) -> String {
+pub fn lag(link: &LinkStatus) -> String {
     let time = link.lag_ms.map_or("unknown".into(), |ms| number::span(Span::millis(ms)));
     link.lag_bytes.map_or(time.clone(), |bytes| format!("{time} ({})", number::bytes(bytes)))
 }
 
-pub(crate) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
+pub fn row(view: &ClusterView, link: &LinkStatus) -> Row {
     let count = |count: Option<u64>, what| {
         count.filter(|count| *count > 0).map(|count| counted(count as usize, what))
     };
@@ -31,7 +32,7 @@ pub(crate) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
         count(link.apply_errors, "error"),
         count(link.conflicts, "conflict"),
     ];
-    let counts = crate::model::words::joined(counts.into_iter().flatten(), ", ");
+    let counts = quorate_model::words::joined(counts.into_iter().flatten(), ", ");
     let name = if link.from == view.cluster {
         format!("{} to {}", link.name, link.to)
     } else if link.to == view.cluster {
@@ -49,7 +50,7 @@ pub(crate) fn row(view: &ClusterView, link: &LinkStatus) -> Row {
 }
 
 /// One line for each active-active writer, with the worst link on which it sends to another writer.
-pub(crate) fn writers(view: &ClusterView) -> Vec<Said> {
+pub fn writers(view: &ClusterView) -> Vec<Said> {
     let mut links = Vec::from_iter(view.links.iter().filter(|link| link.active_active));
     let sent_by = |id| view.links.iter().filter(move |link| link.from == id);
     let is_lost = |id: &ClusterId| sent_by(id.clone()).all(|link| link.writer.is_none());
@@ -69,7 +70,7 @@ pub(crate) fn writers(view: &ClusterView) -> Vec<Said> {
             link.third.iter().filter(|id| link.state == LinkState::Streaming && !is_lost(id)),
         );
         to.sort();
-        let to = crate::model::words::joined(to, ", ");
+        let to = quorate_model::words::joined(to, ", ");
         let diverted = sent_by(link.from.clone()).find(|link| link.diverted);
         let diverted =
             diverted.map(|link| format!(", diverted to {}", link.to)).unwrap_or_default();

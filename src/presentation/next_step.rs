@@ -1,38 +1,40 @@
 //! The last line of the summary: who does what next, from one user's point of view.
 
-use super::answers::sentence;
-use super::headline::{Label, Line, Mark};
-use super::next_table::{self, Place, Runbooks};
-use super::text::{Ink, Said};
-use super::{recovery_options, role_change};
-use crate::access::permissions::{Permission, Permissions};
-use crate::model::approval::RequestView;
-use crate::model::error::ErrorKind;
-use crate::model::finding::{Action, Cause, Code, Finding, FindingId};
-use crate::model::inspection::{Intervention, Remedy};
-use crate::model::maintenance::{Repair, Task};
-use crate::model::plan::{Plan, PlanKind};
-use crate::model::recovery::{Act, Ground, WayOut};
-use crate::model::runbook::{Awaits, RunbookRun, RunbookStep, StepType};
-use crate::model::sessions::{Doing, Owner};
-use crate::model::view::{ClusterState, ClusterView, Maker, Phase};
-use crate::model::{NodeId, Span};
+use quorate_access::permissions::{Permission, Permissions};
+use quorate_health::Assessed as _;
+use quorate_model::approval::RequestView;
+use quorate_model::error::ErrorKind;
+use quorate_model::finding::{Action, Cause, Code, Finding, FindingId};
+use quorate_model::inspection::{Intervention, Remedy};
+use quorate_model::maintenance::{Repair, Task};
+use quorate_model::plan::{Plan, PlanKind};
+use quorate_model::recovery::{Act, Ground, WayOut};
+use quorate_model::runbook::{Awaits, RunbookRun, RunbookStep, StepType};
+use quorate_model::sessions::{Doing, Owner};
+use quorate_model::view::{ClusterState, ClusterView, Maker, Phase};
+use quorate_model::{NodeId, Span};
+
+use crate::answers::sentence;
+use crate::headline::{Label, Line, Mark};
+use crate::next_table::{self, Place, Runbooks};
+use crate::text::{Ink, Said};
+use crate::{recovery_options, role_change};
 
 /// The user at the console. The audience of a shared screen has no name.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct User<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) may: Permissions,
+pub struct User<'a> {
+    pub name: &'a str,
+    pub may: Permissions,
 }
 
 impl User<'_> {
     /// An operator who may do everything, for a reader that knows no user.
-    pub(crate) const ANY: Self = Self { name: "", may: Permissions::ALL };
+    pub const ANY: Self = Self { name: "", may: Permissions::ALL };
 }
 
 /// The screen or form in which a step is taken.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Target {
+pub enum Target {
     /// A runbook by its id, a run by its number, or else the list.
     Runbook(Option<String>),
     Promote {
@@ -80,7 +82,7 @@ pub(crate) enum Target {
 
 /// What a finding names. Only the node's activity has the details that its remedy needs.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Offer {
+pub enum Offer {
     Blocker(i32),
     Group(Owner, Doing),
     Prepared,
@@ -100,14 +102,14 @@ impl Target {
 
 /// What has to happen next.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct NextStep {
-    pub(crate) text: String,
+pub struct NextStep {
+    pub text: String,
     /// Whether this user has to act.
-    pub(crate) is_yours: bool,
+    pub is_yours: bool,
     /// The console command that leads there, without a reason. The plane would accept it from this user.
-    pub(crate) command: Option<Target>,
+    pub command: Option<Target>,
     /// The same for a shell.
-    pub(crate) shell: Option<String>,
+    pub shell: Option<String>,
 }
 
 impl NextStep {
@@ -115,7 +117,7 @@ impl NextStep {
         Self { text: text.into(), is_yours: false, command: None, shell: None }
     }
 
-    pub(crate) fn yours(task: &str, command: Option<Target>) -> Self {
+    pub fn yours(task: &str, command: Option<Target>) -> Self {
         Self { text: format!("You: {task}"), is_yours: true, command, shell: None }
     }
 
@@ -132,7 +134,7 @@ impl NextStep {
         Self { shell, ..self }
     }
 
-    pub(crate) fn line(&self) -> Line {
+    pub fn line(&self) -> Line {
         let (mark, ink, text) = match self.is_yours {
             true => (Mark::Yours, Ink::Warn, Ink::Strong),
             false => (Mark::None, Ink::Muted, Ink::Text),
@@ -143,7 +145,7 @@ impl NextStep {
 }
 
 /// The next step for a cluster. `since` is the age of the view.
-pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
+pub fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
     let view = &*view.assessed();
     let operates = user.may.runs_runbooks();
     let cause = view.cause();
@@ -175,7 +177,7 @@ pub(crate) fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> Nex
         }
         let mut steps = (1..).zip(&run.steps).filter(|_| run.body.upgrade.is_some());
         if let Some((number, step)) =
-            steps.find(|(_, step)| step.state == crate::model::view::StepState::Running)
+            steps.find(|(_, step)| step.state == quorate_model::view::StepState::Running)
         {
             return NextStep::note(format!(
                 "Upgrade, step {number} of {}: {}",
@@ -331,7 +333,7 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
 }
 
 /// Where a finding is remedied, or else where its cause can be read.
-pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target> {
+pub fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target> {
     let node =
         view.nodes.iter().map(|node| &node.node).find(|id| id.as_str() == finding.subject).cloned();
     let report = view
@@ -392,7 +394,7 @@ pub(crate) fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target>
 
 fn follows_the_plan(run: &RunbookRun) -> bool {
     let is_before = |step: &RunbookStep| {
-        step.kind == StepType::Move && step.state == crate::model::runbook::Progress::Pending
+        step.kind == StepType::Move && step.state == quorate_model::runbook::Progress::Pending
     };
     // The policy's plan is pending while the run is still at the steps that lead to it.
     run.current.as_ref().is_some_and(|current| {
@@ -401,7 +403,7 @@ fn follows_the_plan(run: &RunbookRun) -> bool {
 }
 
 /// A plan in a few words, such as `failover to db2`.
-pub(crate) fn title(plan: &Plan) -> String {
+pub fn title(plan: &Plan) -> String {
     match plan.kind {
         _ if plan.rollout.is_some() || !plan.shares.is_empty() => "change of the shares".into(),
         _ if let Some(maintenance) = &plan.maintenance => maintenance.to_string(),
@@ -412,7 +414,7 @@ pub(crate) fn title(plan: &Plan) -> String {
 }
 
 /// The next step for the pending plan.
-pub(crate) fn of_plan(view: &ClusterView, plan: &Plan, user: User<'_>) -> NextStep {
+pub fn of_plan(view: &ClusterView, plan: &Plan, user: User<'_>) -> NextStep {
     let title = title(plan);
     let request = view.approvals.request.as_ref();
     if let Some(part) = view.evacuation.as_ref().filter(|part| !part.standing.has_ended())
@@ -465,7 +467,7 @@ fn any_of(names: &[String]) -> String {
 }
 
 /// The next step in a runbook's run.
-pub(crate) fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> NextStep {
+pub fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> NextStep {
     let Some((current, step)) = run.at() else {
         return NextStep::note("Nothing: the run has ended");
     };
@@ -528,7 +530,7 @@ fn of_option(view: &ClusterView, recovery_option: &WayOut, user: User<'_>) -> Ne
             format!("fail over to {to}{}", if *loses { ", and accept unknown loss" } else { "" })
         }
         Ground::Silent { closed, .. } if !closed.is_empty() => {
-            format!("start the agent on {}", crate::model::words::joined(closed, " and "))
+            format!("start the agent on {}", quorate_model::words::joined(closed, " and "))
         }
         _ => option.short,
     };

@@ -1,8 +1,8 @@
 //! For each kind of finding: where its cause can be read, and which runbooks may stand in for its remedy.
 
-use crate::model::finding::Code::{self, *};
-use crate::model::finding::{Action, Finding, Part};
-use crate::model::writes::Writes;
+use quorate_model::finding::Code::*;
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::writes::Writes;
 
 /// The findings of a row.
 #[derive(Clone, Copy)]

@@ -1,24 +1,25 @@
 //! The cells of the node table, shared by the console and `quorate status` so that they agree.
 
-use super::votes::heard;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::supervised::{Server, Tool};
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{DatabaseKind, Lsn, Position, Span};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::supervised::{Server, Tool};
+use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::{DatabaseKind, Lsn, Position, Span};
+
+use crate::votes::heard;
 
 /// The node's report, unless it is too old to describe the present. `since` is the age of the view.
-pub(crate) fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
+pub fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
     node.report.as_ref().filter(|_| heard(node, since))
 }
 
 /// The node's role: `primary`, `standby`, `witness`, `candidate` or `ex-primary`.
-pub(crate) fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
-    crate::health::role(view, node)
+pub fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
+    quorate_health::role(view, node)
 }
 
 /// One word for the node: what its server does if that is the most useful fact, otherwise its
 /// health.
-pub(crate) fn state(node: &NodeView, since: Span) -> &str {
+pub fn state(node: &NodeView, since: Span) -> &str {
     if let Some(server) = served(node, since) {
         return if node.drained.is_some() && node.verdict == Verdict::Healthy {
             "drained"
@@ -35,7 +36,7 @@ pub(crate) fn state(node: &NodeView, since: Span) -> &str {
         (Verdict::Degraded, ResourceState::Primary | ResourceState::Standby) => "degraded",
         (Verdict::Degraded, ResourceState::None | ResourceState::Unknown) => "degraded",
         (Verdict::Degraded, state) => state.word(),
-        _ if super::headline::has_no_vote(node) => "no vote",
+        _ if crate::headline::has_no_vote(node) => "no vote",
         _ if node.drained.is_some() => "drained",
         (_, ResourceState::Standby) if server.receiving_from.is_some() => "streaming",
         (_, ResourceState::Primary) => "running",
@@ -44,18 +45,18 @@ pub(crate) fn state(node: &NodeView, since: Span) -> &str {
 }
 
 /// Whether the node works, and has stopped its server only because it has no quorum.
-pub(crate) fn awaits_quorum(view: &ClusterView, node: &NodeView, since: Span) -> bool {
+pub fn awaits_quorum(view: &ClusterView, node: &NodeView, since: Span) -> bool {
     let stepped_down = view.last_primary.as_ref() == Some(&node.node) && view.primary.is_none();
-    stepped_down && heard(node, since) && super::votes::lacks_quorum(view)
+    stepped_down && heard(node, since) && crate::votes::lacks_quorum(view)
 }
 
 /// Like [`state`], but a node that only waits for a quorum is not called failed.
-pub(crate) fn state_in<'a>(view: &ClusterView, node: &'a NodeView, since: Span) -> &'a str {
+pub fn state_in<'a>(view: &ClusterView, node: &'a NodeView, since: Span) -> &'a str {
     if awaits_quorum(view, node, since) { "waiting" } else { state(node, since) }
 }
 
 /// The end of the node's WAL; `None` if it is unknown or the node has no data.
-pub(crate) fn position(node: &NodeView, since: Span) -> Option<Position> {
+pub fn position(node: &NodeView, since: Span) -> Option<Position> {
     if let Some(server) = served(node, since) {
         return server.position;
     }
@@ -63,11 +64,7 @@ pub(crate) fn position(node: &NodeView, since: Span) -> Option<Position> {
 }
 
 /// The node's `sync_state` in the primary's `pg_stat_replication`; `None` if it is not listed.
-pub(crate) fn sync_state<'a>(
-    view: &'a ClusterView,
-    node: &NodeView,
-    since: Span,
-) -> Option<&'a str> {
+pub fn sync_state<'a>(view: &'a ClusterView, node: &NodeView, since: Span) -> Option<&'a str> {
     if view.supervisor.is_some() {
         let own = view.nodes.iter().find(|other| other.node == node.node)?;
         return Some(served(own, since)?.sync.as_str()).filter(|state| !state.is_empty());
@@ -87,7 +84,7 @@ fn is_etcd(view: &ClusterView) -> bool {
 }
 
 /// The headings for the two parts of a position.
-pub(crate) fn position_titles(view: &ClusterView) -> (&'static str, &'static str) {
+pub fn position_titles(view: &ClusterView) -> (&'static str, &'static str) {
     match view.engine {
         _ if is_etcd(view) => ("TERM", "INDEX"),
         DatabaseKind::Service => ("", ""),
@@ -97,7 +94,7 @@ pub(crate) fn position_titles(view: &ClusterView) -> (&'static str, &'static str
 }
 
 /// The second part of a position, as the database's own tools write it.
-pub(crate) fn offset(view: &ClusterView, position: Position) -> String {
+pub fn offset(view: &ClusterView, position: Position) -> String {
     if view.engine == DatabaseKind::Redis || is_etcd(view) {
         position.lsn.0.to_string()
     } else {
@@ -106,18 +103,18 @@ pub(crate) fn offset(view: &ClusterView, position: Position) -> String {
 }
 
 /// The node's lag with its unit; `None` if it is unknown, or the node is the primary.
-pub(crate) fn lag(view: &ClusterView, node: &NodeView) -> Option<String> {
+pub fn lag(view: &ClusterView, node: &NodeView) -> Option<String> {
     match &node.server {
         Some(server) if is_etcd(view) => server.lag.map(|entries| entries.to_string()),
         Some(_) if let Some(time) = node.lag.filter(|time| *time >= Span::secs(5)) => {
-            Some(super::number::age(time))
+            Some(crate::number::age(time))
         }
-        _ => node.lag_bytes.map(super::number::bytes),
+        _ => node.lag_bytes.map(crate::number::bytes),
     }
 }
 
 /// The state of the Redis beside the node's PostgreSQL; `None` if unknown or there is none.
-pub(crate) fn redis(node: &NodeView, since: Span) -> Option<&'static str> {
+pub fn redis(node: &NodeView, since: Span) -> Option<&'static str> {
     let redis = current(node, since)?.resource.companion.as_ref()?;
     Some(match &redis.facts.state {
         ResourceState::Standby if redis.facts.receiving_from.is_some() => "replica",

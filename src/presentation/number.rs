@@ -1,15 +1,16 @@
 //! Formats durations and sizes. A number is never separated from its unit by a line break, and
 //! widths stay stable as values change.
 
-use super::text::HARD_SPACE;
-use crate::model::Span;
+use quorate_model::Span;
+
+use crate::text::HARD_SPACE;
 
 fn with(value: impl std::fmt::Display, unit: &str) -> String {
     format!("{value}{HARD_SPACE}{unit}")
 }
 
 /// A duration for use in a sentence: `31 ms`, `0.7 s`, `9.8 s`, `6 min 18 s`, `3 h 05 min`, `11 d`.
-pub(crate) fn span(span: Span) -> String {
+pub fn span(span: Span) -> String {
     let ms = span.as_millis();
     let s = ms / 1_000;
     match ms {
@@ -35,19 +36,19 @@ pub(crate) fn span(span: Span) -> String {
 }
 
 /// A duration in whole seconds, for running timers.
-pub(crate) fn since(length: Span) -> String {
+pub fn since(length: Span) -> String {
     let s = length.as_millis() / 1_000;
     if s < 60 { with(s, "s") } else { span(Span::secs(s)) }
 }
 
 /// A coarse duration that rarely changes on screen: `21 s`, `6 min`, `3 h 05 min`, `11 d`.
-pub(crate) fn lasting(length: Span) -> String {
+pub fn lasting(length: Span) -> String {
     let s = length.as_millis() / 1_000;
     if s < 60 { with(s, "s") } else { span(Span::secs(s / 60 * 60)) }
 }
 
 /// A countdown of fixed width: ` 9.8 s`, `11.2 s`, `  2:41`.
-pub(crate) fn countdown(span: Span) -> String {
+pub fn countdown(span: Span) -> String {
     let ms = span.as_millis();
     let s = ms / 1_000;
     match ms {
@@ -60,13 +61,13 @@ pub(crate) fn countdown(span: Span) -> String {
 }
 
 /// The time left, without a countdown's padding.
-pub(crate) fn left(span: Span) -> String {
+pub fn left(span: Span) -> String {
     countdown(span).trim_start().to_owned()
 }
 
 /// An age for a table, at most five cells wide: `<2 s` (within the idle reporting interval), `9.8
 /// s`, `52 s`, `6:18`, `3:05h`, `11 d`.
-pub(crate) fn age(age: Span) -> String {
+pub fn age(age: Span) -> String {
     let s = age.as_millis() / 1_000;
     match s {
         0..2 => "<2 s".into(),
@@ -79,7 +80,7 @@ pub(crate) fn age(age: Span) -> String {
 }
 
 /// Bytes with three figures at most: `0 B`, `96 KiB`, `1.2 MiB`, `41 MiB`.
-pub(crate) fn bytes(n: u64) -> String {
+pub fn bytes(n: u64) -> String {
     let (mut value, mut unit) = (n, 0);
     let mut rest = 0;
     while value >= 1_024 && unit < 5 {
@@ -96,7 +97,7 @@ pub(crate) fn bytes(n: u64) -> String {
 }
 
 /// `41 of 16 MiB`: value and limit in the limit's unit where both share it, else both in full.
-pub(crate) fn of_limit(n: u64, limit: u64) -> String {
+pub fn of_limit(n: u64, limit: u64) -> String {
     let (value, limit) = (bytes(n), bytes(limit));
     match (value.split_once(HARD_SPACE), limit.split_once(HARD_SPACE)) {
         (Some((v, a)), Some((_, b))) if a == b => format!("{v}{HARD_SPACE}of{HARD_SPACE}{limit}"),
@@ -105,7 +106,7 @@ pub(crate) fn of_limit(n: u64, limit: u64) -> String {
 }
 
 /// A count with thousands separators: `1,204,831`.
-pub(crate) fn count(n: u64) -> String {
+pub fn count(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::new();
     for (i, c) in digits.chars().enumerate() {

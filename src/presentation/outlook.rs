@@ -1,15 +1,16 @@
 //! Formats the outlook: what happens next, and what would happen if the primary failed.
 
-use super::text::{Ink, SPARE, Said};
-use super::{number, recovery_options};
-use crate::model::loss::LossAccount;
-use crate::model::outlook::{
+use quorate_model::loss::LossAccount;
+use quorate_model::outlook::{
     Answer, Count, Death, ForecastView, IfDied, Next, Outlook, Rehearsed, Then,
 };
-use crate::model::plan::Candidate;
-use crate::model::resilience::{Hint, Returns};
-use crate::model::share::Pattern;
-use crate::model::{NodeId, Span, WallTime};
+use quorate_model::plan::Candidate;
+use quorate_model::resilience::{Hint, Returns};
+use quorate_model::share::Pattern;
+use quorate_model::{NodeId, Span, WallTime};
+
+use crate::text::{Ink, SPARE, Said};
+use crate::{number, recovery_options};
 
 /// What happens next automatically, for phases without a countdown.
 pub(crate) fn next(next: &Next, answer: &Answer) -> Said {
@@ -95,7 +96,7 @@ pub(crate) fn next(next: &Next, answer: &Answer) -> Said {
 }
 
 /// What is happening, or why nothing is.
-pub(crate) fn answer(answer: &Answer) -> Said {
+pub fn answer(answer: &Answer) -> Said {
     Said::text(match answer {
         Answer::NotSaid => return Said::new(),
         Answer::NeverHeld => "this cluster has never had a primary".into(),
@@ -223,7 +224,7 @@ pub(crate) fn in_short(outlook: &Outlook, limit: Span) -> Said {
 }
 
 /// The full forecast as of `made`, with the simulation details.
-pub(crate) fn at_length(outlook: &Outlook, made: WallTime) -> Said {
+pub fn at_length(outlook: &Outlook, made: WallTime) -> Said {
     let death = match &outlook.if_primary_died {
         IfDied::Judged(death) => death,
         IfDied::Words(words) => return Said::from_words(words, Ink::Text),
@@ -317,7 +318,7 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
         }
         Then::HeldBack { check } => {
             // A hold has a line of its own.
-            let held = check.name == crate::model::words::CheckName::Automation;
+            let held = check.name == quorate_model::words::CheckName::Automation;
             Said::text(format!("no automatic failover from {}", death.node))
                 .then(u8::from(held), ": ")
                 .say(Ink::Text, format!("{}: {}", check.name, check.value))
@@ -414,7 +415,7 @@ fn estimate(about: Span, limit: Span) -> Said {
 }
 
 /// The simulated downtime of a plan, counted from its confirmation.
-pub(crate) fn rehearsed(r: &Rehearsed) -> Said {
+pub fn rehearsed(r: &Rehearsed) -> Said {
     let mut sentence = Said::new();
     if r.read_only > 0 {
         let words =

@@ -1,7 +1,7 @@
 //! The progress of a role change as a row of phases: done, current, upcoming or skipped.
 
-use crate::model::plan::StepKind;
-use crate::model::view::{ClusterView, Phase, StepState};
+use quorate_model::plan::StepKind;
+use quorate_model::view::{ClusterView, Phase, StepState};
 
 /// How a phase is drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum Stop {
 }
 
 /// The short label of a phase. The fleet filter `phase:` also matches it.
-pub(crate) fn word(phase: Phase) -> &'static str {
+pub fn word(phase: Phase) -> &'static str {
     match phase {
         Phase::Steady => "steady",
         Phase::Suspecting => "suspect",
@@ -37,7 +37,7 @@ pub(crate) fn word(phase: Phase) -> &'static str {
 
 /// Every phase with its status. Aborted, rolled back and waiting for an operator are shown at
 /// `decide`.
-pub(crate) fn stations(view: &ClusterView) -> Vec<(Phase, Stop)> {
+pub fn stations(view: &ClusterView) -> Vec<(Phase, Stop)> {
     let here = match view.phase.phase {
         Phase::NeedsPerson | Phase::Aborted | Phase::RolledBack => Phase::Deciding,
         on => on,
@@ -62,7 +62,7 @@ pub(crate) fn stations(view: &ClusterView) -> Vec<(Phase, Stop)> {
         .collect()
 }
 
-fn was_left_out(phase: Phase, run: &crate::model::view::RunView) -> bool {
+fn was_left_out(phase: Phase, run: &quorate_model::view::RunView) -> bool {
     let kind = match phase {
         Phase::Fencing => StepKind::Fence,
         Phase::Claiming => StepKind::Claim,

@@ -1,15 +1,16 @@
 //! Every node and cluster reason has a message, fits its lines, and survives serialisation.
 
-use super::text::{Ink, Said, line_of};
-use crate::model::message::Message;
-use crate::model::observation::{Blocked, Certificate, ResourceState, StopEvidence};
-use crate::model::plan::Check;
-use crate::model::readiness::{ArchiveFails, Held, Slot};
-use crate::model::reason::{
+use quorate_model::message::Message;
+use quorate_model::observation::{Blocked, Certificate, ResourceState, StopEvidence};
+use quorate_model::plan::Check;
+use quorate_model::readiness::{ArchiveFails, Held, Slot};
+use quorate_model::reason::{
     Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted,
 };
-use crate::model::view::{Drained, Verdict};
-use crate::model::{DataFault, Epoch, NodeId, Span, WallTime};
+use quorate_model::view::{Drained, Verdict};
+use quorate_model::{DataFault, Epoch, NodeId, Span, WallTime};
+
+use crate::text::{Ink, Said, line_of};
 
 const MESSAGE: &str = "no space left on device";
 
@@ -104,7 +105,7 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
                 Chore::Restart { settings: vec!["max_connections".into()], node: name.into() },
                 Chore::Gaps,
                 Chore::Lacks { lines: vec!["wal_level = logical".into()], node: name.into() },
-                Chore::Owes(crate::model::readiness::Owed {
+                Chore::Owes(quorate_model::readiness::Owed {
                     files: 3,
                     first: "/pg_wal/1".into(),
                     said: sentence(),

@@ -1,37 +1,38 @@
 //! The operator's recovery options, best first, each with its cost and its command.
 
-use super::next_step::Target;
-use super::text::{Ink, Said};
-use super::{number, recovery_reasons};
-use crate::model::loss::LossAccount;
-use crate::model::plan::Plan;
-use crate::model::reason::NodeReason;
-use crate::model::recovery::{Act, Ground, Keeps, WayOut};
-use crate::model::topology::Role;
-use crate::model::view::ClusterView;
-use crate::model::{Member, NodeId, Span};
+use quorate_model::loss::LossAccount;
+use quorate_model::plan::Plan;
+use quorate_model::reason::NodeReason;
+use quorate_model::recovery::{Act, Ground, Keeps, WayOut};
+use quorate_model::topology::Role;
+use quorate_model::view::ClusterView;
+use quorate_model::{Member, NodeId, Span};
+
+use crate::next_step::Target;
+use crate::text::{Ink, Said};
+use crate::{number, recovery_reasons};
 
 /// A recovery option, ready for display.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Way {
+pub struct Way {
     /// A key that identifies the option even when the measured numbers in it change.
-    pub name: String,
+    pub(crate) name: String,
     /// A short label, with the node names.
     pub short: String,
     /// The full description.
-    pub what: Said,
+    pub(crate) what: Said,
     /// The acknowledged data it would lose; empty if not applicable or not reported.
-    pub loss: Said,
+    pub(crate) loss: Said,
     /// The expected downtime; empty if there is no estimate.
-    pub back: Said,
+    pub(crate) back: Said,
     /// The quorum and lease preconditions; empty if there are none.
-    pub needs: Said,
+    pub(crate) needs: Said,
     /// The command to type; `None` if the option is manual work or waiting.
-    pub command: Option<String>,
+    pub(crate) command: Option<String>,
 }
 
 /// A data-loss assessment in short form, coloured by severity.
-pub(crate) fn loss(assessment: &LossAccount) -> Said {
+pub fn loss(assessment: &LossAccount) -> Said {
     match assessment {
         LossAccount::None { .. } => Said::new().say(Ink::Good, assessment.short()),
         LossAccount::AtMost { bytes, span, .. } => {
@@ -93,7 +94,7 @@ fn stuck_standby<'a>(view: &ClusterView, act: &'a Act) -> Option<&'a NodeId> {
     let Act::Mend { node: Some(id) } = act else { return None };
     let node = view.nodes.iter().find(|node| node.node == *id)?;
     let is_stuck = node.role == Role::Secondary
-        && super::nodes::current(node, Span::ZERO).is_some()
+        && crate::nodes::current(node, Span::ZERO).is_some()
         && matches!(node.reason, NodeReason::FollowsNobody { .. });
     (is_stuck && !is_partitioned(view, id)).then_some(id)
 }
@@ -101,7 +102,7 @@ fn stuck_standby<'a>(view: &ClusterView, act: &'a Act) -> Option<&'a NodeId> {
 /// Whether the node and the primary both report, but the node cannot reach the primary.
 fn is_partitioned(view: &ClusterView, node: &NodeId) -> bool {
     let report = |id: &NodeId| {
-        super::nodes::current(view.nodes.iter().find(|node| node.node == *id)?, Span::ZERO)
+        crate::nodes::current(view.nodes.iter().find(|node| node.node == *id)?, Span::ZERO)
     };
     let primary = view.primary.as_ref().filter(|primary| report(primary).is_some());
     report(node).zip(primary).is_some_and(|(report, primary)| report.cannot_reach(primary))
@@ -140,7 +141,7 @@ fn short(act: &Act) -> String {
 
 /// All recovery options that the engine found. `plane` is the address at which the client expects
 /// the control plane; empty if unknown.
-pub(crate) fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
+pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
     let outlook = &view.outlook;
     let forecast = outlook.forecast.as_ref().filter(|f| f.read_only == 0).map(|f| f.outage_p50);
     // The simulation applies only to the pending plan.
@@ -176,7 +177,7 @@ pub(crate) fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
             let command =
                 stuck.map(|node| format!(":restart {node}")).or_else(|| command(&option.act));
             let name = || {
-                crate::model::record::shape(&recovery_reasons::words(option).to_string()).join(" ")
+                quorate_model::record::shape(&recovery_reasons::words(option).to_string()).join(" ")
             };
             Way {
                 name: command.clone().unwrap_or_else(name),
@@ -245,7 +246,7 @@ pub(super) fn takes_back_in(view: &ClusterView) -> Option<Span> {
 }
 
 /// A lossless alternative to a plan that may lose data.
-pub(crate) fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
+pub fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
     if matches!(plan.loss, LossAccount::None { .. }) {
         return None;
     }
@@ -258,8 +259,8 @@ pub(crate) fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
 }
 
 /// The writes that a proof leaves out: those particular to it, and in short those that every proof leaves out.
-pub(crate) fn excluded(all: &[String]) -> (Vec<&String>, String) {
-    use crate::model::words::{Excluded, joined};
+pub fn excluded(all: &[String]) -> (Vec<&String>, String) {
+    use quorate_model::words::{Excluded, joined};
     let commits = "cancelled, local or asynchronous commits";
     let usual = [
         (Excluded::Unsynchronised, commits),

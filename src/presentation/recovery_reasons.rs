@@ -1,10 +1,11 @@
 //! Describes a recovery option: the action, then the reason, which is dropped on a narrow screen.
 
-use super::text::{Ink, Said};
-use crate::model::NodeId;
-use crate::model::plan::{Check, PlanKind};
-use crate::model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
-use crate::model::view::AtDeadline;
+use quorate_model::NodeId;
+use quorate_model::plan::{Check, PlanKind};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
+use quorate_model::view::AtDeadline;
+
+use crate::text::{Ink, Said};
 
 /// The agent's systemd unit, as installed.
 const AGENT: &str = "unit quorate-agent";
@@ -19,7 +20,7 @@ pub(crate) fn at_deadline(what: AtDeadline) -> &'static str {
 }
 
 /// The action and the reason for it.
-pub(crate) fn words(option: &WayOut) -> Said {
+pub fn words(option: &WayOut) -> Said {
     let because = |what: String, join: &'static str, why: &str| {
         Said::text(what).then(1, join).say(Ink::Text, why)
     };
@@ -290,7 +291,7 @@ pub(crate) fn needs(needs: &Needs) -> String {
 }
 
 /// The action, the reason, the data loss and the preconditions.
-pub(crate) fn whole(option: &WayOut) -> Said {
+pub fn whole(option: &WayOut) -> Said {
     let mut sentence = words(option);
     if let Some(loss) = &option.loss {
         sentence = sentence.then(0, "; ").say(Ink::Text, format!("loss {loss}"));

@@ -1,12 +1,12 @@
 //! Regions and evacuations as text.
 
-use crate::model::evacuation::{EvacuationPart, Standing};
-use crate::model::message::Message;
-use crate::model::region::{LossRisk, RegionDecision, RegionPlan};
-use crate::model::text::counted;
+use quorate_model::evacuation::{EvacuationPart, Standing};
+use quorate_model::message::Message;
+use quorate_model::region::{LossRisk, RegionDecision, RegionPlan};
+use quorate_model::text::counted;
 
 /// A region's recommendation.
-pub(crate) fn advice(plan: &RegionPlan) -> String {
+pub fn advice(plan: &RegionPlan) -> String {
     let reason = &plan.reason;
     let clusters = counted(plan.clusters.len(), "cluster");
     let risk = match plan.data_loss_risk {
@@ -27,7 +27,7 @@ pub(crate) fn advice(plan: &RegionPlan) -> String {
 }
 
 /// What a part is doing, or how it ended.
-pub(crate) fn progress(part: &EvacuationPart) -> String {
+pub fn progress(part: &EvacuationPart) -> String {
     let details = match &part.standing {
         Standing::Waiting => part.blocked.clone().unwrap_or_default(),
         standing => standing.details(),
@@ -36,10 +36,10 @@ pub(crate) fn progress(part: &EvacuationPart) -> String {
 }
 
 /// An evacuation in one line; `None` if it has no parts.
-pub(crate) fn summary(parts: &[&EvacuationPart]) -> Option<String> {
+pub fn summary(parts: &[&EvacuationPart]) -> Option<String> {
     let first = parts.first()?;
     let moved = parts.iter().filter(|part| matches!(part.standing, Standing::Moved { .. })).count();
-    let state = if crate::engine::evacuation::is_in_progress(parts) {
+    let state = if quorate_engine::evacuation::is_in_progress(parts) {
         "in progress"
     } else if moved == first.total {
         "complete"

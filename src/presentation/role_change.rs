@@ -1,34 +1,35 @@
 //! A role change in one line: the last one, the step that is running, and what it costs or would cost.
 
-use super::headline::{Line, names};
-use super::text::{Gauge, Ink, SPARE, Said};
-use super::votes::{bound_for, votes};
-use super::{number, outlook, recovery_options, recovery_reasons};
-use crate::model::constraints::AutomationOff;
-use crate::model::loss::LossAccount;
-use crate::model::observation::ResourceState;
-use crate::model::outlook::Next;
-use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::reason::StateReason;
-use crate::model::record::RecordKind;
-use crate::model::view::{
+use quorate_model::constraints::AutomationOff;
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::ResourceState;
+use quorate_model::outlook::Next;
+use quorate_model::plan::{Plan, PlanKind, StepKind};
+use quorate_model::reason::StateReason;
+use quorate_model::record::RecordKind;
+use quorate_model::view::{
     AtDeadline, ClusterState, ClusterView, NodeView, Outcome, Phase, RunView, StepState, StepView,
 };
-use crate::model::{NodeId, Span, WallTime};
+use quorate_model::{NodeId, Span, WallTime};
+
+use crate::headline::{Line, names};
+use crate::text::{Gauge, Ink, SPARE, Said};
+use crate::votes::{bound_for, votes};
+use crate::{number, outlook, recovery_options, recovery_reasons};
 
 /// How long the last role change stays in the summary, for an operator who was paged.
 const RECENT_CHANGE: Span = Span::secs(3_600);
 
 /// A recent change of primary that is newer than the plane's last plan, such as one that happened
 /// while the plane was down.
-pub(crate) fn changed_without_plan(view: &ClusterView, since: Span) -> Option<Line> {
+pub fn changed_without_plan(view: &ClusterView, since: Span) -> Option<Line> {
     let record = &view.records.iter().rev().find(|r| r.record.kind() == RecordKind::Role)?.record;
     let age = Span::millis(u64::try_from(view.made.0 - record.wall.0).unwrap_or(0)) + since;
     let newest = view.run.as_ref().and_then(|run| run.ended) < Some(record.wall);
     let steady = view.phase.phase == Phase::Steady && view.state != ClusterState::Critical;
     (newest && steady && age <= RECENT_CHANGE && record.epoch == view.epoch).then(|| {
         let when = format!("noticed {} ago", number::lasting(age));
-        let sentence = Said::text(super::events::line(record)).then(0, " · ").say(Ink::Text, when);
+        let sentence = Said::text(crate::events::line(record)).then(0, " · ").say(Ink::Text, when);
         Line::quiet("last change", sentence)
     })
 }
@@ -59,7 +60,7 @@ fn is_titled(plan: &Plan) -> bool {
 }
 
 /// The last role change, if it was recent.
-pub(crate) fn moved(view: &ClusterView, since: Span) -> Option<Line> {
+pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
     let run = view.run.as_ref().filter(|r| r.rto.is_some())?;
     let ended = run.ended?;
     let age = Span::millis(u64::try_from(view.made.0 - ended.0).unwrap_or(0)) + since;
@@ -97,7 +98,7 @@ pub(crate) fn moved(view: &ClusterView, since: Span) -> Option<Line> {
 }
 
 /// The last change of primary, while the cluster stabilises after it or if it was recent.
-pub(crate) fn last_change(view: &ClusterView, since: Span) -> Option<Line> {
+pub fn last_change(view: &ClusterView, since: Span) -> Option<Line> {
     match view.phase.phase {
         Phase::Stabilising => Some(Line::quiet("last change", next(view, since))),
         _ => changed_without_plan(view, since).or_else(|| moved(view, since)),
@@ -124,7 +125,7 @@ fn by_whom(run: &RunView) -> String {
 pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
     if view.failover_unavailable.is_some() {
         return Said::text(match view.source {
-            crate::model::view::Maker::Plane => {
+            quorate_model::view::Maker::Plane => {
                 "no failover until the control plane can write to etcd again"
             }
             _ => "no failover until a control plane leads again",
@@ -235,7 +236,7 @@ fn recovering_nodes(view: &ClusterView) -> Option<Said> {
     })
 }
 
-fn drain(phase: &crate::model::view::PhaseView, left: Option<Span>) -> Said {
+fn drain(phase: &quorate_model::view::PhaseView, left: Option<Span>) -> Said {
     let Some(left) = left else { return Said::text("an unknown time") };
     let whole = phase.age.0 + phase.deadline.map_or(0, |d| d.0);
     Said::new()
@@ -351,7 +352,7 @@ pub(crate) fn lasts(view: &ClusterView, run: &RunView, since: Span) -> (String, 
 }
 
 /// The downtime and data loss so far, or the forecast.
-pub(crate) fn cost(view: &ClusterView, since: Span) -> Line {
+pub fn cost(view: &ClusterView, since: Span) -> Line {
     if let Some((run, _)) = running(view) {
         let (words, time) = lasts(view, run, since);
         let clock = Said::text(words).say(Ink::Warn, number::countdown(time));

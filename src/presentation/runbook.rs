@@ -1,13 +1,14 @@
 //! Formats a runbook run for the Runbook screen and `quorate runbook status`.
 
-use super::number;
-use super::text::{Ink, Said};
-use crate::model::WallTime;
-use crate::model::runbook::{Awaits, CheckView, CurrentStep, Progress, RunbookRun, RunbookStep};
-use crate::model::view::ClusterView;
+use quorate_model::WallTime;
+use quorate_model::runbook::{Awaits, CheckView, CurrentStep, Progress, RunbookRun, RunbookStep};
+use quorate_model::view::ClusterView;
+
+use crate::number;
+use crate::text::{Ink, Said};
 
 /// A step's checkbox, in ASCII.
-pub(crate) fn mark(state: Progress) -> (&'static str, Ink) {
+pub fn mark(state: Progress) -> (&'static str, Ink) {
     match state {
         Progress::Pending => ("[ ]", Ink::Muted),
         Progress::Active => ("[>]", Ink::Warn),
@@ -19,7 +20,7 @@ pub(crate) fn mark(state: Progress) -> (&'static str, Ink) {
 }
 
 /// How a step ended and who ended it; empty while it is pending or active.
-pub(crate) fn outcome(step: &RunbookStep) -> String {
+pub fn outcome(step: &RunbookStep) -> String {
     let result = step.result.as_ref().filter(|result| result.by != "plane");
     match (step.state, result) {
         (Progress::Pending | Progress::Active, _) => String::new(),
@@ -31,7 +32,7 @@ pub(crate) fn outcome(step: &RunbookStep) -> String {
 }
 
 /// What the current step waits for.
-pub(crate) fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
+pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
     // Only a `run` step has both.
     let is_run = current.command.is_some() && !current.stages.is_empty();
     let text = match current.awaits {
@@ -62,13 +63,13 @@ pub(crate) fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
 }
 
 /// Everything about the current step, as paragraphs with optional labels.
-pub(crate) fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
+pub fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
     let check = run.current.iter().flat_map(|current| &current.check);
     instructions(run).into_iter().chain(check.flat_map(|check| condition(check, now))).collect()
 }
 
 /// The same without the step's condition.
-pub(crate) fn instructions(run: &RunbookRun) -> Vec<(String, Said)> {
+pub fn instructions(run: &RunbookRun) -> Vec<(String, Said)> {
     let Some((current, _)) = run.at() else { return vec![] };
     let plain = |sentence: Said| (String::new(), sentence);
     let mut rows = vec![];
@@ -101,11 +102,7 @@ fn setback(run: &RunbookRun) -> Option<String> {
 }
 
 /// A condition without its expression. Unless it is met, the values that it reads follow.
-pub(crate) fn check_in_words(
-    view: &ClusterView,
-    check: &CheckView,
-    now: WallTime,
-) -> Vec<(String, Said)> {
+pub fn check_in_words(view: &ClusterView, check: &CheckView, now: WallTime) -> Vec<(String, Said)> {
     let (ink, state) = match (check.holds, check.completes) {
         (Some(true), _) if view.backup.is_none() && check.condition.contains("cluster.backup_") => {
             (Ink::Warn, "No backup is configured".into())

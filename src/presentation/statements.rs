@@ -1,14 +1,15 @@
 //! A server's statements and errors, as the console and the command line show them.
 
-use super::number;
-use crate::model::Span;
-use crate::model::finding::Finding;
-use crate::model::statements::{ErrorRate, Rates, Source, Statement, Statements};
+use quorate_model::Span;
+use quorate_model::finding::Finding;
+use quorate_model::statements::{ErrorRate, Rates, Source, Statement, Statements};
 
-pub(crate) const ERROR: [&str; 4] = ["ERROR", "A SECOND", "USUALLY", "MESSAGE"];
+use crate::number;
+
+pub const ERROR: [&str; 4] = ["ERROR", "A SECOND", "USUALLY", "MESSAGE"];
 
 /// The title of the list, and the heading of its last column.
-pub(crate) fn names(source: Source) -> (&'static str, &'static str) {
+pub fn names(source: Source) -> (&'static str, &'static str) {
     if source == Source::Commandstats {
         ("COMMANDS", "COMMAND")
     } else {
@@ -16,7 +17,7 @@ pub(crate) fn names(source: Source) -> (&'static str, &'static str) {
     }
 }
 
-pub(crate) fn columns(noun: &'static str) -> [&'static str; 5] {
+pub fn columns(noun: &'static str) -> [&'static str; 5] {
     ["LOAD", "CALLS/S", "    MEAN", "     WAS", noun]
 }
 
@@ -36,18 +37,18 @@ fn text(one: &Statement) -> String {
     if one.text.is_empty() { format!("(query id {})", one.query_id) } else { one.text.clone() }
 }
 
-pub(crate) fn row(one: &Statement) -> [String; 5] {
+pub fn row(one: &Statement) -> [String; 5] {
     let calls = one.now.calls_per_second.map(rate).unwrap_or_default();
     [rate(one.now.load), calls, mean(one.now), one.was.map_or("-".into(), mean), text(one)]
 }
 
-pub(crate) fn error(one: &ErrorRate) -> [String; 4] {
+pub fn error(one: &ErrorRate) -> [String; 4] {
     let usual = one.usual_per_second.map_or("-".into(), rate);
     [one.sqlstate.clone(), rate(one.per_second), usual, one.message.clone()]
 }
 
 /// The details of a statement, each with its label.
-pub(crate) fn about(one: &Statement, source: Source) -> Vec<(&'static str, String)> {
+pub fn about(one: &Statement, source: Source) -> Vec<(&'static str, String)> {
     let was = one.was.map_or("seldom or never seen earlier in the last hour".into(), |was| {
         let calls = was.calls_per_second.map(|calls| format!("{} calls/s, ", rate(calls)));
         let age = number::lasting(Span::millis(was.age_ms));
@@ -71,13 +72,13 @@ pub(crate) fn about(one: &Statement, source: Source) -> Vec<(&'static str, Strin
     }
 }
 
-pub(crate) fn about_error(one: &ErrorRate) -> Vec<(&'static str, String)> {
+pub fn about_error(one: &ErrorRate) -> Vec<(&'static str, String)> {
     let rows = [("Message", &one.message), ("Statement", &one.statement)].into_iter();
     rows.filter(|(_, text)| !text.is_empty()).map(|(label, text)| (label, text.clone())).collect()
 }
 
 /// The totals of the last 30 s.
-pub(crate) fn load(found: &Statements) -> String {
+pub fn load(found: &Statements) -> String {
     let load: f64 = found.statements.iter().map(|one| one.now.load).sum();
     let errors =
         found.errors.as_ref().map_or("errors unknown without the server's log".into(), |all| {
@@ -96,7 +97,7 @@ pub(crate) fn load(found: &Statements) -> String {
 }
 
 /// The texts that a finding leaves out, each with its label.
-pub(crate) fn of_finding(found: &Statements, finding: &Finding) -> Vec<(&'static str, String)> {
+pub fn of_finding(found: &Statements, finding: &Finding) -> Vec<(&'static str, String)> {
     let slow = found.statements.iter().find(|one| Some(&one.query_id) == finding.query_id.as_ref());
     let slow = slow.and_then(|one| match found.source {
         Source::Commandstats => Some(("Slow log", one.example.clone()?)),

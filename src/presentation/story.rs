@@ -1,21 +1,21 @@
 //! An incident's story for an audience: its milestones, who is awaited, and the latest notes.
 
-use super::number;
-use crate::engine::rules;
-use crate::model::incident::Incident;
-use crate::model::plan::StepKind;
-use crate::model::record::Record;
-use crate::model::text::counted;
-use crate::model::view::{ClusterView, StepState};
-use crate::model::words::joined;
-use crate::model::{Span, WallTime};
+use quorate_model::incident::Incident;
+use quorate_model::plan::StepKind;
+use quorate_model::record::Record;
+use quorate_model::text::counted;
+use quorate_model::view::{ClusterView, StepState};
+use quorate_model::words::joined;
+use quorate_model::{Span, WallTime, rules};
 
-pub(crate) struct Milestone {
-    pub(crate) word: &'static str,
+use crate::number;
+
+pub struct Milestone {
+    pub word: &'static str,
     /// `None` if it is still to come.
-    pub(crate) at: Option<WallTime>,
+    pub at: Option<WallTime>,
     /// A narrow line drops the highest rank first.
-    pub(crate) rank: u8,
+    pub rank: u8,
 }
 
 fn records<'a>(
@@ -40,7 +40,7 @@ fn fenced(view: &ClusterView, since: WallTime) -> Option<WallTime> {
 }
 
 /// When it began, what has happened since, in order, and then what is still to come.
-pub(crate) fn milestones(view: &ClusterView, incident: &Incident) -> Vec<Milestone> {
+pub fn milestones(view: &ClusterView, incident: &Incident) -> Vec<Milestone> {
     let periods =
         Vec::from_iter(incident.outages_of_applications().iter().chain(&incident.partial_outages));
     let began = periods.iter().map(|one| one.from).min();
@@ -80,7 +80,7 @@ pub(crate) fn milestones(view: &ClusterView, incident: &Incident) -> Vec<Milesto
 }
 
 /// Who has to act before anything else happens. `is_operators` says whether NEXT waits for an operator.
-pub(crate) fn awaited(
+pub fn awaited(
     view: &ClusterView,
     is_operators: bool,
     shows_names: bool,
@@ -119,7 +119,7 @@ pub(crate) fn awaited(
 }
 
 /// The notes of the incident and of its runbooks, newest first.
-pub(crate) fn notes<'a>(
+pub fn notes<'a>(
     view: &'a ClusterView,
     incident: &'a Incident,
 ) -> impl Iterator<Item = (&'a Record, &'a str)> {

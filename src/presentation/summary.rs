@@ -1,20 +1,22 @@
 //! A cluster's row in the fleet list, and its sort order: clusters that need an operator come
 //! first, then outages, then degraded clusters.
 
-use super::next_step::{self, User};
-use super::text::{Ink, Said};
-use super::votes::votes;
-use super::{answers, number, phases, recovery_options};
-use crate::model::incident::Incident;
-use crate::model::plan::PlanKind;
-use crate::model::size::Size;
-use crate::model::view::{ClusterState, ClusterView, Owner, Phase};
-use crate::model::writes::Writes;
-use crate::model::{ClusterId, NodeId, Span};
+use quorate_health::Assessed as _;
+use quorate_model::incident::Incident;
+use quorate_model::plan::PlanKind;
+use quorate_model::size::Size;
+use quorate_model::view::{ClusterState, ClusterView, Owner, Phase};
+use quorate_model::writes::Writes;
+use quorate_model::{ClusterId, NodeId, Span};
+
+use crate::next_step::{self, User};
+use crate::text::{Ink, Said};
+use crate::votes::votes;
+use crate::{answers, number, phases, recovery_options};
 
 /// Who has to act, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Attention {
+pub enum Attention {
     /// An operator must act.
     Yours,
     /// Writes are stopped, and no role change is in progress.
@@ -30,7 +32,7 @@ pub(crate) enum Attention {
 }
 
 /// Who has to act on this cluster.
-pub(crate) fn attention(view: &ClusterView) -> Attention {
+pub fn attention(view: &ClusterView) -> Attention {
     // A pending plan needs an operator, whatever else is in progress.
     if view.plan.is_some() {
         return Attention::Yours;
@@ -54,7 +56,7 @@ pub(crate) fn attention(view: &ClusterView) -> Attention {
 }
 
 /// Whether to alert an operator, because the cluster will not recover automatically.
-pub(crate) fn calls(view: &ClusterView) -> bool {
+pub fn calls(view: &ClusterView) -> bool {
     match attention(view) {
         Attention::Yours => true,
         Attention::Stopped => recovery_options::comes_back(view).is_none(),
@@ -66,36 +68,36 @@ pub(crate) fn calls(view: &ClusterView) -> bool {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
     /// The cluster's id.
-    pub(crate) cluster: ClusterId,
+    pub cluster: ClusterId,
     /// The cluster's display name.
-    pub(crate) name: String,
+    pub name: String,
     /// The regions of its nodes, without duplicates.
-    pub(crate) regions: Vec<String>,
+    pub regions: Vec<String>,
     /// The overall state, as in the cluster's full view.
-    pub(crate) state: ClusterState,
+    pub state: ClusterState,
     /// Who has to act.
-    pub(crate) attention: Attention,
+    pub attention: Attention,
     /// The current primary, if any.
-    pub(crate) primary: Option<NodeId>,
+    pub primary: Option<NodeId>,
     /// The target of the running plan, if any.
-    pub(crate) candidate: Option<NodeId>,
+    pub candidate: Option<NodeId>,
     /// Voters counted by `votes`, total voters, and the quorum.
-    pub(crate) votes: (usize, usize, usize),
+    pub votes: (usize, usize, usize),
     /// Whether automatic role changes are on hold.
     pub(crate) held: bool,
     /// The largest standby lag, in bytes; `None` if any standby's lag is unknown.
-    pub(crate) lag: Option<u64>,
+    pub lag: Option<u64>,
     /// The largest standby lag as a duration, as reported by the servers.
     pub(crate) lag_time: Option<Span>,
     /// The policy's RPO in bytes, to compare `lag` with.
-    pub(crate) lag_limit: u64,
-    pub(crate) writes: Writes,
+    pub lag_limit: u64,
+    pub writes: Writes,
     /// What is wrong, or was lately, and for how long; empty if nothing.
-    pub(crate) cause: (String, Option<Span>),
+    pub cause: (String, Option<Span>),
     /// The text of NEXT, and whether an operator has to act; empty if there is nothing to do.
-    pub(crate) step: (String, bool),
+    pub step: (String, bool),
     /// The phase's short label, and the time left in it.
-    pub(crate) next: (&'static str, Option<Span>),
+    pub next: (&'static str, Option<Span>),
 }
 
 /// The cause and the next step. A cluster that has recovered keeps its incident for a while, until that is reviewed.
@@ -144,7 +146,7 @@ fn news(view: &ClusterView) -> ((String, Option<Span>), (String, bool)) {
 
 impl Summary {
     /// Summarises a cluster view.
-    pub(crate) fn of(view: &ClusterView) -> Self {
+    pub fn of(view: &ClusterView) -> Self {
         let mut regions: Vec<String> = vec![];
         for node in &view.nodes {
             let region = node.place.split('/').next().unwrap_or_default();
@@ -153,7 +155,7 @@ impl Summary {
             }
         }
         let copies =
-            || view.nodes.iter().filter(|n| n.role == crate::model::topology::Role::Secondary);
+            || view.nodes.iter().filter(|n| n.role == quorate_model::topology::Role::Secondary);
         let known = copies().all(|n| n.lag_bytes.is_some());
         let running = view.run.as_ref().filter(|r| r.outcome.is_none());
         let (cause, step) = news(view);
@@ -178,7 +180,7 @@ impl Summary {
     }
     /// Marks the state as unknown, for a cluster whose plane has become unreachable.
     #[must_use]
-    pub(crate) fn silent(self) -> Self {
+    pub fn silent(self) -> Self {
         Self {
             state: ClusterState::Unknown,
             attention: Attention::Unknown,
@@ -190,15 +192,15 @@ impl Summary {
         }
     }
     /// Voters that may fail before there is no quorum.
-    pub(crate) fn spare(&self) -> usize {
+    pub fn spare(&self) -> usize {
         self.votes.0.saturating_sub(self.votes.2)
     }
     /// Red if clients are affected, otherwise the warning colour.
-    pub(crate) fn urgent(&self) -> Ink {
+    pub fn urgent(&self) -> Ink {
         if self.state == ClusterState::Critical { Ink::Bad } else { Ink::Warn }
     }
     /// What happens next, in few words.
-    pub(crate) fn next_words(&self) -> Said {
+    pub fn next_words(&self) -> Said {
         let (word, left) = self.next;
         let left = left.map_or(String::new(), |l| format!(" {}", number::countdown(l)));
         match self.attention {
@@ -214,12 +216,12 @@ impl Summary {
     }
     /// Whether the cluster matches a filter: substrings of its name; `state:`, `region:`,
     /// `primary:` and `phase:`, with an optional trailing `*`; `lag>SIZE`; `spare<N`.
-    pub(crate) fn passes(&self, filter: &str) -> bool {
+    pub fn passes(&self, filter: &str) -> bool {
         filter.split_whitespace().all(|word| self.passes_one(&word.to_lowercase()))
     }
 
     /// Whether a filter term is valid. An invalid term matches nothing and is reported to the user.
-    pub(crate) fn knows(word: &str) -> bool {
+    pub fn knows(word: &str) -> bool {
         let word = word.to_lowercase();
         match (word.split_once(':'), word.split_once('>'), word.split_once('<')) {
             (Some((name, _)), ..) => matches!(name, "state" | "region" | "primary" | "phase"),
@@ -274,7 +276,7 @@ fn time_of(text: &str) -> Option<Span> {
 }
 
 /// The sort key: by attention, then worst state first, then those with a cause, then by name.
-pub(crate) fn order(summary: &Summary) -> (Attention, u8, &str, &ClusterId) {
+pub fn order(summary: &Summary) -> (Attention, u8, &str, &ClusterId) {
     let worst_first = match summary.state {
         ClusterState::Critical => 0,
         ClusterState::Unknown => 1,

@@ -1,14 +1,15 @@
 //! Tests of clause fitting, number formats and fleet filters.
 
+use quorate_model::loss::LossAccount;
+use quorate_model::outlook::{Answer, Count, Death, Gain, IfDied, Next, Outlook, Then};
+use quorate_model::plan::{Check, PlanKind, Proposal, StepKind};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
+use quorate_model::share::Pattern;
+use quorate_model::view::{AtDeadline, Phase, PhaseView, Verdict};
+use quorate_model::{Digest, Member, NodeId, Span, WallTime};
+
 use super::text::{Ink, Said, line_of, wrap_words};
 use super::{number, outlook, recovery_reasons};
-use crate::model::loss::LossAccount;
-use crate::model::outlook::{Answer, Count, Death, Gain, IfDied, Next, Outlook, Then};
-use crate::model::plan::{Check, PlanKind, Proposal, StepKind};
-use crate::model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
-use crate::model::share::Pattern;
-use crate::model::view::{AtDeadline, Phase, PhaseView, Verdict};
-use crate::model::{Digest, Member, NodeId, Span, WallTime};
 
 fn lines(sentence: &Said, width: usize, rows: usize) -> Vec<String> {
     sentence.fit(width, rows).iter().map(|l| line_of(l)).collect()

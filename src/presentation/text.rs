@@ -4,15 +4,14 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use quorate_model::record::UNITS;
+use quorate_model::text::visible;
 use unicode_segmentation::UnicodeSegmentation as _;
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::model::record::UNITS;
-use crate::model::text::visible;
-
 /// The meaning of a piece of text. The client maps it to a style.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Ink {
+pub enum Ink {
     /// Ordinary text or a value, without emphasis.
     #[default]
     Text,
@@ -36,21 +35,21 @@ pub(crate) enum Ink {
 
 /// A bar shown next to a number. It empties for time remaining and fills for usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gauge {
+pub struct Gauge {
     /// The filled fraction, in thousandths.
-    pub milli: u16,
+    pub(crate) milli: u16,
     /// The width, in terminal cells.
-    pub cells: u16,
+    pub(crate) cells: u16,
 }
 
 impl Gauge {
     /// `part` of `whole`, `cells` long.
-    pub(crate) fn of(part: u64, whole: u64, cells: u16) -> Self {
+    pub fn of(part: u64, whole: u64, cells: u16) -> Self {
         let milli = (u128::from(part) * 1_000).checked_div(u128::from(whole)).unwrap_or(1_000);
         Self { milli: u16::try_from(milli.min(1_000)).unwrap_or(1_000), cells }
     }
     /// The number of filled and empty cells. Any value above zero fills at least one.
-    pub(crate) fn cells(self) -> (usize, usize) {
+    pub fn cells(self) -> (usize, usize) {
         let cells = usize::from(self.cells);
         let full = (usize::from(self.milli) * cells).div_ceil(1_000).min(cells);
         (full, cells - full)
@@ -83,7 +82,7 @@ pub struct Said {
 }
 
 /// The rank of an optional clause: it is dropped first and not counted in `+n more`.
-pub(crate) const SPARE: u8 = u8::MAX - 1;
+pub const SPARE: u8 = u8::MAX - 1;
 
 /// A non-breaking space, used between a number and its unit.
 pub(super) const HARD_SPACE: char = '\u{a0}';
@@ -92,19 +91,19 @@ const FULL: char = '━';
 const REST: char = '─';
 
 /// One rendered line: pieces of text, each with its ink.
-pub(crate) type Drawn = Vec<(Ink, String)>;
+pub type Drawn = Vec<(Ink, String)>;
 
 impl Said {
     /// An empty sentence.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::default()
     }
     /// A sentence that starts with plain text.
-    pub(crate) fn text(words: impl Into<String>) -> Self {
+    pub fn text(words: impl Into<String>) -> Self {
         Self::new().say(Ink::Text, words)
     }
     /// Typesets any text so that a narrow screen can end it at a `; ` or a ` · `, as `wrap` does at a space.
-    pub(crate) fn from_words(words: &str, ink: Ink) -> Self {
+    pub fn from_words(words: &str, ink: Ink) -> Self {
         let mut sentence = Self::new();
         for (i, part) in words.split(" · ").enumerate() {
             for (j, clause) in part.split("; ").enumerate() {
@@ -133,7 +132,7 @@ impl Said {
     }
     /// Appends text to the current clause. Control characters are shown as escapes.
     #[must_use]
-    pub(crate) fn say(mut self, ink: Ink, words: impl Into<String>) -> Self {
+    pub fn say(mut self, ink: Ink, words: impl Into<String>) -> Self {
         let mut words = words.into();
         if let Cow::Owned(escaped) = visible(&words) {
             words = escaped;
@@ -143,20 +142,20 @@ impl Said {
     }
     /// Drops the optional clauses that offer `command`.
     #[must_use]
-    pub(crate) fn without_offer_of(mut self, command: &str) -> Self {
+    pub fn without_offer_of(mut self, command: &str) -> Self {
         let offer = Piece::Words(Ink::Key, command.to_owned());
         self.clauses.retain(|clause| clause.rank == 0 || !clause.pieces.contains(&offer));
         self
     }
     /// Appends a gauge to the current clause.
     #[must_use]
-    pub(crate) fn gauge(mut self, ink: Ink, gauge: Gauge) -> Self {
+    pub fn gauge(mut self, ink: Ink, gauge: Gauge) -> Self {
         self.last().push(Piece::Gauge(ink, gauge));
         self
     }
     /// Starts a clause of the given rank, separated from the previous one by `join`.
     #[must_use]
-    pub(crate) fn then(mut self, rank: u8, join: &'static str) -> Self {
+    pub fn then(mut self, rank: u8, join: &'static str) -> Self {
         let join = if self.clauses.is_empty() { "" } else { join };
         self.clauses.push(Clause { rank, join, pieces: vec![] });
         self
@@ -164,7 +163,7 @@ impl Said {
     /// Appends another sentence, raising its clauses to at least `rank`. If `join` is empty, or the
     /// current clause is still empty, its first clause continues the current one.
     #[must_use]
-    pub(crate) fn and(mut self, rank: u8, join: &'static str, other: Said) -> Self {
+    pub fn and(mut self, rank: u8, join: &'static str, other: Said) -> Self {
         for (i, mut clause) in other.clauses.into_iter().enumerate() {
             clause.rank = clause.rank.max(rank);
             let goes_on =
@@ -181,7 +180,7 @@ impl Said {
         self
     }
     /// Whether the sentence is empty.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.clauses.iter().all(|c| c.pieces.is_empty())
     }
 
@@ -214,13 +213,13 @@ impl Said {
     }
 
     /// The whole sentence, wrapped to `width` cells.
-    pub(crate) fn whole(&self, width: usize) -> Vec<Drawn> {
+    pub fn whole(&self, width: usize) -> Vec<Drawn> {
         wrap(&self.drawn(u8::MAX), width)
     }
 
     /// Wraps to `width` and drops clauses to fit in `rows` lines; `+n more` shows how many were
     /// dropped. Clauses of rank 0 are always kept, even if they need more lines.
-    pub(crate) fn fit(&self, width: usize, rows: usize) -> Vec<Drawn> {
+    pub fn fit(&self, width: usize, rows: usize) -> Vec<Drawn> {
         let mut ranks: Vec<u8> = self.clauses.iter().map(|c| c.rank).collect();
         ranks.sort_unstable();
         ranks.dedup();
@@ -245,7 +244,7 @@ impl Said {
     }
 
     /// How many lines its clauses of rank 0 need.
-    pub(crate) fn least(&self, width: usize) -> usize {
+    pub fn least(&self, width: usize) -> usize {
         let more = self.clauses.iter().any(|c| c.rank > 0 && c.counts_as_omitted());
         let mut line = self.drawn(0);
         if more {
@@ -265,12 +264,12 @@ impl fmt::Display for Said {
 }
 
 /// The plain text of a rendered line.
-pub(crate) fn line_of(line: &[(Ink, String)]) -> String {
+pub fn line_of(line: &[(Ink, String)]) -> String {
     line.iter().map(|(_, words)| words.as_str()).collect()
 }
 
 /// Wraps plain text to `width` cells.
-pub(crate) fn wrap_words(words: &str, width: usize) -> Vec<String> {
+pub fn wrap_words(words: &str, width: usize) -> Vec<String> {
     wrap(&[(Ink::Text, words.to_owned())], width).iter().map(|l| line_of(l)).collect()
 }
 

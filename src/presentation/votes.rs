@@ -1,19 +1,19 @@
 //! Counts the voters that grant the primary's lease, have voted in the next epoch, or are
 //! reachable.
 
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{Epoch, Span};
+use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::{Epoch, Span};
 
 /// A report older than this no longer counts as current.
-pub(crate) const HEARD: Span = crate::model::freshness::DECISION;
+pub const HEARD: Span = quorate_model::freshness::DECISION;
 
 /// Whether the node has reported recently. `since` is the age of the view.
-pub(crate) fn heard(node: &NodeView, since: Span) -> bool {
+pub fn heard(node: &NodeView, since: Span) -> bool {
     node.heartbeat_age.is_some_and(|a| a + since < HEARD)
 }
 
 /// The number of voters to display, and a word for what was counted.
-pub(crate) fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
+pub fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
     if let Some(by) = &view.supervisor {
         return (view.votes, by.tool.voters());
     }
@@ -58,10 +58,10 @@ pub(super) fn bound_for(view: &ClusterView, epoch: Epoch, since: Span) -> Option
 
 /// Whether the plane reaches too few voters for any node to be primary.
 pub(crate) fn lacks_quorum(view: &ClusterView) -> bool {
-    view.source == crate::model::view::Maker::Plane
+    view.source == quorate_model::view::Maker::Plane
         && view.supervisor.is_none()
         && view.last_primary.is_some()
-        && view.engine_state() != crate::model::view::ClusterState::Healthy
+        && view.engine_state() != quorate_model::view::ClusterState::Healthy
         // During a claim, the votes are still arriving.
 && matches!(votes(view, Span::ZERO), (count, word) if count < view.quorum && word != "voted")
 }

@@ -1,14 +1,14 @@
 //! Every check, data-loss assessment, step status, proof and refusal fits 80 columns with node
 //! names 20 and 60 cells wide. Unknown variants do not break older readers.
 
+use quorate_model::plan::{Check, Plan};
+use quorate_model::words::sample::{Sample, every};
+use quorate_model::words::{Basis, Begun, Excluded, Finding, Moved, Progress, Proof, Refusal};
+use quorate_model::{Epoch, Member, NotDone};
 use unicode_width::UnicodeWidthStr as _;
 
-use super::check;
-use super::text::{Ink, Said, line_of};
-use crate::model::plan::{Check, Plan};
-use crate::model::words::sample::{Sample, every};
-use crate::model::words::{Basis, Begun, Excluded, Finding, Moved, Progress, Proof, Refusal};
-use crate::model::{Epoch, Member, NotDone};
+use crate::check;
+use crate::text::{Ink, Said, line_of};
 
 /// The width left next to a label on an 80-column screen.
 const WIDTH: usize = 66;
@@ -73,6 +73,6 @@ fn the_signed_form_of_a_plan_has_no_structured_findings() {
 
 #[test]
 fn a_number_stays_with_its_unit() {
-    let lines = super::wrap_words("was silent for 6 min 18 s; 3 sessions", 17);
+    let lines = crate::wrap_words("was silent for 6 min 18 s; 3 sessions", 17);
     assert_eq!(lines, ["was silent for", "6 min 18 s; 3", "sessions"]);
 }

@@ -1,22 +1,24 @@
 //! The parts that a write passes, and the state of each part and of the edge that leads to it. The findings
 //! decide what is marked.
 
-use super::{Ink, nodes, number};
-use crate::model::charts::Sample;
-use crate::model::finding::{self, Answer, Code, Finding};
-use crate::model::link::LinkState;
-use crate::model::notification::Severity;
-use crate::model::observation::ResourceState;
-use crate::model::route::{RouteState, RouteStatus};
-use crate::model::topology::Role;
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::vitals::Vital;
-use crate::model::writes::Writes;
-use crate::model::{DatabaseKind, Span};
+use quorate_health::Assessed as _;
+use quorate_model::charts::Sample;
+use quorate_model::finding::{self, Answer, Code, Finding};
+use quorate_model::link::LinkState;
+use quorate_model::notification::Severity;
+use quorate_model::observation::ResourceState;
+use quorate_model::route::{RouteState, RouteStatus};
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::vitals::Vital;
+use quorate_model::writes::Writes;
+use quorate_model::{DatabaseKind, Span};
+
+use crate::{Ink, nodes, number};
 
 /// The order is from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
+pub enum State {
     Good,
     /// Nothing passes, through no fault of its own.
     Idle,
@@ -26,7 +28,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    pub(crate) fn ink(self) -> Ink {
+    pub fn ink(self) -> Ink {
         match self {
             Self::Good => Ink::Text,
             Self::Idle => Ink::Muted,
@@ -62,7 +64,7 @@ impl State {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Clients,
     Route,
     Node,
@@ -71,18 +73,18 @@ pub(crate) enum Kind {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Part {
-    pub(crate) kind: Kind,
-    pub(crate) name: String,
-    pub(crate) state: State,
+pub struct Part {
+    pub kind: Kind,
+    pub name: String,
+    pub state: State,
     /// The state of the edge that leads to it.
-    pub(crate) edge: State,
+    pub edge: State,
     /// What is wrong with it, or else what it does, in a few words.
-    pub(crate) status: String,
+    pub status: String,
     /// A live figure; empty if there is none.
-    pub(crate) figure: String,
+    pub figure: String,
     /// Empty in a cluster of one region.
-    pub(crate) region: String,
+    pub region: String,
 }
 
 impl Part {
@@ -98,20 +100,20 @@ impl Part {
         }
     }
 
-    pub(crate) fn key(&self) -> String {
+    pub fn key(&self) -> String {
         format!("{:?} {}", self.kind, self.name)
     }
 }
 
-pub(crate) struct WritePath {
+pub struct WritePath {
     /// The clients, their routes if there are any, and the primary if there is a single one.
-    pub(crate) trunk: Vec<Part>,
+    pub trunk: Vec<Part>,
     /// The other nodes, the archive and the links.
-    pub(crate) branches: Vec<Part>,
+    pub branches: Vec<Part>,
 }
 
 impl WritePath {
-    pub(crate) fn of(view: &ClusterView) -> Self {
+    pub fn of(view: &ClusterView) -> Self {
         let view = &*view.assessed();
         let now = Sample::of(view);
         let is_shared = view.nodes.iter().any(|node| node.share.is_some())
@@ -133,7 +135,7 @@ impl WritePath {
     }
 
     /// The same parts without any claim, for a view that is too old.
-    pub(crate) fn forget(&mut self) {
+    pub fn forget(&mut self) {
         for part in self.trunk.iter_mut().chain(&mut self.branches) {
             *part = Part::new(part.kind, &part.name, State::Unknown, "unknown");
         }

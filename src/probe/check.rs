@@ -2,15 +2,14 @@
 
 use std::io::ErrorKind;
 
+use quorate_config::probes::{Check, Probe, Request};
+use quorate_model::probe::{Limits, ProbeState, Reading};
+use quorate_model::text::visible;
+use quorate_os::secrets;
+use quorate_wire::outbound::{Postgres, cause, tls};
 use reqwest::header::{AUTHORIZATION, HeaderValue};
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::Value;
-
-use crate::config::probes::{Check, Probe, Request};
-use crate::model::probe::{Limits, ProbeState, Reading};
-use crate::model::text::visible;
-use crate::os::secrets;
-use crate::wire::outbound::{Postgres, cause, tls};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 const MESSAGE_CHARS_MAX: usize = 200;
@@ -18,14 +17,14 @@ const MESSAGE_CHARS_MAX: usize = 200;
 /// Checks one probe repeatedly. Its secret and certificates are read again after every result that is not
 /// healthy.
 #[derive(Debug, Default)]
-pub(crate) struct Checker {
+pub struct Checker {
     http: Option<(reqwest::Client, Option<HeaderValue>)>,
     password: Option<SecretString>,
 }
 
 impl Checker {
     /// Asks the service, within the probe's time limit.
-    pub(crate) async fn check(&mut self, probe: &Probe) -> Reading {
+    pub async fn check(&mut self, probe: &Probe) -> Reading {
         let answer = tokio::time::timeout(probe.timeout.std(), self.ask(probe)).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {}", probe.timeout)));
         let reading = answer.unwrap_or_else(|why| Reading::of(ProbeState::Unknown, why));
@@ -130,7 +129,7 @@ async fn json(mut response: reqwest::Response) -> Result<Value, String> {
             return Err("the reply is larger than 1 MiB".into());
         }
     }
-    crate::wire::from_json(&body)
+    quorate_wire::from_json(&body)
         .map_err(|_| format!("the reply ({}) is not JSON", response.status()))
 }
 

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use quorate_model::runbook::Progress;
+use quorate_model::{Span, rules};
 use serde_json::json;
 
-use super::definition::{Action, StepBody};
-use super::expression::Expression;
-use super::run::{Facts, PLANE, Run};
-use crate::engine::rules;
-use crate::model::Span;
-use crate::model::runbook::Progress;
+use crate::definition::{Action, StepBody};
+use crate::expression::Expression;
+use crate::run::{Facts, PLANE, Run};
 
 impl Run {
     /// Takes every transition that is due. Only operators jump backward, so this ends.

@@ -6,29 +6,29 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_access::workflow;
+use quorate_config::Allowlist;
+use quorate_config::commands::{Command, Commands};
+use quorate_config::rbac::Workflow;
+use quorate_model::invocation::{CommandRequest, Exit, Invocation, PendingCommand};
+use quorate_model::permission::Privilege;
+use quorate_model::plan::Approval;
+use quorate_model::runbook::{Awaits, CurrentStep, Progress, Stage, StepInput, StepRef};
+use quorate_model::text::counted;
+use quorate_model::{Digest, NotDone, Span, WallTime, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::definition::{Call, StepBody};
-use super::run::{Facts, PLANE, Run};
-use super::runs::{Runs, refused};
-use crate::access::workflow;
-use crate::config::Allowlist;
-use crate::config::commands::{Command, Commands};
-use crate::config::rbac::{Privilege, Workflow};
-use crate::engine::rules;
-use crate::model::invocation::{CommandRequest, Exit, Invocation, PendingCommand};
-use crate::model::plan::Approval;
-use crate::model::runbook::{Awaits, CurrentStep, Progress, Stage, StepInput, StepRef};
-use crate::model::text::counted;
-use crate::model::{Digest, NotDone, Span, WallTime};
+use crate::definition::{Call, StepBody};
+use crate::run::{Facts, PLANE, Run};
+use crate::runs::{Runs, refused};
 
 /// What may run, and who may run it.
 #[derive(Clone, Copy)]
-pub(crate) struct Rights<'a> {
-    pub(crate) commands: &'a Commands,
-    pub(crate) users: &'a Allowlist,
-    pub(crate) is_drill: bool,
+pub struct Rights<'a> {
+    pub commands: &'a Commands,
+    pub users: &'a Allowlist,
+    pub is_drill: bool,
 }
 
 /// The command of the current attempt.
@@ -220,7 +220,7 @@ impl Run {
 
 impl Runs {
     /// Prepares the commands of steps that were just entered, and ends those that cannot go on.
-    pub(crate) fn tend_commands(&mut self, rights: Rights<'_>, facts: Facts<'_>) {
+    pub fn tend_commands(&mut self, rights: Rights<'_>, facts: Facts<'_>) {
         let lacks_data = self.lacks_data(facts);
         for run in &mut self.open {
             match run.running_command().map(|command| command.attended) {
@@ -234,16 +234,12 @@ impl Runs {
         }
     }
 
-    pub(crate) fn pending_commands(
-        &self,
-        rights: Rights<'_>,
-        wall: WallTime,
-    ) -> Vec<PendingCommand> {
+    pub fn pending_commands(&self, rights: Rights<'_>, wall: WallTime) -> Vec<PendingCommand> {
         self.open.iter().filter_map(|run| run.waiting_command()?.pending(rights, wall)).collect()
     }
 
     /// What this process has to be running, each with its time limit.
-    pub(crate) fn running_commands(&self) -> impl Iterator<Item = (&Invocation, Span)> {
+    pub fn running_commands(&self) -> impl Iterator<Item = (&Invocation, Span)> {
         self.open
             .iter()
             .filter_map(Run::running_command)
@@ -251,7 +247,7 @@ impl Runs {
     }
 
     /// The permission of the command at which a run waits.
-    pub(crate) fn command_permission(&self, run: u64, rights: Rights<'_>) -> Option<Privilege> {
+    pub fn command_permission(&self, run: u64, rights: Rights<'_>) -> Option<Privilege> {
         Some(
             self.open
                 .iter()
@@ -265,7 +261,7 @@ impl Runs {
     }
 
     /// Requests the approvals of a command, or starts it. Returns `false` for any other input or step.
-    pub(crate) fn command_input(
+    pub fn command_input(
         &mut self,
         who: &str,
         (at, input): (&StepRef, &StepInput),
@@ -349,12 +345,7 @@ impl Runs {
     }
 
     /// Takes an admitted signature over a command's digest, or over its rejection.
-    pub(crate) fn decide_command(
-        &mut self,
-        digest: &Digest,
-        signature: &Approval,
-        facts: Facts<'_>,
-    ) {
+    pub fn decide_command(&mut self, digest: &Digest, signature: &Approval, facts: Facts<'_>) {
         let Some(run) = self.with_command(digest) else { return };
         if signature.plan != *digest {
             run.fail(
@@ -368,7 +359,7 @@ impl Runs {
         }
     }
 
-    pub(crate) fn command_ended(
+    pub fn command_ended(
         &mut self,
         digest: &Digest,
         (exit, output): (Exit, Vec<String>),

@@ -2,45 +2,45 @@
 
 use std::path::Path;
 
+use quorate_model::plan::PlanKind;
+use quorate_model::runbook::StepType;
+use quorate_model::{DatabaseKind, Span};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::expression::{Expression, Template};
-use crate::model::plan::PlanKind;
-use crate::model::runbook::StepType;
-use crate::model::{DatabaseKind, Span};
+use crate::expression::{Expression, Template};
 
 /// A runbook. Targets are indexes into `steps`; `steps.len()` is the end.
 #[derive(Clone, Debug)]
 pub struct Runbook {
     /// Its id, unique among the runbooks.
-    pub(crate) id: String,
+    pub id: String,
     /// The heading shown to operators.
-    pub(crate) title: String,
+    pub title: String,
     /// When to use it.
-    pub(crate) description: String,
+    pub description: String,
     /// While this holds, the console suggests the runbook. It never starts a run.
-    pub(crate) when: Option<Expression>,
+    pub when: Option<Expression>,
     /// The engines for which it is listed and suggested; empty for all.
     pub(crate) engines: Vec<DatabaseKind>,
     /// Whom to call.
-    pub(crate) contacts: Vec<String>,
+    pub contacts: Vec<String>,
     /// When and how to escalate.
-    pub(crate) escalation: String,
+    pub escalation: String,
     /// Its parameters, which are fixed when a run starts.
-    pub(crate) params: Vec<Param>,
+    pub params: Vec<Param>,
     /// Where a run jumps once the problem is gone.
-    pub(crate) resolved: Option<Resolved>,
+    pub resolved: Option<Resolved>,
     /// Its steps; at least one.
-    pub(crate) steps: Vec<Step>,
+    pub steps: Vec<Step>,
     /// The file's text.
-    pub(crate) source: String,
+    pub source: String,
     /// SHA-256 of that text.
-    pub(crate) sha256: String,
+    pub sha256: String,
 }
 
 /// A named value that the operator can supply when starting a run.
 #[derive(Clone, Debug)]
-pub(crate) struct Param {
+pub struct Param {
     /// The name by which operators set it and templates refer to it.
     pub name: String,
     /// Whether its value has to be a node of the cluster.
@@ -51,7 +51,7 @@ pub(crate) struct Param {
 
 /// A shortcut past the steps that are unnecessary once `when` holds.
 #[derive(Clone, Debug)]
-pub(crate) struct Resolved {
+pub struct Resolved {
     /// True once the problem is resolved.
     pub when: Expression,
     /// The step to jump to.
@@ -60,7 +60,7 @@ pub(crate) struct Resolved {
 
 /// One step as defined in the runbook file, without the state of any run.
 #[derive(Clone, Debug)]
-pub(crate) struct Step {
+pub struct Step {
     /// Its id, unique in the runbook.
     pub id: String,
     /// Its line in the list of steps.
@@ -74,14 +74,14 @@ pub(crate) struct Step {
     /// Where failure leads; `None` pauses the run.
     pub on_failure: Option<usize>,
     /// How often a reminder is recorded while it waits for an operator.
-    pub remind: Option<Span>,
+    pub(crate) remind: Option<Span>,
     /// For a task: what has to be true before it can be marked done.
-    pub expect: Option<Expression>,
+    pub(crate) expect: Option<Expression>,
 }
 
 /// What a step does.
 #[derive(Clone, Debug)]
-pub(crate) enum StepBody {
+pub enum StepBody {
     /// An instruction, done when an operator says so.
     Task(Template),
     /// A question without a default answer.
@@ -113,13 +113,13 @@ pub(crate) enum StepBody {
 /// A declared command's name, and the values of its parameters.
 #[derive(Clone, Debug)]
 pub struct Call {
-    pub(crate) command: String,
-    pub(crate) with: std::collections::BTreeMap<String, Template>,
+    pub command: String,
+    pub with: std::collections::BTreeMap<String, Template>,
 }
 
 /// An option of a question.
 #[derive(Clone, Debug)]
-pub(crate) struct Choice {
+pub struct Choice {
     /// What scripts answer with; unlike its number, it survives a change of the order.
     pub id: Option<String>,
     /// The answer as shown to the operator.
@@ -130,7 +130,7 @@ pub(crate) struct Choice {
 
 /// The command of an `action` step.
 #[derive(Clone, Debug)]
-pub(crate) enum Action {
+pub enum Action {
     /// Commit a test write and check the cluster.
     Verify,
     /// Pause automatic failover for this long.
@@ -149,11 +149,11 @@ pub(crate) enum Action {
 
 /// The role change of a `move` step.
 #[derive(Clone, Debug)]
-pub(crate) struct Move {
+pub struct Move {
     /// `Failover` (which includes a resume), `Switchover`, `Failback` or `Restore`.
-    pub kind: PlanKind,
+    pub(crate) kind: PlanKind,
     /// The target; `None` or empty text stands for the best candidate.
-    pub to: Option<Template>,
+    pub(crate) to: Option<Template>,
     /// Whether the plan accepts unknown data loss.
     pub accept_unknown_loss: bool,
     /// What the plan's simulation has to show; without it the simulation never blocks.
@@ -169,7 +169,7 @@ impl Move {
 
 impl Step {
     /// The variant of `body`, without its data.
-    pub(crate) fn kind(&self) -> StepType {
+    pub fn kind(&self) -> StepType {
         match self.body {
             StepBody::Task(_) => StepType::Task,
             StepBody::Ask { .. } => StepType::Ask,
@@ -192,7 +192,7 @@ impl Step {
 
 impl Runbook {
     /// The id of the step at a target, or `end`.
-    pub(crate) fn target_name(&self, target: usize) -> &str {
+    pub fn target_name(&self, target: usize) -> &str {
         self.steps.get(target).map_or("end", |step| &step.id)
     }
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, LazyLock};
 
 use cel::{Context, Env, IdedExpr, Value};
 
-use super::lint::{self, Fault, Scope};
-use super::variables::{Variables, is_list};
+use crate::lint::{self, Fault, Scope};
+use crate::variables::{Variables, is_list};
 
 /// The longest expression, in characters.
 pub(crate) const LENGTH_MAX: usize = 1_000;
@@ -18,14 +18,14 @@ const PARSER_STACK_BYTES: usize = 32 << 20;
 static ENVIRONMENT: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
 
 /// The variables of one moment, ready for any number of evaluations.
-pub(crate) struct Evaluator {
+pub struct Evaluator {
     variables: Variables,
     context: Context<'static, 'static>,
 }
 
 impl Evaluator {
     /// Prepares the variables for CEL.
-    pub(crate) fn new(variables: Variables) -> Self {
+    pub fn new(variables: Variables) -> Self {
         let mut context = Context::with_env(Arc::clone(&ENVIRONMENT));
         for (name, value) in variables.0.as_object().into_iter().flatten() {
             context.add_variable_from_value(name.clone(), to_cel(value));
@@ -56,7 +56,7 @@ fn to_cel(value: &serde_json::Value) -> Value {
 
 /// A checked CEL expression.
 #[derive(Clone, Debug)]
-pub(crate) struct Expression {
+pub struct Expression {
     source: String,
     tree: IdedExpr,
     /// The (variable, field) pairs that it reads.
@@ -103,12 +103,12 @@ impl Expression {
     }
 
     /// The expression on one line.
-    pub(crate) fn source(&self) -> &str {
+    pub fn source(&self) -> &str {
         &self.source
     }
 
     /// Its value as a condition. `None` is unknown: it read an absent value, or failed.
-    pub(crate) fn holds(&self, with: &Evaluator) -> Option<bool> {
+    pub fn holds(&self, with: &Evaluator) -> Option<bool> {
         match with.context.resolve(&self.tree) {
             Ok(Value::Bool(holds)) => Some(holds),
             _ => None,
@@ -147,7 +147,7 @@ fn to_text(value: &Value) -> Option<String> {
 
 /// Text in which `${…}` inserts a value. `$${` stands for a literal `${`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Template(Vec<Piece>);
+pub struct Template(Vec<Piece>);
 
 #[derive(Clone, Debug)]
 enum Piece {
@@ -194,18 +194,18 @@ impl Template {
     pub(crate) fn render(&self, with: &Evaluator) -> String {
         let value = |expression: &Expression| {
             let text = expression.text(with).unwrap_or_else(|| "unknown".into());
-            Some(crate::model::text::visible(&text).into_owned())
+            Some(quorate_model::text::visible(&text).into_owned())
         };
         self.join(value).unwrap_or_default()
     }
 
     /// The text for a command; `None` if any value is unknown.
-    pub(crate) fn resolve(&self, with: &Evaluator) -> Option<String> {
+    pub fn resolve(&self, with: &Evaluator) -> Option<String> {
         self.join(|expression| expression.text(with))
     }
 
     /// The text as it was written.
-    pub(crate) fn source(&self) -> String {
+    pub fn source(&self) -> String {
         self.join(|expression| Some(format!("${{{}}}", expression.source))).unwrap_or_default()
     }
 }

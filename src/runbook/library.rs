@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
-use super::definition::Runbook;
-use super::expression::Evaluator;
-use super::variables::Variables;
-use crate::config::Problem;
-use crate::config::problem::nearest;
-use crate::model::NotDone;
-use crate::model::runbook::{ParamSummary, RunbookSummary};
-use crate::model::view::ClusterView;
+use quorate_config::Problem;
+use quorate_config::problem::nearest;
+use quorate_model::NotDone;
+use quorate_model::runbook::{ParamSummary, RunbookSummary};
+use quorate_model::view::ClusterView;
+
+use crate::definition::Runbook;
+use crate::expression::Evaluator;
+use crate::variables::Variables;
 
 /// The most runbook files in a directory.
 const FILES_MAX: usize = 100;
@@ -54,7 +55,7 @@ struct Entry {
 
 /// A set of runbooks with distinct ids. The default is empty.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Library(Vec<Entry>);
+pub struct Library(Vec<Entry>);
 
 impl Library {
     /// The `.yaml` and `.yml` files of `directory`, then the built-in runbooks whose ids they do
@@ -62,7 +63,7 @@ impl Library {
     ///
     /// # Errors
     /// The first [`Problem`] in any file.
-    pub(crate) fn load(directory: Option<&Path>) -> Result<Self, Problem> {
+    pub fn load(directory: Option<&Path>) -> Result<Self, Problem> {
         let mut library = Self::default();
         for file in directory.map(Self::files).transpose()?.unwrap_or_default() {
             let runbook = Arc::new(Runbook::read(&file)?);
@@ -76,7 +77,7 @@ impl Library {
     }
 
     /// Adds the built-in runbooks whose ids it does not have.
-    pub(crate) fn with_built_in(mut self) -> Result<Self, Problem> {
+    pub fn with_built_in(mut self) -> Result<Self, Problem> {
         // Parsed once, and shared by all clusters of a plane.
         static PARSED: LazyLock<Result<Vec<Arc<Runbook>>, Problem>> = LazyLock::new(|| {
             BUILT_IN
@@ -96,7 +97,7 @@ impl Library {
     ///
     /// # Errors
     /// If the directory cannot be read or has too many runbooks.
-    pub(crate) fn files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
+    pub fn files(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
         let unreadable = |e| Problem::file(directory, format!("cannot be read: {e}"));
         let mut files = vec![];
         for entry in std::fs::read_dir(directory).map_err(unreadable)? {
@@ -115,12 +116,12 @@ impl Library {
     }
 
     /// The runbooks that were read from files.
-    pub(crate) fn own(&self) -> impl Iterator<Item = &Runbook> {
+    pub fn own(&self) -> impl Iterator<Item = &Runbook> {
         self.0.iter().filter(|entry| entry.file.is_some()).map(|entry| &*entry.runbook)
     }
 
     /// A library of just these runbooks.
-    pub(crate) fn of(runbooks: impl IntoIterator<Item = Runbook>) -> Self {
+    pub fn of(runbooks: impl IntoIterator<Item = Runbook>) -> Self {
         let entry = |runbook: Runbook| Entry {
             file: Some(PathBuf::from(&runbook.id)),
             runbook: Arc::new(runbook),
@@ -136,7 +137,7 @@ impl Library {
     ///
     /// # Errors
     /// If there is none, with the nearest id.
-    pub(crate) fn get(&self, id: &str) -> Result<&Arc<Runbook>, NotDone> {
+    pub fn get(&self, id: &str) -> Result<&Arc<Runbook>, NotDone> {
         self.entry(id).map(|entry| &entry.runbook).ok_or_else(|| {
             let id = format!("{id:.64}");
             let hint = match nearest(&id, self.0.iter().map(|entry| entry.runbook.id.as_str())) {
@@ -149,16 +150,16 @@ impl Library {
 
     /// Every runbook. With a view, only those for its engine, and those whose `when` holds are marked as
     /// suggested.
-    pub(crate) fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
+    pub fn summaries(&self, view: Option<&ClusterView>) -> Vec<RunbookSummary> {
         let view = view.filter(|_| !self.0.is_empty());
         let now = view.map(|view| Evaluator::new(Variables::of(view, &BTreeMap::new(), None)));
         // The built-in runbooks are about databases, which a restore or an upgrade stops on purpose.
         let only_own = view.is_some_and(|view| {
-            view.engine == crate::model::DatabaseKind::Service
+            view.engine == quorate_model::DatabaseKind::Service
                 || view.is_restoring()
                 || view.is_upgrading()
         });
-        let param = |param: &super::definition::Param| ParamSummary {
+        let param = |param: &crate::definition::Param| ParamSummary {
             name: param.name.clone(),
             is_node: param.is_node,
             default: param
@@ -190,11 +191,7 @@ impl Library {
     }
 
     /// Checks that a runbook exists, and has the parameters that it needs and no others.
-    pub(crate) fn check_start(
-        &self,
-        id: &str,
-        given: &BTreeMap<String, String>,
-    ) -> Result<(), String> {
+    pub fn check_start(&self, id: &str, given: &BTreeMap<String, String>) -> Result<(), String> {
         let params = &self.get(id).map_err(|refusal| refusal.why)?.params;
         if let Some(name) =
             given.keys().find(|name| params.iter().all(|param| param.name != **name))

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
+use quorate_config::problem::nearest;
 
-use super::expression::DEPTH_MAX;
-use super::variables::{FIELDS, LISTS, LOAD, enumeration, is_list};
-use crate::config::problem::nearest;
+use crate::expression::DEPTH_MAX;
+use crate::variables::{FIELDS, LISTS, LOAD, enumeration, is_list};
 
 /// How deeply `exists`, `all`, `filter` and `map` may be nested.
 const LOOPS_MAX: usize = 2;

@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use quorate_config as config;
+use quorate_config::Problem;
+use quorate_config::problem::Spanned;
+use quorate_engine::requests::hold::HOLD_MAX;
+use quorate_model::plan::PlanKind;
+use quorate_model::{DatabaseKind, Span};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-use super::definition::{Action, Call, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
-use super::expression::{Expression, Template};
-use super::lint::{Fault, Scope};
-use crate::config::problem::Spanned;
-use crate::config::{self, Problem};
-use crate::engine::requests::hold::HOLD_MAX;
-use crate::model::plan::PlanKind;
-use crate::model::{DatabaseKind, Span};
+use crate::definition::{Action, Call, Choice, Move, Param, Resolved, Runbook, Step, StepBody};
+use crate::expression::{Expression, Template};
+use crate::lint::{Fault, Scope};
 
 /// The largest runbook file, in bytes.
-pub(crate) const FILE_MAX: u64 = 64 * 1024;
+pub const FILE_MAX: u64 = 64 * 1024;
 /// The most steps in a runbook.
 pub(crate) const STEPS_MAX: usize = 100;
 /// The longest timeout, `for` period or reminder interval.
@@ -167,7 +168,7 @@ impl Runbook {
     ///
     /// # Errors
     /// A [`Problem`] with file, line, column and the nearest valid word.
-    pub(crate) fn read(path: &Path) -> Result<Self, Problem> {
+    pub fn read(path: &Path) -> Result<Self, Problem> {
         Self::parse(path, &config::read_limited(path, FILE_MAX)?)
     }
 
@@ -175,7 +176,7 @@ impl Runbook {
     ///
     /// # Errors
     /// As [`Runbook::read`].
-    pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self, Problem> {
         let file: File = config::parse(path, text)?;
         let params: Vec<&str> = file.params.keys().map(String::as_str).collect();
         let ids = file.steps.iter().map(|step| step.id.value.as_str()).collect();
@@ -226,7 +227,7 @@ fn unreachable_step(runbook: &Runbook) -> Option<usize> {
 }
 
 /// Checks the values of one file, and reports problems with their line and column.
-pub(crate) struct Checker<'a> {
+pub struct Checker<'a> {
     path: &'a Path,
     text: &'a str,
     ids: Vec<&'a str>,
@@ -235,16 +236,16 @@ pub(crate) struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     /// A checker for a drill's file. With `load`, conditions may read the write load's counts.
-    pub(crate) fn without_steps(path: &'a Path, text: &'a str, load: bool) -> Self {
+    pub fn without_steps(path: &'a Path, text: &'a str, load: bool) -> Self {
         Self { path, text, ids: vec![], scope: Scope { params: &[], load } }
     }
 
     /// Compiles a condition that was checked before it was stored.
-    pub(crate) fn stored_condition(source: &str) -> Option<Expression> {
+    pub fn stored_condition(source: &str) -> Option<Expression> {
         Expression::condition(source, &Scope { params: &[], load: false }).ok()
     }
 
-    pub(crate) fn at<T>(&self, place: &Spanned<T>, what: impl Into<String>) -> Problem {
+    pub fn at<T>(&self, place: &Spanned<T>, what: impl Into<String>) -> Problem {
         Problem::at(self.path, place, what)
     }
 
@@ -453,8 +454,8 @@ impl<'a> Checker<'a> {
         })
     }
 
-    pub(crate) fn duration(&self, text: &Text, least: Span, most: Span) -> Result<Span, Problem> {
-        let span = crate::model::time::parse_duration(&text.value)
+    pub fn duration(&self, text: &Text, least: Span, most: Span) -> Result<Span, Problem> {
+        let span = quorate_model::time::parse_duration(&text.value)
             .map(Span::from)
             .map_err(|what| self.at(text, what))?;
         if span < least || span > most {
@@ -465,7 +466,7 @@ impl<'a> Checker<'a> {
         Ok(span)
     }
 
-    pub(crate) fn condition(&self, text: &Text) -> Result<Expression, Problem> {
+    pub fn condition(&self, text: &Text) -> Result<Expression, Problem> {
         Expression::condition(&text.value, &self.scope).map_err(|fault| self.fault(text, fault))
     }
 
@@ -473,7 +474,7 @@ impl<'a> Checker<'a> {
         Template::compile(&text.value, &self.scope).map_err(|fault| self.fault(text, fault))
     }
 
-    pub(crate) fn optional(&self, text: Option<&Text>) -> Result<Option<Template>, Problem> {
+    pub fn optional(&self, text: Option<&Text>) -> Result<Option<Template>, Problem> {
         text.map(|text| self.template(text)).transpose()
     }
 
@@ -503,7 +504,7 @@ fn find_word(text: &str, start: (u64, u64), word: &str) -> Option<(u64, u64)> {
     })
 }
 
-pub(crate) fn is_name(name: &str, punctuation: &str) -> bool {
+pub fn is_name(name: &str, punctuation: &str) -> bool {
     name.len() <= 64
         && name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))

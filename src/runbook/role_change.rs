@@ -1,19 +1,18 @@
 //! The `move` step: plan, simulate, approve, execute. It follows one plan by its digest, wherever
 //! that plan is approved or executed.
 
+use quorate_engine::planning::plans::summary;
+use quorate_model::approval::{Ending, Remark};
+use quorate_model::plan::{Plan, PlanKind, Proposal};
+use quorate_model::restore::RestoreRequest;
+use quorate_model::runbook::Progress;
+use quorate_model::view::Outcome;
+use quorate_model::{Digest, NodeId, NotDone, WallTime, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::definition::{Move, StepBody};
-use super::run::{Facts, PLANE, Run, Submission};
-use crate::engine::planning::plans::summary;
-use crate::engine::rules;
-use crate::model::approval::{Ending, Remark};
-use crate::model::plan::{Plan, PlanKind, Proposal};
-use crate::model::restore::RestoreRequest;
-use crate::model::runbook::Progress;
-use crate::model::view::Outcome;
-use crate::model::{Digest, NodeId, NotDone, WallTime};
+use crate::definition::{Move, StepBody};
+use crate::run::{Facts, PLANE, Run, Submission};
 
 /// The plan that a `move` step follows.
 #[derive(Clone, Debug, Serialize, Deserialize)]

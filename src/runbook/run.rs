@@ -3,29 +3,30 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_model::approval::{ApprovalsView, Remark};
+use quorate_model::event::EventFacts;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::rules::{self, RuleId};
+use quorate_model::runbook::Progress;
+use quorate_model::text::visible;
+use quorate_model::view::{ClusterView, RunView};
+use quorate_model::words::Part;
+use quorate_model::{Digest, Epoch, NodeId, NotDone, WallTime};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::definition::{Action, Runbook, Step, StepBody};
-use super::expression::{Evaluator, Template};
-use super::role_change::BoundPlan;
-use super::variables::Variables;
-use crate::engine::{PersonOrder, RuleId, rules};
-use crate::model::approval::{ApprovalsView, Remark};
-use crate::model::event::EventFacts;
-use crate::model::plan::Proposal;
-use crate::model::runbook::Progress;
-use crate::model::text::visible;
-use crate::model::view::{ClusterView, RunView};
-use crate::model::words::Part;
-use crate::model::{Digest, Epoch, NodeId, NotDone, WallTime};
+use crate::definition::{Action, Runbook, Step, StepBody};
+use crate::expression::{Evaluator, Template};
+use crate::role_change::BoundPlan;
+use crate::variables::Variables;
 
 /// The actor of everything that happens without an operator.
 pub(super) const PLANE: &str = "plane";
 
 /// What runs know about the cluster at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts<'a> {
+pub struct Facts<'a> {
     /// The engine's view.
     pub view: &'a ClusterView,
     /// The pending plan's request, and how earlier requests ended.
@@ -39,9 +40,9 @@ pub(crate) struct Facts<'a> {
     /// How many other clusters have their primaries in a region where this one's nodes have failed.
     pub others_in_failed_region: usize,
     /// The state of each probe.
-    pub probes: &'a [crate::model::probe::ProbeStatus],
+    pub probes: &'a [quorate_model::probe::ProbeStatus],
     /// The cluster's links.
-    pub links: &'a [crate::model::link::LinkStatus],
+    pub links: &'a [quorate_model::link::LinkStatus],
 }
 
 impl Facts<'_> {
@@ -53,7 +54,7 @@ impl Facts<'_> {
 
 /// A transition, for the audit log.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Event {
+pub struct Event {
     /// The rule that the audit record cites.
     pub rule: RuleId,
     /// The operator, or `plane`.
@@ -66,7 +67,7 @@ pub(crate) struct Event {
 
 /// What an operator's `request` on a step asks the control plane to do in their name.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Submission {
+pub enum Submission {
     /// Send this command.
     Order(PersonOrder),
     /// Make a plan from the first of these proposals that yields a kind the step accepts.
@@ -105,7 +106,7 @@ pub(super) struct Attempt {
     pub(super) requested_by: Option<String>,
     pub(super) plan: Option<BoundPlan>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) command: Option<super::command::Prepared>,
+    pub(super) command: Option<crate::command::Prepared>,
     pub(super) paused: Option<String>,
 }
 

@@ -3,22 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_config::problem::nearest;
+use quorate_model::approval::Remark;
+use quorate_model::message::{Kind, Message, message};
+use quorate_model::plan::PlanKind;
+use quorate_model::runbook::{Progress, RunState, RunbookRun, StepInput, StepRef};
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::{Digest, NotDone, Span, WallTime, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::definition::{Action, Runbook, StepBody};
-use super::expression::Evaluator;
-use super::run::{Event, Facts, PLANE, Run, Submission};
-use super::variables::Variables;
-use super::view::left_behind;
-use crate::config::problem::nearest;
-use crate::engine::rules;
-use crate::model::approval::Remark;
-use crate::model::message::{Kind, Message, message};
-use crate::model::plan::PlanKind;
-use crate::model::runbook::{Progress, RunState, RunbookRun, StepInput, StepRef};
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::{Digest, NotDone, Span, WallTime};
+use crate::definition::{Action, Runbook, StepBody};
+use crate::expression::Evaluator;
+use crate::run::{Event, Facts, PLANE, Run, Submission};
+use crate::variables::Variables;
+use crate::view::left_behind;
 
 /// Finished runs that stay in the view. The audit log has all of them.
 const FINISHED_MAX: usize = 3;
@@ -31,7 +30,7 @@ const RESTART_GRACE: Span = Span::secs(10);
 
 /// What became of a [`Submission`].
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Submitted {
+pub enum Submitted {
     /// The command was accepted.
     Accepted,
     /// This plan is pending, with the operator as its requester.
@@ -60,7 +59,7 @@ pub(super) fn refused<T>(why: impl Into<Message>) -> Result<T, NotDone> {
 
 impl Runs {
     /// Prepares stored runs to continue after a restart of the control plane.
-    pub(crate) fn resume(&mut self, wall: WallTime) {
+    pub fn resume(&mut self, wall: WallTime) {
         self.grace_until = wall + RESTART_GRACE;
         for run in &mut self.open {
             run.attempt.true_since = None;
@@ -76,12 +75,12 @@ impl Runs {
     }
 
     /// Whether any run is open.
-    pub(crate) fn any_open(&self) -> bool {
+    pub fn any_open(&self) -> bool {
         !self.open.is_empty()
     }
 
     /// The transitions since the last call, for the audit log.
-    pub(crate) fn take_events(&mut self) -> Vec<Event> {
+    pub fn take_events(&mut self) -> Vec<Event> {
         for run in &mut self.open {
             self.events.append(&mut run.events);
         }
@@ -89,7 +88,7 @@ impl Runs {
     }
 
     /// The finished runs that are kept, and the open ones, oldest first.
-    pub(crate) fn view(&self, facts: Facts<'_>) -> Vec<RunbookRun> {
+    pub fn view(&self, facts: Facts<'_>) -> Vec<RunbookRun> {
         let mut runs = self.finished.clone();
         runs.extend(self.open.iter().map(|run| run.view(facts)));
         runs.sort_by_key(|run| run.run);
@@ -101,7 +100,7 @@ impl Runs {
     }
 
     /// Takes every transition that is due, and closes the runs that have reached their end.
-    pub(crate) fn advance(&mut self, facts: Facts<'_>) {
+    pub fn advance(&mut self, facts: Facts<'_>) {
         if !self.lacks_data(facts) {
             self.open.iter_mut().for_each(|run| run.advance(facts));
         }
@@ -136,7 +135,7 @@ impl Runs {
     ///
     /// # Errors
     /// If a parameter is unknown, missing or invalid, or differs from that of the open run.
-    pub(crate) fn start(
+    pub fn start(
         &mut self,
         who: &str,
         runbook: &Arc<Runbook>,
@@ -210,7 +209,7 @@ impl Runs {
     ///
     /// # Errors
     /// If the attempt is over or the input does not fit the step.
-    pub(crate) fn input(
+    pub fn input(
         &mut self,
         who: &str,
         at: &StepRef,
@@ -238,7 +237,7 @@ impl Runs {
                         .values(&now)
                         .into_iter()
                         .map(|(name, value)| format!("{name} is {value}"));
-                    let values = crate::model::words::joined(values, ", ");
+                    let values = quorate_model::words::joined(values, ", ");
                     return refused(
                         message!("step {id} is not done yet: {values}")
                             .hint("finish it, or skip it with a reason")
@@ -320,19 +319,13 @@ impl Runs {
     }
 
     /// Whether a plan of this kind is what the current step of that run asks for.
-    pub(crate) fn accepts(&self, run: u64, kind: PlanKind) -> bool {
+    pub fn accepts(&self, run: u64, kind: PlanKind) -> bool {
         let run = self.open.iter().find(|open| open.number == run);
         run.and_then(Run::role_change).is_some_and(|change| change.accepts(kind))
     }
 
     /// Takes the result of what [`Runs::input`] asked to submit.
-    pub(crate) fn submitted(
-        &mut self,
-        who: &str,
-        at: &StepRef,
-        result: Submitted,
-        facts: Facts<'_>,
-    ) {
+    pub fn submitted(&mut self, who: &str, at: &StepRef, result: Submitted, facts: Facts<'_>) {
         let Ok(run) = self.current(at) else { return };
         run.join(who);
         let verifies =
@@ -359,13 +352,7 @@ impl Runs {
     ///
     /// # Errors
     /// If the run is not open.
-    pub(crate) fn note(
-        &mut self,
-        who: &str,
-        run: u64,
-        text: &str,
-        wall: WallTime,
-    ) -> Result<(), NotDone> {
+    pub fn note(&mut self, who: &str, run: u64, text: &str, wall: WallTime) -> Result<(), NotDone> {
         let at = self.position(run)?;
         let run = &mut self.open[at];
         run.join(who);
@@ -384,7 +371,7 @@ impl Runs {
     ///
     /// # Errors
     /// If the run is not open.
-    pub(crate) fn abort(
+    pub fn abort(
         &mut self,
         who: &str,
         run: u64,
@@ -411,12 +398,12 @@ impl Runs {
         Ok(())
     }
 
-    pub(crate) fn is_open(&self, runbook: &str) -> bool {
+    pub fn is_open(&self, runbook: &str) -> bool {
         self.open.iter().any(|run| run.runbook.id == runbook)
     }
 
     /// The current step of an open run, and its plan.
-    pub(crate) fn step_of(&self, run: u64) -> Option<(&str, Option<&Digest>)> {
+    pub fn step_of(&self, run: u64) -> Option<(&str, Option<&Digest>)> {
         let run = self.open.iter().find(|open| open.number == run)?;
         Some((
             run.runbook.target_name(run.at),
@@ -424,12 +411,12 @@ impl Runs {
         ))
     }
 
-    pub(crate) fn finished(&self, run: u64) -> Option<&RunbookRun> {
+    pub fn finished(&self, run: u64) -> Option<&RunbookRun> {
         self.finished.iter().find(|ended| ended.run == run)
     }
 
     /// The plan that an operator requested from the current step of this run.
-    pub(crate) fn requested_plan(&self, run: u64) -> Option<&Digest> {
+    pub fn requested_plan(&self, run: u64) -> Option<&Digest> {
         self.open.iter().find(|open| open.number == run)?.requested_plan()
     }
 
@@ -437,7 +424,7 @@ impl Runs {
     ///
     /// # Errors
     /// With the command that waives it.
-    pub(crate) fn check_simulation(&self, plan: &Digest) -> Result<(), NotDone> {
+    pub fn check_simulation(&self, plan: &Digest) -> Result<(), NotDone> {
         let waits = |run: &&Run| {
             run.requested_plan() == Some(plan)
                 && run.awaits_simulation()

@@ -135,7 +135,7 @@ proptest! {
 #[test]
 fn the_built_in_options_keep_their_numbers_and_ids() {
     let (library, mut found) = (Library::load(None).unwrap(), vec![]);
-    for file in Library::files("src/runbook/builtin".as_ref()).unwrap() {
+    for file in Library::files("builtin".as_ref()).unwrap() {
         let name = file.file_stem().unwrap().to_str().unwrap();
         let runbook = library.get(name).unwrap();
         for step in &runbook.steps {
@@ -147,7 +147,7 @@ fn the_built_in_options_keep_their_numbers_and_ids() {
         }
     }
     found.sort();
-    let frozen = std::fs::read_to_string("tests/formats/runbook-options.txt").unwrap();
+    let frozen = std::fs::read_to_string("../../tests/formats/runbook-options.txt").unwrap();
     assert_eq!(found, Vec::from_iter(frozen.lines().filter(|line| !line.starts_with('#'))));
 }
 

@@ -5,20 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use quorate_engine::planning::candidates::FRESH;
+use quorate_health::Assessed as _;
+use quorate_model::finding::{Code, Finding};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::{Blocked, NodeReport};
+use quorate_model::outlook::{IfDied, Then};
+use quorate_model::probe::ProbeStatus;
+use quorate_model::readiness::Slot;
+use quorate_model::supervised::patroni_slot;
+use quorate_model::topology::Strategy;
+use quorate_model::view::{ClusterState, ClusterView, NodeView, StepState, Verdict};
+use quorate_model::words::CheckName;
+use quorate_model::{Digest, Span};
 use serde_json::{Value, json};
-
-use crate::engine::planning::candidates::FRESH;
-use crate::model::finding::{Code, Finding};
-use crate::model::loss::LossAccount;
-use crate::model::observation::{Blocked, NodeReport};
-use crate::model::outlook::{IfDied, Then};
-use crate::model::probe::ProbeStatus;
-use crate::model::readiness::Slot;
-use crate::model::supervised::patroni_slot;
-use crate::model::topology::Strategy;
-use crate::model::view::{ClusterState, ClusterView, NodeView, StepState, Verdict};
-use crate::model::words::CheckName;
-use crate::model::{Digest, Span};
 
 /// Each variable with its fields. `nodes` is a list of objects with these fields.
 pub(crate) const FIELDS: [(&str, &[&str]); 6] = [
@@ -97,7 +97,7 @@ pub(crate) const FIELDS: [(&str, &[&str]); 6] = [
 
 /// The lists besides `nodes`, each with the fields of its elements.
 pub(super) const LISTS: [(&str, &[&str]); 5] = [
-    ("vitals", crate::model::vitals::Vital::FIELDS),
+    ("vitals", quorate_model::vitals::Vital::FIELDS),
     (
         "findings",
         &["code", "subject", "part", "severity", "answer", "summary", "age_ms", "silenced"],
@@ -183,11 +183,11 @@ pub(super) fn enumeration(variable: &str, field: &str) -> &'static [&'static str
 
 /// The variables' values at one moment.
 #[derive(Clone, Debug)]
-pub(crate) struct Variables(pub(super) Value);
+pub struct Variables(pub(super) Value);
 
 impl Variables {
     /// Projects a view. `plan` is the plan whose simulation is of interest, if any.
-    pub(crate) fn of(
+    pub fn of(
         view: &ClusterView,
         params: &BTreeMap<String, String>,
         plan: Option<&Digest>,
@@ -255,7 +255,7 @@ impl Variables {
         Self(all).with_probes(&view.probes).with_links(&view.links)
     }
 
-    pub(super) fn with_links(mut self, links: &[crate::model::link::LinkStatus]) -> Self {
+    pub(super) fn with_links(mut self, links: &[quorate_model::link::LinkStatus]) -> Self {
         self.0["links"] = json!(links);
         remove_nulls(&mut self.0["links"]);
         self
@@ -287,14 +287,14 @@ impl Variables {
 
     /// Adds the counts of a drill's write load.
     #[must_use]
-    pub(crate) fn with_load(mut self, load: Option<crate::model::drill::LoadResult>) -> Self {
+    pub fn with_load(mut self, load: Option<quorate_model::drill::LoadResult>) -> Self {
         self.0[LOAD.0] = json!(load);
         remove_nulls(&mut self.0);
         self
     }
 
     /// The value of `variable.field` as text. For a list it has every element's value.
-    pub(crate) fn describe(&self, variable: &str, field: &str) -> String {
+    pub fn describe(&self, variable: &str, field: &str) -> String {
         let of = |object: &Value| match &object[field] {
             Value::Null => "unknown".to_owned(),
             Value::String(text) => text.clone(),
@@ -336,8 +336,10 @@ fn node(view: &ClusterView, node: &NodeView) -> Value {
     };
     let serving = report.and_then(|report| report.resource.serving.as_ref());
     let logs_in = serving.map(|serving| {
-        let peers =
-            view.nodes.iter().filter(|peer| peer.declared != crate::model::topology::Role::Witness);
+        let peers = view
+            .nodes
+            .iter()
+            .filter(|peer| peer.declared != quorate_model::topology::Role::Witness);
         let works = serving
             .reaches
             .iter()
@@ -348,7 +350,7 @@ fn node(view: &ClusterView, node: &NodeView) -> Value {
         "id": node.node,
         "logs_in": logs_in,
         "role": node.role,
-        "standby": node.role == crate::model::topology::Role::Secondary,
+        "standby": node.role == quorate_model::topology::Role::Secondary,
         "voting": !node.non_voting,
         "place": node.place,
         "region": node.place.split('/').next(),

@@ -1,17 +1,18 @@
 //! A run as the console and the command line show it.
 
-use super::definition::{Action, Move, Step, StepBody};
-use super::expression::{Evaluator, Expression};
-use super::run::{Facts, Run};
-use crate::engine::planning::plans::summary;
-use crate::model::approval::RequestView;
-use crate::model::outlook::Rehearsed;
-use crate::model::runbook::{
+use quorate_engine::planning::plans::summary;
+use quorate_model::approval::RequestView;
+use quorate_model::outlook::Rehearsed;
+use quorate_model::runbook::{
     Awaits, CheckView, CurrentStep, Progress, RunState, RunbookRun, RunbookStep, Stage,
 };
-use crate::model::text::counted;
-use crate::model::view::{RunView, StepState};
-use crate::model::{Digest, WallTime};
+use quorate_model::text::counted;
+use quorate_model::view::{RunView, StepState};
+use quorate_model::{Digest, WallTime};
+
+use crate::definition::{Action, Move, Step, StepBody};
+use crate::expression::{Evaluator, Expression};
+use crate::run::{Facts, Run};
 
 impl Run {
     pub(super) fn view(&self, facts: Facts<'_>) -> RunbookRun {
@@ -219,7 +220,7 @@ pub(super) fn left_behind(facts: Facts<'_>) -> Vec<String> {
 
 impl Action {
     /// The equivalent command line; `node` renders the node's name.
-    pub(crate) fn command(&self, node: impl Fn(&super::Template) -> String) -> String {
+    pub fn command(&self, node: impl Fn(&crate::Template) -> String) -> String {
         match self {
             Action::Verify => "quorate verify".to_owned(),
             Action::Acknowledge => "quorate reset-limits".to_owned(),
@@ -236,7 +237,7 @@ impl Action {
 
 impl Move {
     /// The role change in a few words; `node` renders the target's name.
-    pub(crate) fn describe(&self, node: impl Fn(&super::Template) -> String) -> String {
+    pub fn describe(&self, node: impl Fn(&crate::Template) -> String) -> String {
         let to = self.to.as_ref().map(node).filter(|to| !to.is_empty());
         let to = to.map(|to| format!(" to {to}")).unwrap_or_default();
         let loss = if self.accept_unknown_loss { ", accepting unknown data loss" } else { "" };

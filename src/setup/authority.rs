@@ -26,7 +26,7 @@ pub enum Usage {
 /// A new certificate and its private key.
 pub struct Issued {
     /// The serial number in hex.
-    pub(crate) serial: String,
+    pub serial: String,
     /// The certificate as PEM.
     pub certificate: String,
     /// The private key as PEM.
@@ -139,7 +139,7 @@ impl Authority {
         let serial = serial_for(key);
         let mut params = params(name, days, &serial);
         if let Some(cluster) = cluster {
-            let unit = format!("{}{cluster}", crate::config::pins::CLUSTER_UNIT);
+            let unit = format!("{}{cluster}", quorate_config::pins::CLUSTER_UNIT);
             params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
         }
         params.use_authority_key_identifier_extension = true;
@@ -168,7 +168,7 @@ impl Authority {
         let list = CertificateRevocationListParams {
             this_update: SystemTime::now().into(),
             // The list is replaced only by the next revocation, so it must not expire before that.
-            next_update: (SystemTime::now() + super::pki::AUTHORITY_DAYS * DAY).into(),
+            next_update: (SystemTime::now() + crate::pki::AUTHORITY_DAYS * DAY).into(),
             // Entries are never removed, so their count grows with every list.
             crl_number: SerialNumber::from(revoked.len() as u64),
             issuing_distribution_point: None,

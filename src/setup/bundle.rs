@@ -3,43 +3,25 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::{Deployment, FileSet, SetupError};
-use crate::config::agent::is_tls_file;
-use crate::config::hba::PEER_USER;
+use quorate_config::agent::is_tls_file;
+use quorate_config::hba::PEER_USER;
+use quorate_os::files::DEPTH_MAX;
 
-pub(crate) const PEER_PASSFILE: &str = "agent/replication.pgpass";
-pub(crate) const ROUTE_PASSWORD: &str = "agent/route.password";
-pub(crate) const POOLER_PASSWORD: &str = "agent/pooler.password";
+use crate::{Deployment, FileSet, SetupError};
+
+pub const PEER_PASSFILE: &str = "agent/replication.pgpass";
+pub const ROUTE_PASSWORD: &str = "agent/route.password";
+pub const POOLER_PASSWORD: &str = "agent/pooler.password";
 /// The configuration of an existing server, as far as a clone would not bring it along.
-pub(crate) const SERVER: &str = "server";
-pub(crate) const POSTGRES: &str = "server/postgresql";
+pub const SERVER: &str = "server";
+pub const POSTGRES: &str = "server/postgresql";
 /// What the first primary restores, and the `pgbackrest.conf` of that repository.
-pub(crate) const ORIGIN: &str = "server/from-backup.json";
-pub(crate) const ORIGIN_CONFIG: &str = "server/from-backup.conf";
-pub(crate) const REDIS: &str = "server/redis.conf";
-const DEPTH_MAX: usize = 3;
-
-/// The regular files below a directory, relative to it and in order. Links are left out.
-pub(crate) fn files_below(root: &Path) -> Vec<PathBuf> {
-    let (mut found, mut directories) = (vec![], vec![PathBuf::new()]);
-    while let Some(directory) = directories.pop() {
-        for entry in root.join(&directory).read_dir().into_iter().flatten().flatten() {
-            let path = directory.join(entry.file_name());
-            match entry.file_type() {
-                Ok(kind) if kind.is_file() => found.push(path),
-                Ok(kind) if kind.is_dir() && path.iter().count() < DEPTH_MAX => {
-                    directories.push(path)
-                }
-                _ => {}
-            }
-        }
-    }
-    found.sort();
-    found
-}
+pub const ORIGIN: &str = "server/from-backup.json";
+pub const ORIGIN_CONFIG: &str = "server/from-backup.conf";
+pub const REDIS: &str = "server/redis.conf";
 
 /// A file in any encoding.
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>, SetupError> {
+pub fn read(path: &Path) -> Result<Vec<u8>, SetupError> {
     std::fs::read(path).map_err(|why| SetupError::file(path, format!("cannot be read: {why}")))
 }
 
@@ -75,14 +57,14 @@ pub(crate) fn server_files(
     redis: Option<&Path>,
 ) -> Vec<(PathBuf, Vec<u8>)> {
     let warn = |file: &Path, why: &dyn std::fmt::Display| {
-        crate::config::Problem::file(
+        quorate_config::Problem::file(
             file,
             format!("is not copied: {why}. Hint: provide it on the new hosts"),
         )
         .warn();
     };
     let read = |file: &Path| {
-        let bytes = super::files::as_owner_of(file, || std::fs::read(file));
+        let bytes = quorate_os::files::as_owner_of(file, || std::fs::read(file));
         bytes.inspect_err(|why| warn(file, why)).ok()
     };
     let mut found = Vec::from_iter(redis.and_then(read).map(|text| (PathBuf::from(REDIS), text)));
@@ -114,7 +96,7 @@ pub(crate) fn server_files(
     found
 }
 
-pub(crate) fn password() -> Result<String, SetupError> {
+pub fn password() -> Result<String, SetupError> {
     let mut bytes = [0; 24];
     getrandom::fill(&mut bytes)
         .map_err(|why| SetupError::Invalid(format!("cannot generate a password: {why}")))?;
@@ -122,7 +104,7 @@ pub(crate) fn password() -> Result<String, SetupError> {
 }
 
 /// The contents of a [`PEER_PASSFILE`] with a new password.
-pub(crate) fn new_passfile() -> Result<String, SetupError> {
+pub fn new_passfile() -> Result<String, SetupError> {
     Ok(format!("*:*:*:{PEER_USER}:{}\n", password()?))
 }
 

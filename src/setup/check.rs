@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_access::ApprovalKey;
+use quorate_config as config;
+use quorate_config::allowlist::Permission;
+use quorate_config::notifications::Notifications;
+use quorate_config::pins::Pins;
+use quorate_config::plane::PlaneFiles;
+use quorate_config::rbac::Rbac;
+use quorate_config::{AgentConfig, Allowlist, Identity, PlaneConfig, Problem, TlsFiles};
+use quorate_model::route::{Method, Route};
+use quorate_model::topology::{Cluster, Role};
+use quorate_runbook::Library;
+use quorate_wire::outbound;
+use quorate_wire::renewed::Renewable as _;
+use quorate_wire::tls::Credentials;
 use serde::de::IgnoredAny;
-
-use crate::access::ApprovalKey;
-use crate::config::allowlist::Permission;
-use crate::config::notifications::Notifications;
-use crate::config::pins::Pins;
-use crate::config::plane::PlaneFiles;
-use crate::config::rbac::Rbac;
-use crate::config::{self, AgentConfig, Allowlist, Identity, PlaneConfig, Problem, TlsFiles};
-use crate::model::route::{Method, Route};
-use crate::model::topology::{Cluster, Role};
-use crate::runbook::Library;
-use crate::wire::outbound;
-use crate::wire::tls::Credentials;
 
 /// The kinds of file, each with a top-level key that identifies it when the name does not. The first
 /// match counts.
@@ -39,7 +40,7 @@ const DEPTH_MAX: usize = 2;
 
 /// The files to check for a path: the file itself, or those with standard names in a directory.
 /// Files that an `agent.yaml` or `plane.yaml` beside them refers to are checked with it.
-pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
+pub fn files(path: &Path) -> Vec<PathBuf> {
     if !path.is_dir() {
         return vec![path.to_owned()];
     }
@@ -83,7 +84,7 @@ fn kind_of(path: &Path) -> Result<&'static str, Problem> {
 ///
 /// # Errors
 /// The first problem found.
-pub(crate) fn check(path: &Path) -> Result<&'static str, Problem> {
+pub fn check(path: &Path) -> Result<&'static str, Problem> {
     let kind = kind_of(path)?;
     match kind {
         "agent" => {
@@ -130,7 +131,7 @@ pub(crate) fn check(path: &Path) -> Result<&'static str, Problem> {
         }
         "schedules" => {
             let text = config::read_text(path)?;
-            let any = crate::model::ClusterId::new("");
+            let any = quorate_model::ClusterId::new("");
             config::schedules::parse(path, &text, &any, false)?;
         }
         "probes" => drop(config::probes::read(path, None)?),
@@ -153,7 +154,7 @@ fn check_plane(path: &Path, plane: &PlaneConfig) -> Result<(), Problem> {
     let library = Library::load(plane.runbooks.as_deref())?;
     for runbook in library.own() {
         for step in &runbook.steps {
-            if let crate::runbook::StepBody::Run(call) = &step.body {
+            if let quorate_runbook::StepBody::Run(call) = &step.body {
                 let problem = |why| {
                     Problem::file(
                         path,
@@ -236,7 +237,7 @@ fn check_certificate(
     let credentials =
         Credentials::read(tls).map_err(|e| Problem::file(Path::new(&e.file), e.why))?;
     let credentials = credentials.pinned(pins);
-    let now = crate::os::wall();
+    let now = quorate_os::wall();
     // The directory from `init` keeps the first certificates of hosts that have renewed theirs.
     let marker = format!("authority/issued/{}.replaced", credentials.serial());
     if config::whole(&tls.cert).ancestors().any(|above| above.join(&marker).exists()) {

@@ -2,73 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
-use tokio_rustls::rustls::pki_types::ServerName;
+use quorate_config as config;
+use quorate_config::yaml::quoted;
+use quorate_model::DatabaseKind;
+use quorate_model::supervised::Tool;
+use quorate_pgdata::paths::ServerPaths;
+use quorate_wire::address::Address;
 
-use super::layout::{Layout, REDIS_PASSWORD, SENTINEL_PASSWORD};
-use super::pki::{CERTIFICATE_DAYS, Enrolment, Kind, record_of};
-use super::planes::{self, NodePlane};
-use super::server::ServerPaths;
-use super::{FileSet, SetupError};
-use crate::config;
-use crate::model::DatabaseKind;
-use crate::model::supervised::Tool;
-
-/// A host with an optional port: `db1`, `10.0.0.1:5433`, `fd00::1` or `[fd00::1]:5433`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
-    /// A host name or an IP address, without brackets.
-    pub host: String,
-    /// `None` for the default port.
-    pub port: Option<u16>,
-}
-
-impl FromStr for Address {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (host, port) = match text.rsplit_once(':') {
-            Some((host, port)) if text.parse::<IpAddr>().is_err() && !text.ends_with(']') => {
-                let port = port.parse().ok().filter(|port| *port > 0);
-                (host, Some(port.ok_or(format!("{text:?}: the port must be from 1 to 65535"))?))
-            }
-            _ => (text, None),
-        };
-        let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
-        ServerName::try_from(host)
-            .map_err(|_| format!("{host:?} is not a host name or an IP address"))?;
-        Ok(Self { host: host.to_owned(), port })
-    }
-}
-
-impl Address {
-    /// Whether this is the local machine's loopback interface.
-    pub(crate) fn is_loopback(&self) -> bool {
-        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-    }
-
-    fn with_port(&self, port: u16) -> String {
-        match self.host.contains(':') {
-            true => format!("[{}]:{port}", self.host),
-            false => format!("{}:{port}", self.host),
-        }
-    }
-
-    /// What a service on this host listens on. A loopback cluster is not exposed to the network.
-    pub(super) fn listen(&self, port: u16) -> String {
-        match (self.is_loopback(), self.host.contains(':')) {
-            (true, _) => self.with_port(port),
-            (false, true) => format!("[::]:{port}"),
-            (false, false) => format!("0.0.0.0:{port}"),
-        }
-    }
-}
+use crate::layout::{Layout, REDIS_PASSWORD, SENTINEL_PASSWORD};
+use crate::pki::{CERTIFICATE_DAYS, Enrolment, Kind, record_of};
+use crate::planes::{self, NodePlane};
+use crate::{FileSet, SetupError};
 
 /// One node of a new cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
+pub struct Member {
     /// Its `node_id`.
     pub name: String,
     /// Its host, and the port of its PostgreSQL server.
@@ -79,7 +29,7 @@ pub(crate) struct Member {
 
 /// Everything that `quorate init` needs to know.
 #[derive(Clone, Debug)]
-pub(crate) struct Deployment {
+pub struct Deployment {
     /// The `cluster_id`.
     pub cluster: String,
     /// The nodes, with the primary first.
@@ -101,18 +51,13 @@ pub(crate) struct Deployment {
 }
 
 /// The default port of PostgreSQL.
-pub(crate) const POSTGRES_PORT: u16 = 5432;
+pub const POSTGRES_PORT: u16 = 5432;
 const PLANE_PORT: u16 = 7430;
 const SHARED: &str = "cluster: cluster.yaml\npolicy: policy.yaml\nallowlist: allowlist.yaml\n\
     # After the first `quorate config apply`, its files take the place of those.\naccept_revisions: true\n";
 /// The paths in the manual's examples of routes and backups.
 const USUAL_PATHS: &str = "revisions_may_use:\n  paths: [\"*.password\", tsig.key, routes, /etc/pgbouncer/quorate, \
     /run/haproxy,\n    /var/lib/quorate-haproxy, /etc/pgbackrest, /etc/pgbackrest.conf]\n";
-
-/// A YAML scalar that is always read back as this text.
-pub(super) fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
 
 /// A `plane.yaml` without its `store` section.
 pub(super) fn plane_yaml(
@@ -135,20 +80,20 @@ pub(super) fn plane_yaml(
 
 impl Deployment {
     /// Whether the whole cluster runs on this machine, from the directory that `init` writes.
-    pub(crate) fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.plane.is_loopback()
     }
 
-    pub(crate) fn has_data(&self, node: &Member) -> bool {
+    pub fn has_data(&self, node: &Member) -> bool {
         node.server.is_some() || self.layout.node(&node.name).redis.is_some()
     }
 
-    pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {
+    pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().filter(|node| !self.layout.node(&node.name).is_non_voting)
     }
 
     /// Each plane's name, which is also its directory, with its address and port.
-    pub(crate) fn planes(&self) -> impl Iterator<Item = (String, &Address, u16)> {
+    pub fn planes(&self) -> impl Iterator<Item = (String, &Address, u16)> {
         let names =
             ["plane".to_owned()].into_iter().chain((2..).map(|number| format!("plane-{number}")));
         let own =
@@ -171,7 +116,7 @@ impl Deployment {
         listed.map(|(region, _)| region.as_str()).or(self.regions.is_empty().then_some("region-1"))
     }
 
-    pub(crate) fn node_beside(&self, plane: &Address) -> Option<&Member> {
+    pub fn node_beside(&self, plane: &Address) -> Option<&Member> {
         self.nodes.iter().find(|node| node.address.host == plane.host && !self.is_local())
     }
 
@@ -370,7 +315,7 @@ impl Deployment {
         Ok(self.nodes.iter().zip(self.agent_ports()?).map(entry).collect())
     }
 
-    pub(crate) fn node_directories(&self) -> impl Iterator<Item = PathBuf> {
+    pub fn node_directories(&self) -> impl Iterator<Item = PathBuf> {
         self.nodes.iter().map(|node| Path::new("nodes").join(&node.name))
     }
 
@@ -415,7 +360,7 @@ impl Deployment {
             entries +=
                 &enrol(files, records, enrolment, &host.join("agent"), (&node.name, Kind::Node))?;
         }
-        super::bundle::add(self, files)?;
+        crate::bundle::add(self, files)?;
         self.layout.production.add(self, files)?;
         let allowlist = format!("# The same file on every host.\nidentities:\n{entries}");
         Ok([("cluster.yaml", cluster), ("policy.yaml", policy), ("allowlist.yaml", allowlist)])
@@ -425,14 +370,14 @@ impl Deployment {
     ///
     /// # Errors
     /// If the description is not of a valid cluster.
-    pub(crate) fn files(&self) -> Result<FileSet, SetupError> {
+    pub fn files(&self) -> Result<FileSet, SetupError> {
         if self.layout.etcd.is_empty()
             && !self.layout.more_planes.is_empty()
             && !self.has_own_etcd()
         {
             return Err(SetupError::Invalid("several planes need --etcd".into()));
         }
-        let authority = super::pki::new_authority(&self.cluster)?;
+        let authority = crate::pki::new_authority(&self.cluster)?;
         let planes = self.plane_addresses();
         let agents = self.agent_addresses()?.join("\n  ");
         let addresses = format!(

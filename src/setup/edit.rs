@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use quorate_config as config;
 use serde_json::Value;
 
-use super::SetupError;
-use crate::config;
+use crate::SetupError;
 
 /// A value in flow style. JSON is valid YAML, whatever it contains.
 fn flow(value: &Value) -> String {
@@ -63,7 +63,7 @@ fn relisted(text: &str, old: &Value, new: &Value) -> Vec<String> {
 
 /// The text after `change` has altered the list or map under `key`. Each way to write that is read back,
 /// and the smallest that gives exactly the wanted document is taken.
-pub(crate) fn edited(
+pub fn edited(
     path: &Path,
     text: &str,
     key: &str,
@@ -122,7 +122,7 @@ pub(crate) fn edited(
 }
 
 /// Adds an item to a list, unless it is there. As everywhere, a single word counts as a list of one.
-pub(crate) fn push(list: &mut Value, item: Value) {
+pub fn push(list: &mut Value, item: Value) {
     let mut items = match list.take() {
         Value::Array(items) => items,
         Value::Null => vec![],

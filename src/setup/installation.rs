@@ -2,20 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_config as config;
+use quorate_config::read_text;
+use quorate_config::yaml::quoted;
+use quorate_os::files::replace;
+use quorate_wire::address::Address;
 use serde_json::Value;
 
-use super::deployment::{Address, quoted};
-use super::files::replace;
-use super::pki::{CERTIFICATE_DAYS, Enrolment, Pki};
-use super::{Deployment, FileSet, SetupError};
-use crate::config::{self, read_text};
+use crate::pki::{CERTIFICATE_DAYS, Enrolment, Pki};
+use crate::{Deployment, FileSet, SetupError};
 
-pub(crate) struct Installation {
-    pub(crate) root: PathBuf,
+pub struct Installation {
+    pub root: PathBuf,
     pki: Pki,
-    pub(crate) planes: Vec<Address>,
+    pub planes: Vec<Address>,
     /// The cluster that the directory was written for.
-    pub(crate) first: String,
+    pub first: String,
     /// The entries of its allowlist.
     identities: Vec<Value>,
     rbac: Option<String>,
@@ -26,7 +28,7 @@ fn parsed(path: &Path) -> Result<Value, SetupError> {
 }
 
 impl Installation {
-    pub(crate) fn open(root: &Path) -> Result<Self, SetupError> {
+    pub fn open(root: &Path) -> Result<Self, SetupError> {
         let path = root.join("authority/addresses.yaml");
         let listed = parsed(&path)?["plane"].take();
         let planes = listed.as_array().cloned().unwrap_or(vec![listed]).into_iter();
@@ -72,7 +74,7 @@ impl Installation {
     }
 
     /// Writes the new cluster's `nodes` and `shared` to `out`, and adds its agents to the users' files.
-    pub(crate) fn add(&self, deployment: &Deployment, out: &Path) -> Result<(), SetupError> {
+    pub fn add(&self, deployment: &Deployment, out: &Path) -> Result<(), SetupError> {
         let id = &deployment.cluster;
         let addresses = self.root.join("authority/addresses.yaml");
         if *id == self.first || !parsed(&addresses)?["clusters"][id].is_null() {

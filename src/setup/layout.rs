@@ -3,59 +3,58 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use quorate_model::DatabaseKind;
+use quorate_model::supervised::Tool;
+use quorate_wire::address::Address;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::deployment::Address;
-use crate::model::DatabaseKind;
-use crate::model::supervised::Tool;
-
 /// The default is a PostgreSQL cluster with one plane.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Layout {
-    pub(crate) engine: DatabaseKind,
-    pub(crate) nodes: BTreeMap<String, NodeLayout>,
+pub struct Layout {
+    pub engine: DatabaseKind,
+    pub nodes: BTreeMap<String, NodeLayout>,
     /// `None` for one, if there is a standby.
-    pub(crate) synchronous_standbys: Option<usize>,
-    pub(crate) commits_alone: bool,
-    pub(crate) lag_limits: Option<crate::model::estimate::LagLimits>,
+    pub synchronous_standbys: Option<usize>,
+    pub commits_alone: bool,
+    pub lag_limits: Option<quorate_model::estimate::LagLimits>,
     /// The tool that runs the cluster now.
-    pub(crate) source: Option<Tool>,
+    pub source: Option<Tool>,
     /// The data and the configuration come from a backup, and not from a server on this host.
-    pub(crate) is_from_backup: bool,
+    pub is_from_backup: bool,
     /// The name that Sentinel clients ask for.
-    pub(crate) master_name: Option<String>,
-    pub(crate) redis_user: Option<String>,
-    pub(crate) redis_password: Option<String>,
-    pub(crate) sentinel_password: Option<String>,
+    pub master_name: Option<String>,
+    pub redis_user: Option<String>,
+    pub redis_password: Option<String>,
+    pub sentinel_password: Option<String>,
     /// The planes after the first.
-    pub(crate) more_planes: Vec<Address>,
-    pub(crate) etcd: Vec<String>,
+    pub more_planes: Vec<Address>,
+    pub etcd: Vec<String>,
     /// The contents of etcd's TLS files, by their keys in `plane.yaml`.
-    pub(crate) etcd_files: BTreeMap<&'static str, String>,
-    pub(crate) production: super::production::Production,
+    pub etcd_files: BTreeMap<&'static str, String>,
+    pub production: crate::production::Production,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NodeLayout {
-    pub(crate) redis: Option<RedisServer>,
-    pub(crate) http_port: Option<u16>,
-    pub(crate) sentinel_port: Option<u16>,
-    pub(crate) is_non_voting: bool,
-    pub(crate) replicate_from: Option<String>,
-    pub(crate) priority: Option<i64>,
-    pub(crate) plane_port: Option<u16>,
+pub struct NodeLayout {
+    pub redis: Option<RedisServer>,
+    pub http_port: Option<u16>,
+    pub sentinel_port: Option<u16>,
+    pub is_non_voting: bool,
+    pub replicate_from: Option<String>,
+    pub priority: Option<i64>,
+    pub plane_port: Option<u16>,
 }
 
 /// Serialises as the `redis` section of `agent.yaml`.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct RedisServer {
+pub struct RedisServer {
     #[serde(skip)]
-    pub(crate) port: u16,
-    pub(crate) data_dir: PathBuf,
-    pub(crate) config_file: Option<PathBuf>,
-    pub(crate) socket: Option<PathBuf>,
-    pub(crate) tls: Option<Value>,
+    pub port: u16,
+    pub data_dir: PathBuf,
+    pub config_file: Option<PathBuf>,
+    pub socket: Option<PathBuf>,
+    pub tls: Option<Value>,
 }
 
 pub(super) const REDIS_PASSWORD: &str = "agent/redis.password";
@@ -83,7 +82,7 @@ impl NodeLayout {
 }
 
 impl Layout {
-    pub(crate) fn node(&self, name: &str) -> NodeLayout {
+    pub fn node(&self, name: &str) -> NodeLayout {
         self.nodes.get(name).cloned().unwrap_or_default()
     }
 

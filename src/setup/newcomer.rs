@@ -2,19 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_config as config;
+use quorate_config::agent::{PostgresConfig, with_version};
+use quorate_config::sources::Texts;
+use quorate_config::yaml::quoted;
+use quorate_config::{AgentConfig, read_text, staleness};
+use quorate_model::revision::FILES;
+use quorate_model::topology::{Cluster, Node, Role};
+use quorate_wire::address::Address;
 use serde_json::{Value, json};
 
-use super::deployment::{Address, quoted};
-use super::edit::{edited, push};
-use super::pki::{CERTIFICATE_DAYS, Kind, Pki};
-use super::planes::{self, NodePlane};
-use super::{FileSet, SetupError, bundle, files};
-use crate::config::agent::{PostgresConfig, with_version};
-use crate::config::sources::Texts;
-use crate::config::staleness;
-use crate::config::{self, AgentConfig, read_text};
-use crate::model::revision::FILES;
-use crate::model::topology::{Cluster, Node, Role};
+use crate::edit::{edited, push};
+use crate::pki::{CERTIFICATE_DAYS, Kind, Pki};
+use crate::planes::{self, NodePlane};
+use crate::{FileSet, SetupError, bundle};
 
 /// The keys of a node with a database that a witness takes over, in `cluster.yaml`.
 const WITNESS_KEYS: [&str; 4] = ["node_id", "role", "region", "agent_port"];
@@ -22,21 +23,21 @@ const WITNESS_KEYS: [&str; 4] = ["node_id", "role", "region", "agent_port"];
 const DATABASE_KEYS: [&str; 6] =
     ["resource", "postgres", "redis", "sentinel", "passwords", "allow_settings"];
 
-pub(crate) struct Newcomer {
+pub struct Newcomer {
     /// The directory that `init` wrote.
-    pub(crate) root: PathBuf,
-    pub(crate) name: String,
-    pub(crate) address: Address,
-    pub(crate) region: Option<String>,
+    pub root: PathBuf,
+    pub name: String,
+    pub address: Address,
+    pub region: Option<String>,
     /// The node whose entry and directory are copied; itself if it exists.
-    pub(crate) like: Node,
-    pub(crate) is_witness: bool,
+    pub like: Node,
+    pub is_witness: bool,
     /// The port of the plane that its host is to run.
-    pub(crate) plane_port: Option<u16>,
+    pub plane_port: Option<u16>,
 }
 
 impl Newcomer {
-    pub(crate) fn directory(&self) -> PathBuf {
+    pub fn directory(&self) -> PathBuf {
         self.root.join("nodes").join(&self.name)
     }
 
@@ -81,7 +82,7 @@ impl Newcomer {
     }
 
     /// One of the shared files, with this node.
-    pub(crate) fn added_to(&self, path: &Path, text: &str) -> Result<String, SetupError> {
+    pub fn added_to(&self, path: &Path, text: &str) -> Result<String, SetupError> {
         Kind::Node.check_name(&self.name)?;
         if path.ends_with("cluster.yaml") {
             let text = edited(path, text, "nodes", |nodes| self.edit_nodes(nodes))?;
@@ -100,7 +101,7 @@ impl Newcomer {
 
     /// Writes the node's directory with these shared files. One that exists keeps a current certificate, so this
     /// can be repeated. `local` is an agent of the cluster on this host, which has today's passwords and settings.
-    pub(crate) fn write(
+    pub fn write(
         &self,
         pki: &Pki,
         (cluster, shared): (&Cluster, &Texts),
@@ -129,7 +130,7 @@ impl Newcomer {
             });
             let own_names = ["agent.yaml", "agent/ca.pem", "agent/cert.pem", "agent/key.pem"];
             let of_plane = planes::files_in(&like);
-            for name in bundle::files_below(&like) {
+            for name in quorate_os::files::files_below(&like) {
                 if own_names.iter().chain(&FILES).all(|other| name != **other)
                     && !of_plane.contains(&name)
                     && !self.drops_database()
@@ -218,7 +219,7 @@ impl Newcomer {
     }
 
     /// Adds the node to `shared`, so that the next revision keeps it, and to the users' files.
-    pub(crate) fn record(&self, cluster: &Cluster) -> Result<(), SetupError> {
+    pub fn record(&self, cluster: &Cluster) -> Result<(), SetupError> {
         let edit = |path: &Path, text: &str| self.added_to(path, text);
         record(&self.root, cluster, (&self.name, self.plane_port.is_some()), edit)
     }
@@ -226,7 +227,7 @@ impl Newcomer {
 
 /// Records a node's arrival or departure below `root`: `edit` changes each file in `shared`, and the users'
 /// files get the addresses of `cluster`.
-pub(crate) fn record(
+pub fn record(
     root: &Path,
     cluster: &Cluster,
     (name, has_plane): (&str, bool),
@@ -235,13 +236,13 @@ pub(crate) fn record(
     // Otherwise this edit would make the directory look up to date.
     let marker = root.join("shared").join(staleness::MARKER);
     if root.join("shared").exists() && !marker.exists() {
-        let mut first = super::FileSet::default();
+        let mut first = crate::FileSet::default();
         first.add(staleness::MARKER.into(), staleness::FIRST);
         first.write(&root.join("shared"))?;
     }
     for path in FILES.map(|name| root.join("shared").join(name)).iter().filter(|path| path.exists())
     {
-        files::replace(path, &edit(path, &read_text(path)?)?)?;
+        quorate_os::files::replace(path, &edit(path, &read_text(path)?)?)?;
     }
     let users = root.join("users").read_dir().into_iter().flatten().flatten();
     let paths = users
@@ -258,7 +259,7 @@ pub(crate) fn record(
         if has_plane {
             text = edited(&path, &text, "plane", |all| *all = json!(cluster.plane_addresses()))?;
         }
-        files::replace(&path, &text)?;
+        quorate_os::files::replace(&path, &text)?;
     }
     Ok(())
 }
@@ -301,10 +302,12 @@ fn current_files(local: &AgentConfig, directory: &Path) -> Vec<(PathBuf, Vec<u8>
     let is_password = |name: &PathBuf| {
         name.starts_with("agent") && name.extension().is_none_or(|end| end != "pem")
     };
-    for name in bundle::files_below(directory).into_iter().filter(is_password) {
+    for name in quorate_os::files::files_below(directory).into_iter().filter(is_password) {
         let file = config::whole(local.sources.path("agent.yaml")).with_file_name(&name);
         found.extend(
-            files::as_owner_of(&file, || std::fs::read(&file)).ok().map(|text| (name, text)),
+            quorate_os::files::as_owner_of(&file, || std::fs::read(&file))
+                .ok()
+                .map(|text| (name, text)),
         );
     }
     found

@@ -14,33 +14,33 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use quorate_access::ApprovalKey;
+use quorate_config::read_text;
+use quorate_config::yaml::quoted;
+use quorate_model::WallTime;
+use quorate_os::files::replace;
 use rcgen::KeyPair;
 use serde::Serialize;
 use tokio_rustls::rustls::pki_types::ServerName;
 use x509_parser::pem::Pem;
 
-use super::authority::{Authority, Issued, Usage};
-use super::deployment::quoted;
-use super::files::replace;
-use super::{FileSet, SetupError, planes};
-use crate::access::ApprovalKey;
-use crate::config::read_text;
-use crate::model::WallTime;
+use crate::authority::{Authority, Issued, Usage};
+use crate::{FileSet, SetupError, planes};
 
 /// The validity of a new authority.
-pub(crate) const AUTHORITY_DAYS: u32 = 3_650;
+pub const AUTHORITY_DAYS: u32 = 3_650;
 /// The default validity of a certificate.
-pub(crate) const CERTIFICATE_DAYS: u32 = 365;
+pub const CERTIFICATE_DAYS: u32 = 365;
 
 /// A revocation list is matched to its authority by name, so an authority that replaces another needs a new one.
 pub(super) fn new_authority(owner: &str) -> Result<Authority, SetupError> {
-    let name = format!("quorate authority {} of {owner}", &super::bundle::password()?[..6]);
+    let name = format!("quorate authority {} of {owner}", &crate::bundle::password()?[..6]);
     Ok(Authority::new(&name, Some(AUTHORITY_DAYS))?)
 }
 
 /// The kind of an identity, which decides its files and its roles in the allowlist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A user who sees the status.
     Viewer,
     /// A user who operates the cluster and approves plans, with every permission.
@@ -129,7 +129,7 @@ pub(super) fn record_of(issued: &Issued) -> PathBuf {
 
 /// A certificate that the authority has issued.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The common name.
     pub name: String,
     /// The serial number in hex.
@@ -141,19 +141,19 @@ pub(crate) struct Entry {
     /// `valid`, `expired` or `revoked`.
     pub state: &'static str,
     #[serde(skip)]
-    pub(crate) usage: Usage,
+    pub usage: Usage,
     /// The cluster that it is limited to.
     #[serde(skip)]
-    pub(crate) cluster: Option<crate::model::ClusterId>,
+    pub cluster: Option<quorate_model::ClusterId>,
     #[serde(rename = "replaced")]
-    pub(crate) is_replaced: bool,
+    pub is_replaced: bool,
     /// The host of a plane's certificate, if it is known. All planes have one name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
 }
 
 /// An authority's directory, locked against other `quorate pki` commands.
-pub(crate) struct Pki {
+pub struct Pki {
     pub(super) directory: PathBuf,
     pub(super) authority: Authority,
     /// Serial numbers, with the time of their revocation.
@@ -183,7 +183,7 @@ impl Pki {
     ///
     /// # Errors
     /// If `ca.pem` or `ca.key` is missing or unusable.
-    pub(crate) fn open(directory: &Path) -> Result<Self, SetupError> {
+    pub fn open(directory: &Path) -> Result<Self, SetupError> {
         let below = directory.join("authority");
         let directory = if below.is_dir() { below } else { directory.to_owned() };
         let (key_file, ca_file) = (directory.join("ca.key"), directory.join("ca.pem"));
@@ -223,7 +223,7 @@ impl Pki {
     }
 
     /// The path of the `ca.pem` that every host and user should have.
-    pub(crate) fn ca_file(&self) -> PathBuf {
+    pub fn ca_file(&self) -> PathBuf {
         self.directory.join("ca.pem")
     }
 
@@ -239,15 +239,15 @@ impl Pki {
         let state = match self.revoked.iter().any(|(serial, _)| serial == certificate.raw_serial())
         {
             true => "revoked",
-            false if expires < crate::os::wall() => "expired",
+            false if expires < quorate_os::wall() => "expired",
             false => "valid",
         };
         let usages = certificate.extended_key_usage().ok().flatten();
-        let name = crate::wire::tls::common_name(der).unwrap_or_default();
+        let name = quorate_wire::tls::common_name(der).unwrap_or_default();
         Some(Entry {
             host: (name == "plane").then(|| self.host_of(&serial, der)).flatten(),
             name,
-            cluster: crate::config::pins::cluster_of(der),
+            cluster: quorate_config::pins::cluster_of(der),
             is_replaced: self.replaced_marker(&serial).exists(),
             serial,
             expires: expires.rfc3339(),
@@ -256,7 +256,7 @@ impl Pki {
                 true => Usage::Service,
                 false => Usage::User,
             },
-            fingerprint: crate::config::pins::fingerprint(der),
+            fingerprint: quorate_config::pins::fingerprint(der),
         })
     }
 
@@ -281,7 +281,7 @@ impl Pki {
     }
 
     /// Records the host of these certificates of a plane.
-    pub(crate) fn mark_host(&self, serials: [&str; 2], host: &str) -> Result<(), SetupError> {
+    pub fn mark_host(&self, serials: [&str; 2], host: &str) -> Result<(), SetupError> {
         serials.into_iter().map(|serial| self.host_marker(serial)).try_for_each(|marker| {
             std::fs::write(&marker, host).map_err(|error| SetupError::file(&marker, error))
         })
@@ -291,7 +291,7 @@ impl Pki {
     ///
     /// # Errors
     /// If a file in `issued` cannot be read.
-    pub(crate) fn entries(&self) -> Result<Vec<Entry>, SetupError> {
+    pub fn entries(&self) -> Result<Vec<Entry>, SetupError> {
         let issued = self.directory.join("issued");
         let files = std::fs::read_dir(&issued).map_err(|e| SetupError::file(&issued, e))?;
         let files = files.flatten().map(|file| file.path());
@@ -327,7 +327,7 @@ impl Pki {
     ///
     /// # Errors
     /// As [`Pki::issue`].
-    pub(crate) fn issue_in(
+    pub fn issue_in(
         &self,
         cluster: Option<&str>,
         (name, kind): (&str, Kind),
@@ -348,7 +348,7 @@ impl Pki {
     ///
     /// # Errors
     /// If the certificate is revoked or from another authority, or a file cannot be replaced.
-    pub(crate) fn renew(&self, directory: &Path, days: u32) -> Result<(Entry, Entry), SetupError> {
+    pub fn renew(&self, directory: &Path, days: u32) -> Result<(Entry, Entry), SetupError> {
         let file = directory.join("cert.pem");
         let old = self.entry(&file)?;
         let refused = |why| Err(SetupError::Invalid(format!("{} {why}", file.display())));
@@ -375,7 +375,7 @@ impl Pki {
         // If this is interrupted, the old certificate is still there to renew from.
         replace(&directory.join("key.pem"), &issued.key)?;
         replace(&file, &issued.certificate)?;
-        if directory.join("..").join(crate::config::member::FILE).exists() && old.name == "plane" {
+        if directory.join("..").join(quorate_config::member::FILE).exists() && old.name == "plane" {
             let directory = directory.join(planes::ETCD);
             let authority = self.etcd_authority()?;
             let issued =
@@ -403,7 +403,7 @@ impl Pki {
     }
 
     /// Writes a certificate for the planes' own etcd to `directory`. It is valid for a day.
-    pub(crate) fn issue_for_etcd(&self, directory: &Path) -> Result<(), SetupError> {
+    pub fn issue_for_etcd(&self, directory: &Path) -> Result<(), SetupError> {
         let authority = self.etcd_authority()?;
         let mut files = FileSet::default();
         files.add_certificate(
@@ -418,14 +418,14 @@ impl Pki {
     ///
     /// # Errors
     /// If none matches, or `ca.pem` cannot be replaced.
-    pub(crate) fn revoke(mut self, which: &str) -> Result<Vec<Entry>, SetupError> {
+    pub fn revoke(mut self, which: &str) -> Result<Vec<Entry>, SetupError> {
         let mut entries = self.matching(which)?;
         self.revoke_all(&mut entries)?;
         Ok(entries)
     }
 
     /// The certificate with this serial number, or all with this name and those of that host's plane.
-    pub(crate) fn matching(&self, which: &str) -> Result<Vec<Entry>, SetupError> {
+    pub fn matching(&self, which: &str) -> Result<Vec<Entry>, SetupError> {
         let mut entries = self.entries()?;
         entries.retain(|entry| {
             entry.name == which
@@ -439,23 +439,23 @@ impl Pki {
         Ok(entries)
     }
 
-    pub(crate) fn revoke_all(&mut self, entries: &mut [Entry]) -> Result<(), SetupError> {
+    pub fn revoke_all(&mut self, entries: &mut [Entry]) -> Result<(), SetupError> {
         for entry in entries.iter_mut().filter(|entry| entry.state != "revoked") {
             self.revoked.push((hex::decode(&entry.serial).unwrap_or_default(), SystemTime::now()));
             entry.state = "revoked";
         }
         let list = self.list()?.unwrap_or_default();
-        replace(&self.ca_file(), &(without_lists(self.authority.pem()) + &list))
+        Ok(replace(&self.ca_file(), &(without_lists(self.authority.pem()) + &list))?)
     }
 
     /// The revocation list as PEM; `None` if nothing is revoked.
-    pub(crate) fn list(&self) -> Result<Option<String>, SetupError> {
+    pub fn list(&self) -> Result<Option<String>, SetupError> {
         let list =
             (!self.revoked.is_empty()).then(|| self.authority.revocation_list(&self.revoked));
         Ok(list.transpose()?)
     }
 
-    pub(crate) fn revoked_serials(&self) -> impl Iterator<Item = String> {
+    pub fn revoked_serials(&self) -> impl Iterator<Item = String> {
         self.revoked.iter().map(|(serial, _)| hex::encode(serial))
     }
 }
@@ -465,7 +465,7 @@ impl Pki {
 ///
 /// # Errors
 /// If there is no valid key to replace, or a file cannot be written.
-pub(crate) fn rotate_approval_key(directory: &Path) -> Result<(String, PathBuf), SetupError> {
+pub fn rotate_approval_key(directory: &Path) -> Result<(String, PathBuf), SetupError> {
     let file = directory.join("approval.key");
     let old = ApprovalKey::from_hex(&read_text(&file)?).map_err(|e| SetupError::file(&file, e))?;
     let kept = PathBuf::from(format!("approval.key.{}", &old.public_hex()[..8]));

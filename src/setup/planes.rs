@@ -6,14 +6,18 @@
 
 use std::path::{Path, PathBuf};
 
-use super::deployment::{Address, plane_yaml, quoted};
-use super::pki::CERTIFICATE_DAYS;
-use super::{Authority, Deployment, FileSet, SetupError, bundle};
-use crate::config::member::FILE;
-use crate::config::read_text;
-use crate::model::revision::FILES;
-use crate::model::topology::{Cluster, Node};
-use crate::model::words::joined;
+use quorate_config::member::FILE;
+use quorate_config::read_text;
+use quorate_config::yaml::quoted;
+use quorate_model::revision::FILES;
+use quorate_model::topology::{Cluster, Node};
+use quorate_model::words::joined;
+use quorate_os::files;
+use quorate_wire::address::Address;
+
+use crate::deployment::plane_yaml;
+use crate::pki::CERTIFICATE_DAYS;
+use crate::{Authority, Deployment, FileSet, SetupError, bundle};
 
 /// The directory of etcd's authority, and of its certificate, below those of the cluster's.
 pub(crate) const ETCD: &str = "etcd";
@@ -22,13 +26,13 @@ const PORT_STEP: u16 = 10;
 const LOOPBACK: &str = "127.0.0.1";
 
 /// The ports of a plane, and of its member's clients and peers.
-pub(crate) fn ports(plane: u16) -> [u16; 3] {
+pub fn ports(plane: u16) -> [u16; 3] {
     [0, PORT_STEP, PORT_STEP + 1].map(|step| plane.saturating_add(step))
 }
 
 /// The files in a node's directory that are its plane's: those with the usual names, and those that only the
 /// plane's configuration names.
-pub(crate) fn files_in(directory: &Path) -> Vec<PathBuf> {
+pub fn files_in(directory: &Path) -> Vec<PathBuf> {
     let named_in = |files: &[&str]| {
         let text =
             joined(files.iter().filter_map(|file| read_text(&directory.join(file)).ok()), "\n");
@@ -40,7 +44,7 @@ pub(crate) fn files_in(directory: &Path) -> Vec<PathBuf> {
     };
     let configuration = ["plane.yaml", FILE, "notifications.yaml", "probes.yaml", "schedules.yaml"];
     let (own, agents) = (named_in(&configuration), named_in(&["agent.yaml", "cluster.yaml"]));
-    let mut files = bundle::files_below(directory);
+    let mut files = files::files_below(directory);
     files.retain(|name| {
         let is_agents = agents.contains(name)
             || ["agent", bundle::SERVER].iter().chain(&FILES).any(|usual| name.starts_with(usual));
@@ -51,12 +55,12 @@ pub(crate) fn files_in(directory: &Path) -> Vec<PathBuf> {
 }
 
 impl Deployment {
-    pub(crate) fn has_own_etcd(&self) -> bool {
+    pub fn has_own_etcd(&self) -> bool {
         self.layout.nodes.values().any(|node| node.plane_port.is_some())
     }
 
     /// Spreads planes over the regions. Within one, voters come first, and among them the last listed.
-    pub(crate) fn place_planes(&mut self, count: usize) -> Result<(), SetupError> {
+    pub fn place_planes(&mut self, count: usize) -> Result<(), SetupError> {
         let mut chosen: Vec<usize> = vec![];
         while chosen.len() < count {
             let region = |index: &usize| self.region_of(&self.nodes[*index].name);
@@ -93,7 +97,7 @@ impl Deployment {
 
 /// A new authority for etcd, with its files below the cluster's authority.
 pub(super) fn new_authority(files: &mut FileSet, home: &Path) -> Result<Authority, SetupError> {
-    let authority = super::pki::new_authority(ETCD)?;
+    let authority = crate::pki::new_authority(ETCD)?;
     files.add(home.join(ETCD).join("ca.pem"), authority.pem());
     files.add_secret(home.join(ETCD).join("ca.key"), authority.key_pem());
     Ok(authority)
@@ -104,7 +108,7 @@ pub(super) fn issue(
     authority: &Authority,
     host: &str,
     days: u32,
-) -> Result<super::authority::Issued, SetupError> {
+) -> Result<crate::authority::Issued, SetupError> {
     Ok(authority.issue_serving(None, host, &member_names(host), Some(days))?)
 }
 

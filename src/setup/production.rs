@@ -4,40 +4,41 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use chrono::{NaiveTime, Timelike as _};
+use quorate_config::hba::{POOLER_USER, ROUTE_USER};
+use quorate_config::yaml::quoted;
+use quorate_model::words::joined;
 
-use super::bundle::{self, POOLER_PASSWORD, ROUTE_PASSWORD};
-use super::deployment::{POSTGRES_PORT, quoted};
-use super::{Deployment, FileSet, SetupError};
-use crate::config::hba::{POOLER_USER, ROUTE_USER};
-use crate::model::words::joined;
+use crate::bundle::{self, POOLER_PASSWORD, ROUTE_PASSWORD};
+use crate::deployment::POSTGRES_PORT;
+use crate::{Deployment, FileSet, SetupError};
 
 /// pgBackRest's configuration. It is quorate's own, so that no file of the host's owner changes.
-pub(crate) const BACKUP_CONFIG: &str = "pgbackrest.conf";
+pub const BACKUP_CONFIG: &str = "pgbackrest.conf";
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Production {
+pub struct Production {
     /// The databases that a PgBouncer on each data node serves.
-    pub(crate) pooled: Vec<String>,
+    pub pooled: Vec<String>,
     /// The poolers' address, and its interface.
-    pub(crate) pooler_ip: Option<(Ipv4Addr, String)>,
+    pub pooler_ip: Option<(Ipv4Addr, String)>,
     /// The address that follows the primary, and its interface.
-    pub(crate) virtual_ip: Option<(Ipv4Addr, String)>,
-    pub(crate) backups: Option<Backups>,
+    pub virtual_ip: Option<(Ipv4Addr, String)>,
+    pub backups: Option<Backups>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Backups {
+pub struct Backups {
     /// The contents of [`BACKUP_CONFIG`].
-    pub(crate) config: String,
+    pub config: String,
     /// `None` for the cluster's name.
-    pub(crate) stanza: Option<String>,
+    pub stanza: Option<String>,
     /// The time of the daily backup, in UTC.
-    pub(crate) at: NaiveTime,
+    pub at: NaiveTime,
 }
 
 impl Backups {
     /// The configuration for a directory that all hosts share.
-    pub(crate) fn config_for(repository: &str, days: u16) -> String {
+    pub fn config_for(repository: &str, days: u16) -> String {
         format!(
             "[global]\nrepo1-path={repository}\nrepo1-retention-full-type=time\n\
              repo1-retention-full={days}\nstart-fast=y\n"
@@ -59,7 +60,7 @@ impl Backups {
 
 impl Production {
     /// The Debian packages that a data node needs for it.
-    pub(crate) fn packages(&self) -> Vec<&'static str> {
+    pub fn packages(&self) -> Vec<&'static str> {
         let all = [
             (!self.pooled.is_empty()).then_some("pgbouncer"),
             self.virtual_ip.as_ref().or(self.pooler_ip.as_ref()).map(|_| "sudo iputils-arping"),
@@ -81,11 +82,11 @@ impl Production {
         let repository =
             lines.filter(|_| is_directory).find_map(|line| line.strip_prefix("repo1-path="));
         let is_misplaced = |repository: &&str| {
-            let repository = crate::config::real(repository.as_ref());
+            let repository = quorate_config::real(repository.as_ref());
             let mut servers = deployment.nodes.iter().filter_map(|node| node.server.as_ref());
             repository.parent().is_none()
                 || servers
-                    .any(|server| repository.starts_with(crate::config::real(&server.data_dir)))
+                    .any(|server| repository.starts_with(quorate_config::real(&server.data_dir)))
         };
         if !self.packages().is_empty() && (deployment.is_local() || !has_postgres) {
             Err("PgBouncer, a virtual IP and backups need PostgreSQL on separate hosts".into())

@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
+use quorate_model::plan::digest_of;
+use quorate_model::seal::Seal;
+use quorate_wire::certificates::{KeyRequest, Purpose};
+use quorate_wire::signing::Authorities;
 use rcgen::CertificateSigningRequestParams;
 
-use super::authority::Issued;
-use super::pki::Pki;
-use super::{SetupError, planes};
-use crate::model::plan::digest_of;
-use crate::model::seal::Seal;
-use crate::wire::certificates::{KeyRequest, Purpose};
-use crate::wire::signing::Authorities;
+use crate::authority::Issued;
+use crate::pki::Pki;
+use crate::{SetupError, planes};
 
 impl Pki {
     pub(super) fn replaced_marker(&self, serial: &str) -> PathBuf {
@@ -18,14 +18,14 @@ impl Pki {
     }
 
     /// Notes that a host no longer uses this certificate, so that its key can ask for no other.
-    pub(crate) fn mark_replaced(&self, serial: &str) -> Result<(), SetupError> {
+    pub fn mark_replaced(&self, serial: &str) -> Result<(), SetupError> {
         let marker = self.replaced_marker(serial);
         std::fs::write(&marker, "").map_err(|error| SetupError::file(&marker, error))
     }
 
     /// Certifies a new key of the service `name`. The names come from the certificate that has signed the
     /// request, whose serial number is returned too.
-    pub(crate) fn answer(
+    pub fn answer(
         &self,
         (purpose, request): (Purpose, &Seal),
         permit: &Seal,

@@ -2,16 +2,17 @@
 
 use std::path::PathBuf;
 
-use crate::access::ApprovalKey;
-use crate::access::certificates::{CertificateChange, Exclusion};
-use crate::config::{AgentConfig, Identity, PlaneConfig};
-use crate::model::Span;
-use crate::model::seal::Seal;
-use crate::os;
-use crate::setup::pki::{Kind, Pki};
-use crate::setup::tests::{orders, written};
-use crate::wire::certificates::{Purpose, Recipient, Request};
-use crate::wire::tls::Credentials;
+use quorate_access::ApprovalKey;
+use quorate_access::certificates::{CertificateChange, Exclusion};
+use quorate_config::{AgentConfig, Identity, PlaneConfig};
+use quorate_model::Span;
+use quorate_model::seal::Seal;
+use quorate_os as os;
+use quorate_wire::certificates::{Purpose, Recipient, Request};
+use quorate_wire::tls::Credentials;
+
+use crate::pki::{Kind, Pki};
+use crate::testing::{orders, written};
 
 const RBAC: &str = "rbac: {approval_workflows: {manual_failover: {required_approvers: 1, \
     allowed_roles: [approver], timeout_sec: 60}}}";

@@ -4,16 +4,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::SetupError;
-use super::edit::edited;
+use crate::SetupError;
+use crate::edit::edited;
 
 /// One of the shared files, without the node. If that is the bootstrap node, `primary` takes its place.
-pub(crate) fn without(
-    name: &str,
-    primary: &str,
-    path: &Path,
-    text: &str,
-) -> Result<String, SetupError> {
+pub fn without(name: &str, primary: &str, path: &Path, text: &str) -> Result<String, SetupError> {
     let remove = |list: &mut Value, is_it: &dyn Fn(&Value) -> bool| {
         list.as_array_mut().into_iter().for_each(|items| items.retain(|item| !is_it(item)));
     };

@@ -3,42 +3,14 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::deployment::{Address, Member};
+use quorate_config::{AgentConfig, Allowlist, Identity, PlaneConfig, TlsFiles};
+use quorate_model::topology::Role;
+use quorate_wire::address::Address;
+use quorate_wire::tls::Credentials;
+
 use super::pki::{Kind, Pki, rotate_approval_key};
-use super::server::ServerPaths;
+use super::testing::{member, orders, written};
 use super::{Deployment, check};
-use crate::config::{AgentConfig, Allowlist, Identity, PlaneConfig, TlsFiles};
-use crate::model::topology::Role;
-use crate::wire::tls::Credentials;
-
-fn member(name: &str, address: &str, data_dir: &str) -> Member {
-    let server = (!data_dir.is_empty()).then(|| ServerPaths::of(Path::new(data_dir)));
-    Member { name: name.into(), address: address.parse().unwrap(), server }
-}
-
-pub(crate) fn orders() -> Deployment {
-    Deployment {
-        cluster: "orders".into(),
-        nodes: vec![
-            member("db1", "10.0.0.1", "/var/lib/postgresql/15/main"),
-            member("no", "[fd00::2]:5433", "/srv/\"pg\": #data"),
-            member("vote", "vote.example", ""),
-        ],
-        plane: "10.0.0.9".parse().unwrap(),
-        regions: vec![],
-        agent_port: 7420,
-        users: vec![("oncall".into(), Kind::Operator), ("zoë@example".into(), Kind::Auditor)],
-        layout: Default::default(),
-        superuser: "postgres".into(),
-        passfile: Some("*:*:*:postgres:secret\n".into()),
-    }
-}
-
-pub(crate) fn written(deployment: &Deployment) -> tempfile::TempDir {
-    let out = tempfile::tempdir().unwrap();
-    deployment.files().unwrap().write(out.path()).unwrap();
-    out
-}
 
 fn problems(path: &Path) -> Vec<String> {
     let results = check::files(path).into_iter().map(|file| check::check(&file));
@@ -161,7 +133,7 @@ fn a_renewal_keeps_the_identity_and_replaces_the_key() {
     let entry = pki.issue("bob", Kind::Operator, 30, &out.path().join("users/bob")).unwrap();
     assert!(entry.contains("\"bob\", roles: [operator, approver], approval_key"), "{entry}");
     let (public, kept) = rotate_approval_key(&out.path().join("users/bob")).unwrap();
-    let kept = crate::access::ApprovalKey::from_hex(&std::fs::read_to_string(kept).unwrap());
+    let kept = quorate_access::ApprovalKey::from_hex(&std::fs::read_to_string(kept).unwrap());
     assert!(entry.contains(&kept.unwrap().public_hex()) && !entry.contains(&public));
     assert_eq!(problems(out.path()), [""; 0]);
     assert!(pki.issue("carol", Kind::Auditor, 30, &out.path().join("users/bob")).is_err());
@@ -181,16 +153,16 @@ async fn reaches(client: &Credentials, plane: &Credentials) -> bool {
     use tokio_stream::StreamExt as _;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let mut incoming = crate::wire::tls::incoming(listener, plane.clone());
+    let mut incoming = quorate_wire::tls::incoming(listener, plane.clone());
     let client =
-        crate::wire::Client::with(&address, "plane", client, std::time::Duration::from_secs(5))
+        quorate_wire::Client::with(&address, "plane", client, std::time::Duration::from_secs(5))
             .unwrap();
     let received =
         async { while incoming.next().await.unwrap().unwrap().read_u8().await.is_err() {} };
     tokio::select! {
         biased;
         () = received => true,
-        _ = client.call(&crate::wire::CallRequest::View) => false,
+        _ = client.call(&quorate_messages::CallRequest::View) => false,
     }
 }
 
@@ -286,11 +258,11 @@ async fn a_revocation_closes_an_open_connection() {
     let (address, user) =
         (listener.local_addr().unwrap().to_string(), credentials(&path("users/oncall")));
     let client =
-        crate::wire::Client::with(&address, "plane", &user, std::time::Duration::from_secs(5))
+        quorate_wire::Client::with(&address, "plane", &user, std::time::Duration::from_secs(5))
             .unwrap();
-    tokio::spawn(async move { client.call(&crate::wire::CallRequest::View).await.map(drop) });
+    tokio::spawn(async move { client.call(&quorate_messages::CallRequest::View).await.map(drop) });
     let mut open =
-        crate::wire::tls::until_revoked(listener, plane.clone()).next().await.unwrap().unwrap();
+        quorate_wire::tls::until_revoked(listener, plane.clone()).next().await.unwrap().unwrap();
     for (revoked, stays_open) in [("vote", true), ("oncall", false)] {
         Pki::open(out.path()).unwrap().revoke(revoked).unwrap();
         std::fs::copy(path("authority/ca.pem"), path("plane/plane/ca.pem")).unwrap();
@@ -331,7 +303,7 @@ fn a_name_that_refers_to_nothing_is_reported() {
     let entry = "  - {name: ann, roles: [viewer], clusters: [orders, ordres]}\n";
     std::fs::write(plane.join("allowlist.yaml"), allowlist + entry).unwrap();
     let (checked, warnings) =
-        crate::config::Problem::warnings_of(|| check::check(&plane.join("plane.yaml")));
+        quorate_config::Problem::warnings_of(|| check::check(&plane.join("plane.yaml")));
     assert_eq!(checked, Ok("plane"));
     let found: Vec<_> =
         warnings.iter().map(|warning| format!("{} {}", warning.what, warning.hint)).collect();
@@ -356,9 +328,9 @@ fn regions_are_written_and_checked() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
     placed(&[("east", "db1"), ("no", "no"), ("third", "vote,plane")]).unwrap().write(&out).unwrap();
-    let plane = crate::config::PlaneConfig::read(&out.join("plane/plane.yaml")).unwrap();
+    let plane = quorate_config::PlaneConfig::read(&out.join("plane/plane.yaml")).unwrap();
     assert_eq!(plane.region.as_deref(), Some("third"));
-    assert_eq!(plane.cluster.protection.across, crate::model::protection::Domain::Region);
+    assert_eq!(plane.cluster.protection.across, quorate_model::protection::Domain::Region);
     assert_eq!(plane.cluster.nodes[1].region, "no");
     for wrong in ["db1,no", "db1,no,vote,db1", "db1,no,vote,db9"] {
         assert!(placed(&[("east", wrong)]).is_err(), "{wrong}");
@@ -370,7 +342,8 @@ fn a_plane_on_the_host_of_a_node_is_placed_with_it() {
     let beside = || Deployment { plane: "vote.example".parse().unwrap(), ..orders() };
     let dir = tempfile::tempdir().unwrap();
     beside().files().unwrap().write(&dir.path().join("out")).unwrap();
-    let plane = crate::config::PlaneConfig::read(&dir.path().join("out/plane/plane.yaml")).unwrap();
+    let plane =
+        quorate_config::PlaneConfig::read(&dir.path().join("out/plane/plane.yaml")).unwrap();
     assert_eq!(plane.places().planes[0].host.as_deref(), Some("vote.example"));
     let regions = [("east", ["db1", "plane"]), ("west", ["no", "vote"])];
     let regions = regions.map(|(name, all)| (name.into(), all.map(String::from).into())).into();
@@ -381,7 +354,7 @@ fn a_plane_on_the_host_of_a_node_is_placed_with_it() {
 #[test]
 fn several_planes_and_both_databases_pass_the_check() {
     let mut both = orders();
-    both.layout.engine = crate::model::DatabaseKind::PostgresRedis;
+    both.layout.engine = quorate_model::DatabaseKind::PostgresRedis;
     for name in ["db1", "no"] {
         let redis =
             super::layout::RedisServer { port: 6379, data_dir: "/r".into(), ..Default::default() };
@@ -397,7 +370,7 @@ fn several_planes_and_both_databases_pass_the_check() {
         (agent.plane.as_deref(), agent.redis.is_some()),
         (Some("10.0.0.9:7430,10.0.0.8:7430"), true)
     );
-    let second = crate::config::PlaneConfig::read(&out.path().join("plane-2/plane.yaml")).unwrap();
+    let second = quorate_config::PlaneConfig::read(&out.path().join("plane-2/plane.yaml")).unwrap();
     assert_eq!(second.store.etcd.unwrap().name, "plane-2");
 }
 
@@ -405,7 +378,7 @@ fn several_planes_and_both_databases_pass_the_check() {
 fn an_enrolled_node_is_ready_to_use_and_known_in_every_directory() {
     let out = written(&orders());
     let (path, pki) = (|name: &str| out.path().join(name), Pki::open(out.path()).unwrap());
-    let shared = || crate::config::revisions::read_directory(&path("shared")).unwrap();
+    let shared = || quorate_config::revisions::read_directory(&path("shared")).unwrap();
     for (like, host) in [("db1", "10.0.0.4"), ("db4", "10.0.0.14")] {
         let (before, mut files) = shared();
         let newcomer = super::newcomer::Newcomer {
@@ -450,7 +423,7 @@ fn three_planes_are_spread_over_the_regions_with_an_authority_of_their_own() {
     let planes = "[fd00::2]:7430,10.0.0.4:7430,vote.example:7430";
     assert_eq!(AgentConfig::read(&path("db1/agent.yaml")).unwrap().plane.unwrap(), planes);
     assert_eq!(Identity::read(&path("../users/oncall")).unwrap().plane, planes);
-    let flags = crate::config::member::MemberFlags::read(&path("db4/etcd.yaml")).unwrap();
+    let flags = quorate_config::member::MemberFlags::read(&path("db4/etcd.yaml")).unwrap();
     assert_eq!(flags.others, ["[fd00::2]:7440", "vote.example:7440"]);
     for (name, text) in [
         ("notifications.yaml", "url: {file: ./hook.url}"),
@@ -476,7 +449,7 @@ fn three_planes_are_spread_over_the_regions_with_an_authority_of_their_own() {
 fn a_first_witness_gets_no_password_and_a_revoked_certificate_is_replaced() {
     let out = written(&orders());
     let (cluster, mut files) =
-        crate::config::revisions::read_directory(&out.path().join("shared")).unwrap();
+        quorate_config::revisions::read_directory(&out.path().join("shared")).unwrap();
     let newcomer = super::newcomer::Newcomer {
         root: out.path().into(),
         name: "new".into(),
@@ -496,7 +469,7 @@ fn a_first_witness_gets_no_password_and_a_revoked_certificate_is_replaced() {
     }
     let agent = AgentConfig::read(&newcomer.directory().join("agent.yaml")).unwrap();
     assert!(agent.node.role == Role::Witness && agent.postgres.is_none());
-    assert_eq!(super::bundle::files_below(&newcomer.directory().join("agent")).len(), 3);
+    assert_eq!(quorate_os::files::files_below(&newcomer.directory().join("agent")).len(), 3);
 }
 
 fn in_production() -> Deployment {
@@ -544,7 +517,7 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
     let own =
         "host all blocked all reject\nhostssl all web 10.9.0.0/16 md5\nhost all all all reject";
     let postgres = agent.postgres.clone().unwrap();
-    let enforced = crate::config::hba::lines(&agent.cluster, (&postgres, true), own, |node| {
+    let enforced = quorate_config::hba::lines(&agent.cluster, (&postgres, true), own, |node| {
         Vec::from_iter(node.hostname.parse())
     });
     let of_db1 = enforced.first.iter().filter_map(|line| line.split_once(" 10.0.0.1/32 "));
@@ -560,17 +533,17 @@ fn a_pooler_and_backups_need_no_edit_and_a_witness_gets_none_of_their_secrets() 
         (Vec::from_iter(of_db1), enforced.last),
         (expected.map(String::from).into(), vec![])
     );
-    if let crate::model::route::Method::Pgbouncer(pooler) = &mut agent.cluster.routes[0].method {
+    if let quorate_model::route::Method::Pgbouncer(pooler) = &mut agent.cluster.routes[0].method {
         pooler.access_rules = None;
     }
     let lines = |file: &str, is_resolved: bool| {
-        crate::config::hba::lines(&agent.cluster, (&postgres, false), file, |node| {
+        quorate_config::hba::lines(&agent.cluster, (&postgres, false), file, |node| {
             node.hostname.parse().into_iter().filter(|_| is_resolved).collect()
         })
     };
     let first = lines("", true);
     let with_blocks =
-        |file: &str| crate::config::hba::with_blocks(file, &first).unwrap().to_string();
+        |file: &str| quorate_config::hba::with_blocks(file, &first).unwrap().to_string();
     let file = with_blocks("host all blocked all reject");
     // A declared rule and the owner's apply to the clients of a PgBouncer without rules, but not to its lookups.
     let users = file.lines().filter_map(|line| line.split(' ').nth(2));
@@ -601,7 +574,7 @@ fn a_retired_bootstrap_node_leaves_its_routes_and_hands_on_its_role() {
     let without = |name, text: &str| super::retirement::without(name, "db3", &file, text);
     let text = without("db1", &std::fs::read_to_string(&file).unwrap()).unwrap();
     assert!(!text.contains("db1") && text.contains("# The same file"), "{text}");
-    let cluster = crate::config::cluster::parse(&file, &text).unwrap();
+    let cluster = quorate_config::cluster::parse(&file, &text).unwrap();
     assert_eq!(cluster.node(&"db3".into()).unwrap().role, Role::Primary);
     assert_eq!(without("db1", &text).unwrap(), text);
     let last = without("db3", &without("no", &text).unwrap());

@@ -1,14 +1,16 @@
 //! Every kind of plan that the simulator models is dismissed at each step, with and without a lost standby.
 
-use super::region_tests::{node, warm_cluster};
-use super::upgrade_tests::terms;
-use super::world::World;
-use super::{Conditions, Fault, WarmCluster, Whom};
-use crate::config;
-use crate::engine::PersonOrder;
-use crate::model::Span;
-use crate::model::plan::{PlanKind, Proposal};
-use crate::model::topology::{Cluster, Strategy};
+use quorate_config as config;
+use quorate_model::Span;
+use quorate_model::plan::{PlanKind, Proposal};
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::{Cluster, Strategy};
+
+use crate::region_tests::node;
+use crate::testing::warm_cluster;
+use crate::upgrade_tests::terms;
+use crate::world::World;
+use crate::{Conditions, Fault, WarmCluster, Whom};
 
 const POLICY: &str = "policy_id: p\nname: P\nstrategy: automatic\nmin_healthy_nodes: 0
 constraints: {cooldown_s: 0, failback: {healthy_for_s: 1}}";

@@ -1,11 +1,13 @@
 //! `accept_estimated_loss`, on two databases and a witness.
 
-use super::chaos::regions::cluster;
-use super::region_tests::{after, losses, node, outcome, row, warm_cluster};
-use super::{Fault, WarmCluster, Whom};
-use crate::model::Span;
-use crate::model::loss::LossAccount;
-use crate::model::resilience::{Hint, Lost, Returns};
+use quorate_model::Span;
+use quorate_model::loss::LossAccount;
+use quorate_model::resilience::{Hint, Lost, Returns};
+
+use crate::chaos::regions::cluster;
+use crate::region_tests::{after, losses, node, outcome, row};
+use crate::testing::warm_cluster;
+use crate::{Fault, WarmCluster, Whom};
 
 fn accepting(limits: &str) -> WarmCluster {
     warm_cluster(&[2, 0], &format!("synchronous_standbys: 0\naccept_estimated_loss: {{{limits}}}"))

@@ -1,10 +1,12 @@
 //! The typed facts of a real sequence of records, and the lines that are written from them.
 
-use super::Fault;
-use super::region_tests::{node, warm_cluster};
-use crate::model::event::EventFacts;
-use crate::model::record::Record;
-use crate::presentation::events;
+use quorate_model::event::EventFacts;
+use quorate_model::record::Record;
+use quorate_presentation::events;
+
+use crate::Fault;
+use crate::region_tests::node;
+use crate::testing::warm_cluster;
 
 /// The records of a cluster that forms, loses its primary and fails over.
 fn failover() -> Vec<Record> {

@@ -1,13 +1,13 @@
 //! Simulates a fleet plan on several clusters. They share only the clock and the operator who
 //! executes the plan.
 
+use quorate_engine::evacuation::{self, FleetPlan, FleetRun, Terms};
+use quorate_model::view::ClusterView;
+use quorate_model::{Span, Timestamp, WallTime};
 use serde::Serialize;
 
-use super::run::WarmCluster;
-use super::world::{Fact, World};
-use crate::engine::evacuation::{self, FleetPlan, FleetRun, Terms};
-use crate::model::view::ClusterView;
-use crate::model::{Span, Timestamp, WallTime};
+use crate::run::WarmCluster;
+use crate::world::{Fact, World};
 
 /// How often the operator polls each cluster.
 const POLL_INTERVAL: Span = Span::millis(100);
@@ -16,7 +16,7 @@ const ROLE_CHANGE_TIMEOUT: Span = Span::secs(120);
 
 /// The result of a simulated fleet plan.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct FleetOutcome {
+pub struct FleetOutcome {
     /// Final state of the fleet run.
     pub run: FleetRun,
     /// Simulated time it took.
@@ -24,25 +24,20 @@ pub(crate) struct FleetOutcome {
     /// Highest number of concurrent role changes.
     pub most_at_once: usize,
     /// Invariant violations, each with its cluster id.
-    pub violations: Vec<(String, super::Violation)>,
+    pub violations: Vec<(String, crate::Violation)>,
     /// The event log, each entry with its cluster id.
-    pub facts: Vec<(String, Fact)>,
+    pub(crate) facts: Vec<(String, Fact)>,
 }
 
 /// The fleet plan for these clusters in their current state.
-pub(crate) fn plan(
-    stands: &[WarmCluster],
-    terms: &Terms,
-    requested_by: &str,
-    reason: &str,
-) -> FleetPlan {
+pub fn plan(stands: &[WarmCluster], terms: &Terms, requested_by: &str, reason: &str) -> FleetPlan {
     let views: Vec<ClusterView> = stands.iter().map(WarmCluster::view).collect();
     let made = views.iter().map(|v| v.made).max().unwrap_or(WallTime(0));
     evacuation::plan(&views, terms, made, requested_by, reason)
 }
 
 /// Executes the plan on copies of the clusters.
-pub(crate) fn rehearse(stands: &[WarmCluster], plan: FleetPlan) -> FleetOutcome {
+pub fn rehearse(stands: &[WarmCluster], plan: FleetPlan) -> FleetOutcome {
     let mut worlds: Vec<World> = stands.iter().map(WarmCluster::world).collect();
     let began = worlds.iter().map(|w| w.now).max().unwrap_or(Timestamp(0));
     let mut run = FleetRun::new(plan);

@@ -1,42 +1,42 @@
 //! Statistics over many runs of one scenario: downtime, lost writes, final state, and the worst
 //! seed.
 
+use quorate_model::Span;
+use quorate_model::topology::{Cluster, Policy};
 use serde::{Deserialize, Serialize};
 
-use super::run::{Outcome, WarmCluster};
-use super::scenario::Scenario;
-use super::world::Conditions;
-use crate::model::Span;
-use crate::model::topology::{Cluster, Policy};
+use crate::run::{Outcome, WarmCluster};
+use crate::scenario::Scenario;
+use crate::world::Conditions;
 
 /// Runs from one warmed-up cluster before another is warmed up.
 const RUNS_PER_WARM_CLUSTER: u64 = 50;
 
 /// Summary of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// Seed of the run.
     pub seed: u64,
     /// The longest time in which no write was acknowledged.
-    pub outage: Span,
+    pub(crate) outage: Span,
     /// Whether writes were acknowledged at the end.
-    pub writable: bool,
+    pub(crate) writable: bool,
     /// Whether another node was primary at the end.
-    pub moved: bool,
+    pub(crate) moved: bool,
     /// Acknowledged writes that were lost.
-    pub lost: u64,
+    pub(crate) lost: u64,
     /// The primary at the end; `None` if there was none, or in a multi-writer cluster.
-    pub primary: Option<String>,
+    pub(crate) primary: Option<String>,
     /// Number of invariant violations.
-    pub violations: u64,
+    pub(crate) violations: u64,
     /// Whether the scenario's expectations were met.
     #[serde(default)]
-    pub as_expected: bool,
+    pub(crate) as_expected: bool,
 }
 
 /// Statistics over many runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Forecast {
+pub struct Forecast {
     /// Name of the scenario.
     pub scenario: String,
     /// Number of runs.
@@ -87,7 +87,7 @@ impl From<&Outcome> for Sample {
 }
 
 /// Runs the scenario once per seed, and calls `played` after each run.
-pub(crate) fn samples(
+pub fn samples(
     cluster: &Cluster,
     policy: &Policy,
     conditions: &Conditions,
@@ -123,7 +123,7 @@ fn spread(outages: &[Span]) -> Vec<u64> {
 }
 
 /// Aggregates the samples into a forecast.
-pub(crate) fn sum_up(scenario: &str, samples: &[Sample]) -> Forecast {
+pub fn sum_up(scenario: &str, samples: &[Sample]) -> Forecast {
     let mut outages: Vec<Span> = samples.iter().filter(|s| s.writable).map(|s| s.outage).collect();
     outages.sort_unstable();
     // The nearest-rank percentile.

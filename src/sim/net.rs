@@ -2,8 +2,9 @@
 //! clients). A link delays, drops, duplicates and reorders messages, and can fail in one direction
 //! only.
 
-use super::random::Random;
-use crate::model::{Span, Timestamp};
+use quorate_model::{Span, Timestamp};
+
+use crate::random::Random;
 
 /// One direction between two endpoints.
 #[derive(Clone, Debug)]

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use super::net::Carries;
-use super::random::Random;
-use super::scenario::fault::Membership;
-use super::world::{Event, OPERATOR, SECOND, World};
-use crate::control::{Answer, Controller, Saved, Setup};
-use crate::engine::{Decision, Durable, Effect, Engine, Input, PersonOrder};
-use crate::model::command::{CommandReply, HistoryOrder, OverrideOrder, VoterOrder};
-use crate::model::observation::NodeReport;
-use crate::model::plan::{Approval, Plan, Proposal};
-use crate::model::{Digest, Member, NotDone, Span, Timestamp, VoterSet, WallTime};
-use crate::wire::message::{CallReply, CallRequest};
+use quorate_control::{Answer, Controller, Saved, Setup};
+use quorate_engine::{Decision, Effect, Engine, Input};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::command::{CommandReply, HistoryOrder, OverrideOrder, VoterOrder};
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::{Approval, Plan, Proposal};
+use quorate_model::record::Durable;
+use quorate_model::request::PersonOrder;
+use quorate_model::{Digest, Member, NotDone, Span, Timestamp, VoterSet, WallTime};
+
+use crate::net::Carries;
+use crate::random::Random;
+use crate::scenario::fault::Membership;
+use crate::world::{Event, OPERATOR, SECOND, World};
 
 /// Validity of the simulated operator's approvals, in milliseconds.
 const APPROVAL_MS: i64 = 600_000;
@@ -298,7 +301,7 @@ impl World {
     }
 
     /// The last finished role change, according to the first running plane.
-    pub(super) fn last_run(&self) -> Option<crate::model::view::RunView> {
+    pub(super) fn last_run(&self) -> Option<quorate_model::view::RunView> {
         self.planes.iter().find_map(|p| p.engine()).and_then(|e| e.snapshot().last_run.clone())
     }
 
@@ -308,14 +311,14 @@ impl World {
     /// The reason why no matching plan was made.
     pub(super) fn operator_changes_primary(
         &mut self,
-        shown: &crate::engine::evacuation::Move,
+        shown: &quorate_engine::evacuation::Move,
     ) -> Result<u64, String> {
         let order = shown.order("rehearsal");
         let plane = (0..self.planes.len())
             .find(|p| self.planes[*p].is_up())
             .ok_or("no control plane is running")?;
         let plan = self.operator_plans(plane, order)?;
-        crate::engine::evacuation::still_fits(shown, &plan)?;
+        quorate_engine::evacuation::still_fits(shown, &plan)?;
         let (number, digest) = (plan.number, plan.digest());
         self.operator_approves(plane, &digest);
         Ok(number)
@@ -461,7 +464,7 @@ impl World {
 
     fn next_target(&mut self) {
         let hosts = self.hosts.len();
-        let data = |i: &usize| self.hosts[*i].node.role != crate::model::topology::Role::Witness;
+        let data = |i: &usize| self.hosts[*i].node.role != quorate_model::topology::Role::Witness;
         let next = (1..=hosts).map(|step| (self.client.target + step) % hosts).find(data);
         self.client.target = next.unwrap_or(0);
     }

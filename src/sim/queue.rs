@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::model::Timestamp;
+use quorate_model::Timestamp;
 
 /// A queue of events.
 #[derive(Clone, Debug)]

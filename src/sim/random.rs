@@ -1,10 +1,9 @@
 //! Seeded randomness: a permuted congruential generator with integer-only draws, so that the output
 //! is the same on every machine.
 
+use quorate_model::Span;
 use rand_pcg::Pcg64Mcg;
 use rand_pcg::rand_core::{Rng as _, SeedableRng as _};
-
-use crate::model::Span;
 
 /// A seeded random number generator.
 #[derive(Clone, Debug)]

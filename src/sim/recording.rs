@@ -1,18 +1,19 @@
 //! Simulates one failure from the state of a live cluster, and keeps what the plane saw at each step.
 
-use super::scenario::{self, requirements};
-use super::world::World;
-use super::{Fault, Outcome, Scenario, Whom, run, whatif};
-use crate::health;
-use crate::model::constraints::{Promotion, PromotionRule};
-use crate::model::protection::Domain;
-use crate::model::record::Record;
-use crate::model::resilience::{DomainLoss, Hint};
-use crate::model::topology::{Cluster, Policy, Strategy};
-use crate::model::view::{ClusterView, Verdict};
-use crate::model::{DatabaseKind, Span};
-use crate::presentation::events::is_routine;
-use crate::runbook::Library;
+use quorate_health as health;
+use quorate_model::constraints::{Promotion, PromotionRule};
+use quorate_model::protection::Domain;
+use quorate_model::record::Record;
+use quorate_model::resilience::{DomainLoss, Hint};
+use quorate_model::topology::{Cluster, Policy, Strategy};
+use quorate_model::view::{ClusterView, Verdict};
+use quorate_model::{DatabaseKind, Span};
+use quorate_presentation::events::is_routine;
+use quorate_runbook::Library;
+
+use crate::scenario::{self, requirements};
+use crate::world::World;
+use crate::{Fault, Outcome, Scenario, Whom, run, whatif};
 
 const TICK: Span = Span::millis(50);
 /// Writes count as stopped after this long without an acknowledgement.
@@ -30,7 +31,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub(crate) fn title(&self) -> String {
+    pub fn title(&self) -> String {
         match self {
             Self::Loss(Domain::Node, name) => format!("{name} is lost"),
             Self::Loss(kind, name) => format!("{} {name} is lost", kind.word()),
@@ -43,30 +44,30 @@ impl Failure {
 #[derive(Clone, Debug)]
 pub struct Recording {
     /// At least two: the start and the end.
-    pub(crate) steps: Vec<Step>,
-    pub(crate) outcome: Outcome,
+    pub steps: Vec<Step>,
+    pub outcome: Outcome,
     /// The real plane's assessment of the same loss. It also knows the lag, the routes and where the planes are.
-    pub(crate) assessed: Option<DomainLoss>,
+    pub assessed: Option<DomainLoss>,
     /// The title of the runbook that was suggested, preferably while writes were stopped.
-    pub(crate) runbook: Option<String>,
+    pub runbook: Option<String>,
     /// Whether the scenario has an operator who confirms plans.
-    pub(crate) has_operator: bool,
+    pub has_operator: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Step {
-    pub(crate) at: Span,
-    pub(crate) view: ClusterView,
+pub struct Step {
+    pub at: Span,
+    pub view: ClusterView,
     /// Without a plane, the view says only which hosts are off.
-    pub(crate) has_plane: bool,
+    pub has_plane: bool,
     /// What the simulated client experiences.
-    pub(crate) writes: bool,
+    pub writes: bool,
     /// The records since the previous step.
-    pub(crate) events: Vec<Record>,
+    pub events: Vec<Record>,
 }
 
 /// Why the simulator cannot stand in for this cluster now.
-pub(crate) fn obstacle(view: &ClusterView) -> Option<&'static str> {
+pub fn obstacle(view: &ClusterView) -> Option<&'static str> {
     match view.engine {
         _ if view.supervisor.is_some() => Some("another tool runs this cluster"),
         DatabaseKind::Postgres => view
@@ -91,7 +92,7 @@ fn of_loss(loss: &DomainLoss, lease: Span) -> Scenario {
     }
 }
 
-pub(crate) fn record(
+pub fn record(
     (cluster, policy): (&Cluster, &Policy),
     live: &ClusterView,
     runbooks: &Library,
@@ -231,38 +232,10 @@ fn watch(world: &mut World, live: &ClusterView, length: Span) -> Vec<Step> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use crate::model::resilience::{Places, Returns};
-    use crate::sim::{Conditions, WarmCluster};
-
-    /// The example cluster's view, and the loss of its primary's host after `change` to the plane's assessment.
-    pub(crate) fn primary_lost(change: impl Fn(&mut DomainLoss)) -> (ClusterView, Recording) {
-        recorded("", None, |view| change(&mut view.losses[0]))
-    }
-
-    fn recorded(
-        more: &str,
-        scenario: Option<&str>,
-        change: impl Fn(&mut ClusterView),
-    ) -> (ClusterView, Recording) {
-        let cluster =
-            crate::config::cluster::parse("c".as_ref(), &format!("{}\n{more}", scenario::CLUSTER))
-                .unwrap();
-        let policy =
-            crate::config::policy::parse("p".as_ref(), scenario::POLICY, &cluster).unwrap();
-        let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
-        let mut view =
-            ClusterView { losses: warm.domain_losses(&Places::default()), ..warm.view() };
-        view.losses.retain(|loss| loss.kind == Domain::Node && loss.fails_over);
-        change(&mut view);
-        let failure = scenario
-            .map_or(Failure::Loss(Domain::Node, view.losses[0].name.clone()), |name| {
-                Failure::Scenario(name.into())
-            });
-        let recording = record((&cluster, &policy), &view, &Library::load(None).unwrap(), &failure);
-        (view, recording.unwrap())
-    }
+    use crate::testing::{primary_lost, recorded};
+    use quorate_model::resilience::Returns;
 
     #[test]
     fn writes_stop_and_return_on_another_node() {

@@ -2,30 +2,26 @@
 
 use std::path::Path;
 
-use super::chaos::regions::{self, cluster};
-use super::{Conditions, Fault, Outcome, Scenario, WarmCluster, Whom};
-use crate::config;
-use crate::engine::PersonOrder;
-use crate::model::Span;
-use crate::model::command::AloneOrder;
-use crate::model::loss::LossAccount;
-use crate::model::message::Message;
-use crate::model::protection::Domain;
-use crate::model::resilience::{DomainLoss, Hint, Lost, Place, Places, Returns};
-use crate::model::view::ClusterState;
+use quorate_config as config;
+use quorate_health::Assessed as _;
+use quorate_model::Span;
+use quorate_model::command::AloneOrder;
+use quorate_model::loss::LossAccount;
+use quorate_model::message::Message;
+use quorate_model::protection::Domain;
+use quorate_model::request::PersonOrder;
+use quorate_model::resilience::{DomainLoss, Hint, Lost, Place, Places, Returns};
+use quorate_model::view::ClusterState;
+
+use crate::chaos::regions::{self, cluster};
+use crate::testing::{POLICY, warm_cluster};
+use crate::{Conditions, Fault, Outcome, Scenario, WarmCluster, Whom};
 
 const ACROSS: &str = "synchronous_across: region";
 const ALONE: &str = "synchronous_fallback: alone";
-const POLICY: &str = "policy_id: p\nname: P\nstrategy: automatic\nconstraints: {cooldown_s: 0}\n";
 
 /// What the simulated client may add to an outage, by trying hosts that are off.
 const CLIENT_RETRIES_MS: u64 = 1_500;
-
-pub(crate) fn warm_cluster(regions: &[usize], keys: &str) -> WarmCluster {
-    let cluster = cluster(regions, &format!("lease_ms: 2000\n{keys}")).unwrap();
-    let policy = config::policy::parse(Path::new("policy.yaml"), POLICY, &cluster).unwrap();
-    WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true)
-}
 
 pub(super) fn node(name: &str) -> Vec<Whom> {
     vec![Whom::Node(name.into())]
@@ -42,7 +38,7 @@ pub(super) fn after(mut warm: WarmCluster, fault: Fault) -> WarmCluster {
 
 pub(super) fn outcome(warm: &WarmCluster, fault: Fault) -> Outcome {
     let (run_for, events) = (Some(Span::secs(9)), vec![(Span::ZERO, fault)]);
-    let outcome = warm.play(&Scenario { run_for, events, ..super::whatif::host_dies() }, 1);
+    let outcome = warm.play(&Scenario { run_for, events, ..crate::whatif::host_dies() }, 1);
     assert_eq!(outcome.violations, []);
     outcome
 }
@@ -291,14 +287,14 @@ fn random_runs_across_regions_violate_no_invariant() {
 
 #[test]
 fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
-    use crate::model::route::{RouteState, RouteStatus};
+    use quorate_model::route::{RouteState, RouteStatus};
     let failed_over = after(warm_cluster(&[2, 2, 0], ACROSS), Fault::PowerOff(region("r1")));
     let found = |warm: &WarmCluster, seconds, state| {
         let mut view = warm.view();
         view.made = view.run.as_ref().unwrap().ended.unwrap() + Span::secs(seconds);
         let (name, kind) = ("pooler".into(), "pgbouncer".into());
         view.routes = vec![RouteStatus { name, kind, node: None, state, why: Message::default() }];
-        crate::engine::regions::after_regional_failover(&view).map(|(_, option)| option.is_some())
+        quorate_engine::regions::after_regional_failover(&view).map(|(_, option)| option.is_some())
     };
     assert_eq!(found(&failed_over, 30, RouteState::Failed), None);
     assert_eq!(found(&failed_over, 61, RouteState::Routed), None);
@@ -309,7 +305,7 @@ fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
 
 #[test]
 fn a_partition_between_the_regions_is_named_and_never_called_safe() {
-    use crate::presentation::{answers, recovery_options};
+    use quorate_presentation::{answers, recovery_options};
     let split =
         after(warm_cluster(&[2, 2, 0], ACROSS), Fault::Cut(region("r1"), region("r2"), true));
     let view = split.view();
@@ -344,7 +340,7 @@ fn a_recovery_on_the_last_host_is_verified_and_asks_for_replacements() {
         Fault::Switchover(None, true),
     ];
     let view = faults.into_iter().fold(warm_cluster(&[3], ""), after).view();
-    assert_eq!(view.run.as_ref().unwrap().outcome, Some(crate::model::view::Outcome::Verified));
+    assert_eq!(view.run.as_ref().unwrap().outcome, Some(quorate_model::view::Outcome::Verified));
     let findings = serde_json::to_string(&view.assessed().findings).unwrap();
     assert!(findings.contains("replace n1") && !findings.contains("bring n"), "{findings}");
 }

@@ -1,18 +1,19 @@
 //! One run of a scenario: warm up the cluster, inject the faults, collect the outcome.
 
+use quorate_engine::Engine;
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::plan::Plan;
+use quorate_model::request::PersonOrder;
+use quorate_model::resilience::{DomainLoss, Places};
+use quorate_model::topology::{Cluster, Policy};
+use quorate_model::view::{ClusterView, Explanation, Outcome as RunOutcome, Phase};
+use quorate_model::words::Part;
+use quorate_model::{Epoch, NodeId, Span, Timestamp};
 use serde::Serialize;
 
-use super::invariants::oracle::Violation;
-use super::scenario::{Expectation, Scenario};
-use super::world::{Conditions, Event, Fact, World};
-use crate::engine::{Engine, PersonOrder};
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::plan::Plan;
-use crate::model::resilience::{DomainLoss, Places};
-use crate::model::topology::{Cluster, Policy};
-use crate::model::view::{ClusterView, Explanation, Outcome as RunOutcome, Phase};
-use crate::model::words::Part;
-use crate::model::{Epoch, NodeId, Span, Timestamp};
+use crate::invariants::oracle::Violation;
+use crate::scenario::{Expectation, Scenario};
+use crate::world::{Conditions, Event, Fact, World};
 
 /// Long enough for every failure detector to collect its samples, so that the plane can detect
 /// missing heartbeats.
@@ -26,57 +27,57 @@ const REST: Span = Span::millis(400);
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Outcome {
     /// Name of the scenario.
-    pub(crate) scenario: String,
+    pub scenario: String,
     /// Seed of the run.
-    pub(crate) seed: u64,
+    pub seed: u64,
     /// Id of the cluster.
-    pub(crate) cluster: String,
+    pub cluster: String,
     /// Id of the policy.
-    pub(crate) policy: String,
+    pub policy: String,
     /// The primary at the start; `None` if there was none, or in a multi-writer cluster.
-    pub(crate) primary_before: Option<NodeId>,
+    pub primary_before: Option<NodeId>,
     /// The primary at the end; `None` as for `primary_before`.
-    pub(crate) primary_after: Option<NodeId>,
+    pub primary_after: Option<NodeId>,
     /// The epoch at the start.
-    pub(crate) epoch_before: Epoch,
+    pub epoch_before: Epoch,
     /// The epoch at the end.
-    pub(crate) epoch_after: Epoch,
+    pub epoch_after: Epoch,
     /// Whether clients' writes are acknowledged at the end.
-    pub(crate) writable: bool,
+    pub writable: bool,
     /// The longest time after the first event in which no write was acknowledged.
-    pub(crate) outage: Span,
+    pub outage: Span,
     /// Recovery time of the last role change, as measured by the plane.
     pub(crate) rto: Option<Span>,
     /// Data-loss assessment of the last role change.
-    pub(crate) account: Option<LossAccount>,
+    pub account: Option<LossAccount>,
     /// How the former primary was fenced.
     pub(crate) fence: Option<FenceRung>,
     /// How the last role change ended; `None` if none finished.
-    pub(crate) ended: Option<RunOutcome>,
+    pub ended: Option<RunOutcome>,
     /// That role change in full. It is not part of the saved result.
     #[serde(skip)]
-    pub(crate) run: Option<crate::model::view::RunView>,
+    pub run: Option<quorate_model::view::RunView>,
     /// The plane's phase at the end.
     pub(crate) phase: Phase,
     /// Number of writes acknowledged to clients.
-    pub(crate) acknowledged: usize,
+    pub acknowledged: usize,
     /// Multi-writer clusters: acknowledged writes that conflicted with an unseen write to the same
     /// key. One write of each pair is overwritten.
-    pub(crate) met: usize,
+    pub met: usize,
     /// Numbers of the acknowledged writes that were lost.
-    pub(crate) lost: Vec<u64>,
+    pub lost: Vec<u64>,
     /// The invariants that were violated; empty if all held.
-    pub(crate) violations: Vec<Violation>,
+    pub violations: Vec<Violation>,
     /// Expectations that were not met, and script events that matched no node.
-    pub(crate) unmet: Vec<String>,
+    pub unmet: Vec<String>,
     /// Simulated nanoseconds from the first event to the end.
     pub(crate) took: Span,
     /// Number of events simulated.
     pub(crate) events: u64,
     /// Counts of unhealthy states and of the recovery options tried in them.
-    pub(crate) walked: super::Walked,
+    pub walked: crate::Walked,
     /// The event log.
-    pub(crate) facts: Vec<Fact>,
+    pub facts: Vec<Fact>,
 }
 
 /// A cluster warmed up and ready; each run is a clone of it.
@@ -86,7 +87,7 @@ pub struct WarmCluster {
 }
 
 impl WarmCluster {
-    pub(crate) fn cluster(&self) -> &Cluster {
+    pub fn cluster(&self) -> &Cluster {
         &self.world.cluster
     }
 
@@ -129,7 +130,7 @@ impl WarmCluster {
     pub(super) fn world_mut(&mut self) -> &mut World {
         &mut self.world
     }
-    pub(super) fn inject(&mut self, fault: &super::Fault) {
+    pub(super) fn inject(&mut self, fault: &crate::Fault) {
         self.world.inject(fault);
     }
     pub(super) fn world(&self) -> World {
@@ -141,16 +142,16 @@ impl WarmCluster {
             .unwrap_or_else(|| unreachable!("a warm cluster has a running plane"))
     }
     /// The plane's view of the cluster.
-    pub(crate) fn view(&self) -> ClusterView {
+    pub fn view(&self) -> ClusterView {
         self.engine().view().clone()
     }
     /// What the loss of each node, site and region would do.
-    pub(crate) fn domain_losses(&self, places: &Places) -> Vec<DomainLoss> {
+    pub fn domain_losses(&self, places: &Places) -> Vec<DomainLoss> {
         self.engine().domain_losses(places)
     }
 
     /// The plane's explanation of the current state.
-    pub(crate) fn explain(&self) -> Explanation {
+    pub fn explain(&self) -> Explanation {
         self.engine().explain()
     }
     /// The plane's verification checks.
@@ -161,13 +162,13 @@ impl WarmCluster {
     ///
     /// # Errors
     /// The reason why no plan was made.
-    pub(crate) fn propose(&self, order: PersonOrder) -> Result<Plan, String> {
+    pub fn propose(&self, order: PersonOrder) -> Result<Plan, String> {
         self.world.clone().operator_plans(0, order)
     }
 
     /// Requests a verification write, as an operator would, and returns the checks one second
     /// later.
-    pub(crate) fn verify_by_a_write(&self) -> (Vec<Part>, u64) {
+    pub fn verify_by_a_write(&self) -> (Vec<Part>, u64) {
         let mut world = self.world.clone();
         world.operator_requests(PersonOrder::Verify {
             reason: "requested on the command line".into(),
@@ -181,7 +182,7 @@ impl WarmCluster {
     ///
     /// # Errors
     /// The reason why no plan was made.
-    pub(crate) fn carry_out(&self, order: PersonOrder) -> Result<(Plan, Outcome), String> {
+    pub fn carry_out(&self, order: PersonOrder) -> Result<(Plan, Outcome), String> {
         let mut warm = self.clone();
         warm.world.keep_facts = true;
         warm.confirmed(&order, 1)
@@ -202,7 +203,7 @@ impl WarmCluster {
     /// A reseeded copy, advanced by a random delay so that faults are not aligned with heartbeats.
     fn reseeded(&self, seed: u64) -> Self {
         let mut warm = self.clone();
-        warm.world.random = super::random::Random::new(seed);
+        warm.world.random = crate::random::Random::new(seed);
         let moment = warm.world.random.span(Span::ZERO, Span::millis(250));
         warm.rested(moment)
     }

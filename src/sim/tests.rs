@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use quorate_config as config;
+use quorate_model::Span;
+use quorate_model::injected_bugs::{self, Bug};
+use quorate_model::plan::{Plan, PlanKind, Proposal};
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::{Cluster, Policy, Strategy};
+
 use super::*;
-use crate::config;
-use crate::engine::PersonOrder;
-use crate::model::injected_bugs::Bug;
-use crate::model::plan::{Plan, PlanKind, Proposal};
-use crate::model::topology::{Cluster, Policy, Strategy};
-use crate::model::{Span, injected_bugs};
 
 /// Lowers the priority, because timing-sensitive tests on real clusters run in parallel.
 fn patient() {
@@ -31,7 +32,7 @@ fn stage(text: &str) -> (Cluster, Policy, Scenario) {
 fn all() -> Vec<(String, String)> {
     let mut all: Vec<(String, String)> =
         scenario::NAMED.iter().map(|(n, t)| ((*n).to_owned(), (*t).to_owned())).collect();
-    for file in std::fs::read_dir("tests/simulator_scenarios").unwrap().flatten() {
+    for file in std::fs::read_dir("../../tests/simulator_scenarios").unwrap().flatten() {
         let name = file.path().file_stem().unwrap().to_str().unwrap().to_owned();
         all.push((name, std::fs::read_to_string(file.path()).unwrap()));
     }
@@ -88,14 +89,14 @@ fn scenarios_end_as_their_files_say_with_a_third_seed() {
 fn scenarios_end_as_their_files_say() {
     let Some(fired) = run_scenarios(1) else { return };
     // The other rules belong to the layers above the engine, which have their own tests.
-    let rules = crate::engine::rules::RULES
+    let rules = quorate_model::rules::RULES
         .iter()
         .map(|(n, _)| *n)
         // The simulator has no routes.
-        .filter(|n| ![crate::engine::rules::NOT_ROUTED, crate::engine::rules::DIVERTS].contains(n))
+        .filter(|n| ![quorate_model::rules::NOT_ROUTED, quorate_model::rules::DIVERTS].contains(n))
         // Nor does it probe volumes.
-        .filter(|n| *n != crate::engine::rules::VOLUME_FROZEN)
-        .filter(|n| *n < 600 || *n == crate::engine::rules::RESTORED);
+        .filter(|n| *n != quorate_model::rules::VOLUME_FROZEN)
+        .filter(|n| *n < 600 || *n == quorate_model::rules::RESTORED);
     let never: Vec<u16> = rules.filter(|n| !fired.contains(n)).collect();
     assert!(never.is_empty(), "no scenario shows the rules {never:?}");
 }
@@ -103,10 +104,11 @@ fn scenarios_end_as_their_files_say() {
 /// Four clusters leave a region two at a time; a failure in one stops the rest.
 #[test]
 fn a_region_is_evacuated_in_waves() {
-    use crate::engine::evacuation::{FleetKind, Standing, Terms};
+    use quorate_engine::evacuation::{FleetKind, Standing, Terms};
     let (cluster, policy, _) = stage(scenario::named("primary_failure").unwrap());
     let warm = |name: &str| {
-        let cluster = Cluster { cluster_id: crate::model::ClusterId::new(name), ..cluster.clone() };
+        let cluster =
+            Cluster { cluster_id: quorate_model::ClusterId::new(name), ..cluster.clone() };
         WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true)
     };
     let stands: Vec<WarmCluster> = ["a", "b", "c", "d"].map(warm).into();

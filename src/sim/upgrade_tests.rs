@@ -1,16 +1,19 @@
 //! Major upgrades under faults. The oracle checks that there is one writer, and that no commit is lost.
 
-use super::node::database::{SYSTEM, UPGRADED};
-use super::region_tests::{node, warm_cluster};
-use super::world::World;
-use super::{Fault, Whom};
-use crate::engine::{PersonOrder, Snapshot};
-use crate::incident::{Incidents, Observation};
-use crate::model::Span;
-use crate::model::incident::IncidentRequest;
-use crate::model::plan::{PlanKind, Proposal, StepKind};
-use crate::model::upgrade::{Stage, Upgrade};
-use crate::model::view::Outcome;
+use quorate_engine::Snapshot;
+use quorate_incident::{Incidents, Observation};
+use quorate_model::Span;
+use quorate_model::incident::IncidentRequest;
+use quorate_model::plan::{PlanKind, Proposal, StepKind};
+use quorate_model::request::PersonOrder;
+use quorate_model::upgrade::{Stage, Upgrade};
+use quorate_model::view::Outcome;
+
+use crate::node::database::{SYSTEM, UPGRADED};
+use crate::region_tests::node;
+use crate::testing::warm_cluster;
+use crate::world::World;
+use crate::{Fault, Whom};
 
 const STEPS: [StepKind; 9] = [
     StepKind::Check,

@@ -1,18 +1,19 @@
 //! Builds a simulated cluster from the view of a live one: the same primary, failed nodes,
 //! heartbeat interval, network delays, and flush and promotion times. Standbys start without lag.
 
-use super::forecast::{self, Sample};
-use super::run::WarmCluster;
-use super::scenario::Scenario;
-use super::world::{Conditions, World};
-use super::{Fault, Whom};
-use crate::engine::PersonOrder;
-use crate::model::constraints::{Promotion, PromotionRule};
-use crate::model::outlook::Rehearsed;
-use crate::model::plan::{Plan, PlanKind, Proposal};
-use crate::model::topology::{Cluster, DeclaredStatus, Policy, Role, Strategy};
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{NodeId, Span, WallTime};
+use quorate_model::constraints::{Promotion, PromotionRule};
+use quorate_model::outlook::Rehearsed;
+use quorate_model::plan::{Plan, PlanKind, Proposal};
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::{Cluster, DeclaredStatus, Policy, Role, Strategy};
+use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::{NodeId, Span, WallTime};
+
+use crate::forecast::{self, Sample};
+use crate::run::WarmCluster;
+use crate::scenario::Scenario;
+use crate::world::{Conditions, World};
+use crate::{Fault, Whom};
 
 /// Number of simulation runs per plan.
 const RUNS: u64 = 40;
@@ -46,7 +47,7 @@ pub(crate) fn conditions(cluster: &Cluster, view: &ClusterView) -> Conditions {
     let promoted = view
         .run
         .as_ref()
-        .and_then(|r| r.steps.iter().find(|s| s.kind == crate::model::plan::StepKind::Promote))
+        .and_then(|r| r.steps.iter().find(|s| s.kind == quorate_model::plan::StepKind::Promote))
         .and_then(|s| s.took);
     let promotion = promoted
         .filter(|t| *t > Span::ZERO)
@@ -77,7 +78,7 @@ pub(crate) fn conditions(cluster: &Cluster, view: &ClusterView) -> Conditions {
 }
 
 /// A simulated cluster in the state that `view` shows.
-pub(crate) fn stand(cluster: &Cluster, policy: &Policy, view: &ClusterView) -> WarmCluster {
+pub fn stand(cluster: &Cluster, policy: &Policy, view: &ClusterView) -> WarmCluster {
     let conditions = conditions(cluster, view);
     let holder = view.primary.as_ref().or(view.last_primary.as_ref());
     let index = holder.and_then(|p| cluster.nodes.iter().position(|n| n.node_id == *p));
@@ -91,7 +92,7 @@ pub(crate) fn stand(cluster: &Cluster, policy: &Policy, view: &ClusterView) -> W
 
 /// A simulated cluster in the state that `cluster.yaml` declares, after it has run for `rest`:
 /// nodes with `status: failed` are down, and those with `status: degraded` are promoted last.
-pub(crate) fn declared(
+pub fn declared(
     cluster: &Cluster,
     policy: &Policy,
     conditions: &Conditions,
@@ -126,7 +127,7 @@ fn without(mut warm: WarmCluster, off: &[NodeId]) -> WarmCluster {
 /// Simulates the plan's role change from the current state, as if it were confirmed now. `None` if
 /// the simulated plane would not make the same plan. Data loss is not simulated, because standbys
 /// start without lag; see the plan's own assessment. `rest` is called before each run.
-pub(crate) fn rehearse(
+pub fn rehearse(
     warm: &WarmCluster,
     plan: &Plan,
     made: WallTime,
@@ -176,11 +177,11 @@ pub(super) fn scenario(name: &str, fault: Fault) -> Scenario {
 }
 
 /// The primary's database is killed.
-pub(crate) fn process_dies() -> Scenario {
+pub fn process_dies() -> Scenario {
     scenario("if the primary died now", Fault::KillDatabase(vec![Whom::Primary]))
 }
 
 /// The primary's host loses power.
-pub(crate) fn host_dies() -> Scenario {
+pub fn host_dies() -> Scenario {
     scenario("if the primary's host died now", Fault::PowerOff(vec![Whom::Primary]))
 }

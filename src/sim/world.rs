@@ -6,49 +6,50 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::invariants::oracle::Oracle;
-use super::net::Net;
-use super::node::database::{Chunk, Entry, Waiting};
-use super::node::guard::Guard;
-use super::node::host::Host;
-use super::plane::Plane;
-use super::queue::Queue;
-use super::random::Random;
-use crate::access::ApprovalKey;
-use crate::agent::machine::Setup;
-use crate::config::Allowlist;
-use crate::lease::{EpochSync, Terms, VoterRecord};
-use crate::model::command::{Command, CommandReply};
-use crate::model::observation::NodeReport;
-use crate::model::record::Record;
-use crate::model::topology::{Cluster, Node, Policy, Role};
-use crate::model::{
+use quorate_access::ApprovalKey;
+use quorate_config::Allowlist;
+use quorate_lease::{EpochSync, Terms, VoterRecord};
+use quorate_machine::Setup;
+use quorate_messages::{PeerMessage, PeerReply};
+use quorate_model::command::{Command, CommandReply};
+use quorate_model::observation::NodeReport;
+use quorate_model::record::Record;
+use quorate_model::topology::{Cluster, Node, Policy, Role};
+use quorate_model::{
     Digest, Epoch, Lsn, Member, Members, NodeId, Position, Span, SyncSet, Timestamp, VoterSet,
     WallTime,
 };
-use crate::runbook::Library;
-use crate::wire::message::{PeerMessage, PeerReply};
+use quorate_runbook::Library;
+
+use crate::invariants::oracle::Oracle;
+use crate::net::Net;
+use crate::node::database::{Chunk, Entry, Waiting};
+use crate::node::guard::Guard;
+use crate::node::host::Host;
+use crate::plane::Plane;
+use crate::queue::Queue;
+use crate::random::Random;
 
 /// Timing parameters of a simulated cluster, fixed before the run starts.
 #[derive(Clone, Debug)]
 pub struct Conditions {
     /// Time between two heartbeats of an agent.
-    pub(crate) heartbeat: Span,
+    pub heartbeat: Span,
     /// Typical time of a flush, per node.
-    pub(crate) flush: BTreeMap<NodeId, Span>,
+    pub flush: BTreeMap<NodeId, Span>,
     /// Typical one-way delay within a site.
-    pub(crate) delay_near: Span,
+    pub delay_near: Span,
     /// Typical one-way delay between regions.
-    pub(crate) delay_far: Span,
+    pub delay_far: Span,
     /// Time between two client writes; zero disables writes.
-    pub(crate) write_interval: Span,
+    pub write_interval: Span,
     /// Minimum and maximum duration of a promotion.
-    pub(crate) promotion: (Span, Span),
+    pub promotion: (Span, Span),
     /// Maximum drift of a host's clock from simulated time, in parts per million.
-    pub(crate) drift_ppm: u64,
+    pub drift_ppm: u64,
     /// Wall-clock time at the start, in milliseconds since 1970. Dated policy rules are evaluated
     /// against it.
-    pub(crate) begins: WallTime,
+    pub begins: WallTime,
 }
 
 impl Default for Conditions {
@@ -155,12 +156,12 @@ pub(super) struct Client {
     pub(super) open: BTreeMap<u64, Timestamp>,
     pub(super) interval: Span,
     /// Used only in multi-writer clusters.
-    pub(super) router: super::node::sharing::Router,
+    pub(super) router: crate::node::sharing::Router,
 }
 
 /// One entry of a run's event log.
 #[derive(Clone, Debug, PartialEq, serde::Serialize)]
-pub(crate) struct Fact {
+pub struct Fact {
     /// When it happened, in nanoseconds of simulated time.
     pub at: Timestamp,
     /// Source of the entry: a node, a plane, the operator or the script.
@@ -193,7 +194,7 @@ pub(crate) struct World {
     pub(super) library: Arc<Library>,
     /// Whether a channel receives the messages of runbooks.
     pub(super) sends_messages: bool,
-    pub(super) jobs: Arc<[crate::model::schedule::Job]>,
+    pub(super) jobs: Arc<[quorate_model::schedule::Job]>,
     /// The approval keys of [`OPERATOR`] and [`SECOND`].
     pub(super) keys: Rc<[ApprovalKey; 2]>,
     /// How long the operator takes to confirm a plan; `None` if no operator is present.
@@ -207,13 +208,13 @@ pub(crate) struct World {
     pub(super) checked_at: Timestamp,
     /// The current simulated second, and the event count at its start.
     second: (u64, u64),
-    pub(super) script: Vec<super::scenario::fault::Fault>,
+    pub(super) script: Vec<crate::scenario::fault::Fault>,
     /// The primary when the script started.
     pub(super) first: Option<usize>,
     /// Script events that matched no node.
     pub(super) unplayed: Vec<String>,
     /// Counts of the recovery options that were tried.
-    pub(super) walked: super::invariants::recovery_options::Walked,
+    pub(super) walked: crate::invariants::recovery_options::Walked,
     /// When a node was last seen accepting writes.
     pub(super) writable_at: Timestamp,
     /// When the operator last requested a verification write. `proved_at` is when one last
@@ -280,7 +281,7 @@ impl World {
                     sync: sync.clone().into(),
                     won: true,
                     promoted: true,
-                    doubt: crate::model::loss::Doubt::default(),
+                    doubt: quorate_model::loss::Doubt::default(),
                 }],
                 ..host.record.clone()
             };
@@ -349,7 +350,7 @@ impl World {
             .map(|node| {
                 let me = Member::new(
                     node.node_id.clone(),
-                    crate::model::Incarnation::new(format!("{}-1", node.node_id)),
+                    quorate_model::Incarnation::new(format!("{}-1", node.node_id)),
                 );
                 let offset = 1_000_000_000_000 + random.below(1_000_000_000_000);
                 let range = conditions.drift_ppm * 2 + 1;
@@ -390,7 +391,7 @@ impl World {
                 target: 0,
                 open: BTreeMap::new(),
                 interval: conditions.write_interval,
-                router: super::node::sharing::Router::default(),
+                router: crate::node::sharing::Router::default(),
             },
             cluster: Rc::new(cluster.clone()),
             policy: Rc::new(policy.clone()),
@@ -414,7 +415,7 @@ impl World {
             checked_at: Timestamp(0),
             second: (0, 0),
             script: vec![],
-            walked: super::invariants::recovery_options::Walked::default(),
+            walked: crate::invariants::recovery_options::Walked::default(),
             writable_at: Timestamp(0),
             verify_asked_at: None,
             proved_at: Timestamp(0),

@@ -11,8 +11,7 @@ use std::io::Read as _;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use flate2::bufread::{ZlibDecoder, ZlibEncoder};
-
-use crate::model::edits;
+use quorate_model::edits;
 
 const PREFIX: &str = "block1 ";
 /// A block ends with the line that brings its lines to this size.
@@ -21,7 +20,7 @@ const FULL_BYTES: usize = 1 << 20;
 const UNPACKED_MAX: usize = 256 << 20;
 
 /// Whether a row is the line that precedes a checkpoint, which is never packed.
-pub(crate) fn begins_segment(row: &str) -> bool {
+pub fn begins_segment(row: &str) -> bool {
     row.starts_with("{\"format\":")
 }
 
@@ -32,7 +31,7 @@ fn kind_of(line: &str) -> Option<&str> {
 
 /// The lines that have not been stored yet.
 #[derive(Debug, Default)]
-pub(crate) struct Packer {
+pub struct Packer {
     rows: Vec<String>,
     open: Block,
 }
@@ -72,7 +71,7 @@ impl Block {
 
 impl Packer {
     /// Takes JSON objects of one line each.
-    pub(crate) fn extend(&mut self, lines: Vec<String>) {
+    pub fn extend(&mut self, lines: Vec<String>) {
         for line in lines {
             if begins_segment(&line) {
                 self.end_block();
@@ -91,8 +90,8 @@ impl Packer {
         self.rows.extend((block.count > 0).then(|| block.row()));
     }
 
-    /// The rows for [`Batch::journal`](super::Batch::journal).
-    pub(crate) fn take(&mut self) -> Vec<String> {
+    /// The rows for [`Batch::journal`](crate::Batch::journal).
+    pub fn take(&mut self) -> Vec<String> {
         self.end_block();
         std::mem::take(&mut self.rows)
     }
@@ -104,7 +103,7 @@ fn parts(row: &str) -> Option<(u32, &str)> {
 }
 
 /// How many lines, and so ids, a row has.
-pub(crate) fn count(row: &str) -> i64 {
+pub fn count(row: &str) -> i64 {
     parts(row).map_or(1, |(count, _)| count.into())
 }
 
@@ -130,14 +129,14 @@ pub(super) fn unpack(row: &str) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Input;
-    use crate::engine::journal::Entry;
-    use crate::model::{Timestamp, WallTime};
-    use crate::store::{Batch, Key, Keys, Sqlite, Store as _};
+    use crate::{Batch, Key, Keys, Sqlite, Store as _};
+    use quorate_engine::Input;
+    use quorate_engine::journal::Entry;
+    use quorate_model::{Timestamp, WallTime};
 
     fn heartbeats(count: u64) -> Vec<String> {
         let line = |(sequence, node)| {
-            let mut report = Box::new(crate::engine::tests::report(node));
+            let mut report = Box::new(quorate_model::fixtures::report(node));
             report.sequence = sequence;
             let input = Box::new(Input::Report(report));
             Entry::Input { at: Timestamp(sequence * 7_919), wall: WallTime(0), input }.line()

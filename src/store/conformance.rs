@@ -1,8 +1,9 @@
 //! Tests that every `Store` implementation must pass.
 
-use super::{Batch, Key, Keys, Sqlite, Store, verify};
-use crate::model::record::Record;
-use crate::model::{Epoch, Timestamp, WallTime};
+use quorate_model::record::Record;
+use quorate_model::{Epoch, Timestamp, WallTime};
+
+use crate::{Batch, Key, Keys, Sqlite, Store, verify};
 
 pub(super) fn key(byte: u8) -> Key {
     Key::parse(&hex::encode([byte; 32])).unwrap()
@@ -87,7 +88,7 @@ fn a_store_is_written_whole_to_a_new_file() {
 
 #[test]
 fn a_full_disk_is_distinguished_from_a_failing_one() {
-    use super::StoreError;
+    use crate::StoreError;
     let of = |code: i32| {
         let error = rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(code), None);
         StoreError::of("s".into(), "be read", error)

@@ -39,7 +39,7 @@ impl Key {
     }
 
     /// A label that reveals nothing about the key.
-    pub(crate) fn id(&self) -> String {
+    pub fn id(&self) -> String {
         hex::encode(self.id)
     }
 
@@ -73,15 +73,15 @@ pub struct Keys(Arc<Mutex<Ring>>);
 
 /// All clones of [`Keys`] share it, so that a rotation reaches every reader and writer.
 #[derive(Debug, Default)]
-pub(crate) struct Ring {
+pub struct Ring {
     current: Option<Arc<Key>>,
     known: Vec<Arc<Key>>,
     /// The key that this plane has rotated to, or as the leader asks the others to rotate to.
-    pub(crate) announced: Option<String>,
+    pub announced: Option<String>,
     /// On a standby: the key that the leader has announced.
-    pub(crate) wanted: Option<String>,
+    pub wanted: Option<String>,
     /// On the leader: the key that the documents in etcd were last rewritten with.
-    pub(crate) in_etcd: Option<String>,
+    pub in_etcd: Option<String>,
 }
 
 impl Keys {
@@ -92,12 +92,12 @@ impl Keys {
         Self(Arc::new(Mutex::new(Ring { current, known, ..Ring::default() })))
     }
 
-    pub(crate) fn ring(&self) -> MutexGuard<'_, Ring> {
+    pub fn ring(&self) -> MutexGuard<'_, Ring> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Encrypts new values with `key`. The earlier keys still decrypt.
-    pub(crate) fn switch_to(&self, key: Key) {
+    pub fn switch_to(&self, key: Key) {
         let mut ring = self.ring();
         let key = Arc::new(key);
         ring.known.retain(|known| known.id != key.id);
@@ -106,7 +106,7 @@ impl Keys {
     }
 
     /// The id of the key for new values.
-    pub(crate) fn current_id(&self) -> Option<String> {
+    pub fn current_id(&self) -> Option<String> {
         self.ring().current.as_deref().map(Key::id)
     }
 
@@ -149,7 +149,7 @@ impl Keys {
     ///
     /// # Errors
     /// [`KeyError::Failed`].
-    pub(crate) fn encrypt_line(&self, line: &str) -> Result<String, KeyError> {
+    pub fn encrypt_line(&self, line: &str) -> Result<String, KeyError> {
         let encode = |value| base64::engine::general_purpose::STANDARD.encode(value);
         Ok(self.encrypt("line", line.as_bytes())?.map_or_else(|| line.to_owned(), encode))
     }
@@ -158,7 +158,7 @@ impl Keys {
     ///
     /// # Errors
     /// [`KeyError`] if the key is missing or the line was changed.
-    pub(crate) fn decrypt_line(&self, line: &str) -> Result<String, KeyError> {
+    pub fn decrypt_line(&self, line: &str) -> Result<String, KeyError> {
         match base64::engine::general_purpose::STANDARD.decode(line) {
             Ok(value) if value.len() > ID_BYTES + SALT_BYTES => {
                 String::from_utf8(self.decrypt("line", &value)?).map_err(|_| KeyError::Damaged)

@@ -7,14 +7,14 @@ use std::fs::File;
 use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 
+use quorate_audit as audit;
+use quorate_model::record::{ChainedRecord, Record};
 use rusqlite::TransactionBehavior::Immediate;
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER;
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
-use super::{Batch, KeyError, Keys, Receipt, Store, StoreError, blocks, format};
-use crate::audit;
-use crate::model::record::{ChainedRecord, Record};
+use crate::{Batch, KeyError, Keys, Receipt, Store, StoreError, blocks, format};
 
 /// Exclusive access needs no shared-memory file, so the store can be read on a full disk. SQLite's
 /// WAL is kept short.
@@ -59,14 +59,14 @@ pub struct Sqlite {
 /// What another thread needs to read a store. An open connection and its cache take up to 2 MB, so a
 /// thread that seldom reads keeps this instead.
 #[derive(Clone, Debug)]
-pub(crate) struct Location {
+pub struct Location {
     path: PathBuf,
     keys: Keys,
 }
 
 impl Location {
     /// Opens a connection for reading only.
-    pub(crate) fn open(&self) -> Result<Sqlite, StoreError> {
+    pub fn open(&self) -> Result<Sqlite, StoreError> {
         Ok(Sqlite::open_read_only(&self.path)?.with_keys(self.keys.clone()))
     }
 }
@@ -152,21 +152,21 @@ impl Sqlite {
 
     /// Gives a read-only connection its keys.
     #[must_use]
-    pub(crate) fn with_keys(self, keys: Keys) -> Self {
+    pub fn with_keys(self, keys: Keys) -> Self {
         Self { keys, ..self }
     }
 
-    pub(crate) fn location(&self) -> Location {
+    pub fn location(&self) -> Location {
         Location { path: PathBuf::from(&self.place), keys: self.keys.clone() }
     }
 
     /// The id after that of the last journal line that this connection wrote.
-    pub(crate) fn journal_end(&self) -> i64 {
+    pub fn journal_end(&self) -> i64 {
         self.journal_end
     }
 
     /// The journal lines with these ids, unless they have been pruned.
-    pub(crate) fn journal_lines(&self, ids: Range<i64>) -> Result<Vec<String>, StoreError> {
+    pub fn journal_lines(&self, ids: Range<i64>) -> Result<Vec<String>, StoreError> {
         let failed = self.failed("be read");
         let query = "SELECT id, body FROM journal WHERE id >= ?1 ORDER BY id";
         let mut statement = self.connection.prepare_cached(query).map_err(&failed)?;
@@ -192,12 +192,12 @@ impl Sqlite {
     }
 
     /// The path of the file.
-    pub(crate) fn place(&self) -> &str {
+    pub fn place(&self) -> &str {
         &self.place
     }
 
     /// The keys that it was opened with.
-    pub(crate) fn keys(&self) -> &Keys {
+    pub fn keys(&self) -> &Keys {
         &self.keys
     }
 
@@ -226,7 +226,7 @@ impl Sqlite {
     }
 
     /// Reads one document from another process's store; `None` if it is missing or unreadable.
-    pub(crate) fn document_of(path: &Path, name: &str) -> Option<String> {
+    pub fn document_of(path: &Path, name: &str) -> Option<String> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE;
         let connection = Connection::open_with_flags(path, flags).ok()?;
         connection.execute_batch(EXCLUSIVE_PRAGMAS).ok()?;
@@ -269,7 +269,7 @@ impl Sqlite {
     ///
     /// # Errors
     /// [`StoreError`]; the current file is still in place.
-    pub(crate) fn rewrite(&mut self) -> Result<(), StoreError> {
+    pub fn rewrite(&mut self) -> Result<(), StoreError> {
         let path = PathBuf::from(&self.place);
         let beside = |end: &str| PathBuf::from(format!("{}{end}", self.place));
         let (next, log) = (beside("-next"), beside("-wal"));
@@ -307,7 +307,7 @@ impl Sqlite {
     ///
     /// # Errors
     /// [`StoreError`] when the store cannot be read.
-    pub(crate) fn scan(
+    pub fn scan(
         &self,
         numbers: RangeInclusive<u64>,
         mut each: impl FnMut(u64, &str) -> ControlFlow<()>,
@@ -405,14 +405,14 @@ impl Sqlite {
     ///
     /// # Errors
     /// [`StoreError`]; the store still opens with the same keys.
-    pub(crate) fn reencrypt(&mut self) -> Result<(), StoreError> {
+    pub fn reencrypt(&mut self) -> Result<(), StoreError> {
         self.reencrypt_rows(|| {})?;
         self.rewrite()
     }
 
     /// Gives every value the current key, and returns how many had another. The transactions are short,
     /// so that another connection can write during each `pause`.
-    pub(crate) fn reencrypt_rows(&mut self, pause: impl Fn()) -> Result<u64, StoreError> {
+    pub fn reencrypt_rows(&mut self, pause: impl Fn()) -> Result<u64, StoreError> {
         let failed = self.failed("be encrypted");
         let keys = &self.keys;
         let mut count = 0;

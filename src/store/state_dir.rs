@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Keys, Sqlite, StoreError};
-use crate::model::ClusterId;
-use crate::model::leader::LeaderToken;
+use quorate_model::ClusterId;
+use quorate_model::leader::LeaderToken;
+
+use crate::{Keys, Sqlite, StoreError};
 
 /// The stores of one plane.
 #[derive(Clone, Debug)]
-pub(crate) struct StateDir {
+pub struct StateDir {
     /// `state_dir` of `plane.yaml`.
     pub path: PathBuf,
     /// The plane's only cluster; `None` if it has a directory of them.
@@ -25,7 +26,7 @@ impl StateDir {
     }
 
     /// A cluster's own directory.
-    pub(crate) fn of(&self, id: &ClusterId) -> PathBuf {
+    pub fn of(&self, id: &ClusterId) -> PathBuf {
         match self.only {
             Some(_) => self.path.clone(),
             None => self.path.join("clusters").join(id.as_str()),
@@ -33,7 +34,7 @@ impl StateDir {
     }
 
     /// The clusters that have a store, whether or not they are still configured.
-    pub(crate) fn stored(&self) -> Vec<ClusterId> {
+    pub fn stored(&self) -> Vec<ClusterId> {
         let entries = std::fs::read_dir(self.path.join("clusters")).into_iter().flatten().flatten();
         let listed = entries.map(|entry| ClusterId::new(entry.file_name().to_string_lossy()));
         let mut ids: Vec<_> = self.only.clone().map_or_else(|| listed.collect(), |only| vec![only]);
@@ -46,7 +47,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StoreError`] if it cannot be opened, or a key is missing.
-    pub(crate) fn open(&self, id: &ClusterId) -> Result<Sqlite, StoreError> {
+    pub fn open(&self, id: &ClusterId) -> Result<Sqlite, StoreError> {
         let directory = self.of(id);
         std::fs::create_dir_all(&directory).map_err(|e| failed(&directory, "be created", &e))?;
         Sqlite::open_with_keys(&directory.join(STORE), self.keys.clone())
@@ -56,7 +57,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StoreError`] if its file cannot be read.
-    pub(crate) fn token(&self) -> Result<LeaderToken, StoreError> {
+    pub fn token(&self) -> Result<LeaderToken, StoreError> {
         read_token(&self.path)
     }
 
@@ -64,7 +65,7 @@ impl StateDir {
     ///
     /// # Errors
     /// [`StoreError`] if its file cannot be read or written.
-    pub(crate) fn remember(&self, token: LeaderToken) -> Result<(), StoreError> {
+    pub fn remember(&self, token: LeaderToken) -> Result<(), StoreError> {
         if token > self.token()? { write_token(&self.path, token) } else { Ok(()) }
     }
 }
@@ -80,7 +81,7 @@ fn failed(path: &Path, doing: &'static str, error: &std::io::Error) -> StoreErro
 ///
 /// # Errors
 /// [`StoreError`] if the file cannot be read.
-pub(crate) fn read_token(directory: &Path) -> Result<LeaderToken, StoreError> {
+pub fn read_token(directory: &Path) -> Result<LeaderToken, StoreError> {
     let path = directory.join(TOKEN);
     match std::fs::read_to_string(&path) {
         Ok(text) => text.parse::<LeaderToken>().map_err(|error| StoreError::Damaged {
@@ -97,9 +98,9 @@ pub(crate) fn read_token(directory: &Path) -> Result<LeaderToken, StoreError> {
 ///
 /// # Errors
 /// [`StoreError`]; the previous token stays.
-pub(crate) fn write_token(directory: &Path, token: LeaderToken) -> Result<(), StoreError> {
+pub fn write_token(directory: &Path, token: LeaderToken) -> Result<(), StoreError> {
     let path = directory.join(TOKEN);
     let written = std::fs::create_dir_all(directory);
-    let written = written.and_then(|()| crate::os::write_durably(&path, format!("{token}\n")));
+    let written = written.and_then(|()| quorate_os::write_durably(&path, format!("{token}\n")));
     written.map_err(|error| failed(&path, "be written", &error))
 }

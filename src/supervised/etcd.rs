@@ -2,15 +2,15 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use quorate_model::supervised::{Attempt, Observation, Server};
+use quorate_model::view::Verdict;
+use quorate_model::{Lsn, NodeId, Position};
+use quorate_os as os;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
-use super::all;
-use super::http::{self, Discovered, Http};
-use crate::model::supervised::{Attempt, Observation, Server};
-use crate::model::view::Verdict;
-use crate::model::{Lsn, NodeId, Position};
-use crate::os;
+use crate::all;
+use crate::http::{self, Discovered, Http};
 
 /// A member that is further behind, in entries, is not made the leader.
 const LAG_MAX: u64 = 1_000;
@@ -184,7 +184,7 @@ impl Etcd {
                     "version".into(),
                     format!("etcd {}", any["version"].as_str().unwrap_or("unknown")),
                 ),
-                ("database".into(), crate::presentation::number::bytes(number(&any["dbSize"]))),
+                ("database".into(), quorate_presentation::number::bytes(number(&any["dbSize"]))),
             ],
             obstacles: vec![],
             is_standby: false,

@@ -3,12 +3,11 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_model::supervised::Supervisor;
+use quorate_wire::outbound::{cause, tls_as};
 use reqwest::{RequestBuilder, StatusCode};
 use secrecy::SecretString;
 use serde_json::Value;
-
-use crate::model::supervised::Supervisor;
-use crate::wire::outbound::{cause, tls_as};
 
 /// The limit for a request of a poll.
 const POLL_MAX: Duration = Duration::from_millis(1_500);
@@ -75,7 +74,7 @@ impl Http {
         Ok(Self {
             client: client.build().map_err(|error| cause(&error))?,
             endpoints: Mutex::new(endpoints.collect()),
-            login: supervisor.user.clone().zip(super::password(supervisor.password_file.as_ref())?),
+            login: supervisor.user.clone().zip(crate::password(supervisor.password_file.as_ref())?),
         })
     }
 
@@ -128,6 +127,6 @@ impl Discovered {
 
     pub(super) fn set(&self, found: impl Iterator<Item = String>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) =
-            found.take(super::ASKED_MAX).collect();
+            found.take(crate::ASKED_MAX).collect();
     }
 }

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use quorate_model::DatabaseKind;
+use quorate_model::estimate::LagLimits;
+use quorate_model::supervised::Tool;
+use quorate_setup::layout::{Layout, NodeLayout, RedisServer};
+use quorate_wire::address::Address;
+use quorate_wire::redis::Replica;
 use serde_json::{Value, json};
 
-use super::patroni::{is_barred, is_on, leads, text};
-use super::sentinel::View;
-use crate::model::DatabaseKind;
-use crate::model::estimate::LagLimits;
-use crate::model::supervised::Tool;
-use crate::setup::deployment::Address;
-use crate::setup::layout::{Layout, NodeLayout, RedisServer};
-use crate::wire::redis::Replica;
+use crate::patroni::{is_barred, is_on, leads, text};
+use crate::sentinel::View;
 
 /// Patroni's keys that need no note: they are translated, or quorate does the same without a setting.
 const COVERED: [&str; 9] = [
@@ -32,13 +32,13 @@ const PATRONI_LAG_MAX: u64 = 1 << 20;
 
 /// A running cluster, in the terms of `quorate init`.
 #[derive(Debug, Default)]
-pub(crate) struct Import {
-    pub(crate) cluster: String,
+pub struct Import {
+    pub cluster: String,
     /// The primary first.
-    pub(crate) nodes: Vec<(String, Address)>,
-    pub(crate) layout: Layout,
+    pub nodes: Vec<(String, Address)>,
+    pub layout: Layout,
     /// What has no equivalent, or a different one.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
@@ -62,7 +62,7 @@ fn standbys_awaited(names: &str) -> usize {
 
 impl Import {
     /// Keeps the equivalent of `maximum_lag_on_failover` only with the operator's consent.
-    pub(crate) fn accepting_loss(mut self, is_accepted: bool) -> Self {
+    pub fn accepting_loss(mut self, is_accepted: bool) -> Self {
         let line = self.layout.lag_limits.map(|limits| limits.line().trim_end().to_owned());
         self.notes.extend(match (line, is_accepted) {
             (Some(line), true) => Some(format!("maximum_lag_on_failover is replaced by `{line}`")),
@@ -134,7 +134,7 @@ impl Import {
         let bytes =
             number(&config["maximum_lag_on_failover"]).and_then(|bytes| bytes.try_into().ok());
         let bytes = bytes.or_else(|| {
-            crate::model::size::Size::parse(text(&config["maximum_lag_on_failover"]))
+            quorate_model::size::Size::parse(text(&config["maximum_lag_on_failover"]))
                 .map(|size| size.0)
         });
         let max_lag_bytes = bytes.unwrap_or(PATRONI_LAG_MAX);
@@ -204,7 +204,7 @@ impl Import {
                     // The agents keep a slot for each member themselves.
                     let is_member = |slot: &String| {
                         self.nodes.iter().any(|(name, _)| {
-                            crate::model::supervised::patroni_slot(&name.as_str().into()) == *slot
+                            quorate_model::supervised::patroni_slot(&name.as_str().into()) == *slot
                         })
                     };
                     self.notes.extend(fields(value).filter(|(slot, _)| !is_member(slot)).map(
@@ -223,7 +223,7 @@ impl Import {
                         "recovery_conf" => format!(
                             "the leader lacks postgresql.recovery_conf ({}), which Patroni writes only on \
                              replicas; add that to postgresql.base.conf on every member",
-                            crate::model::words::joined(fields(value).map(|(name, _)| name), ", ")
+                            quorate_model::words::joined(fields(value).map(|(name, _)| name), ", ")
                         ),
                         "parameters" | "pg_hba" | "pg_ident" => format!(
                             "postgresql.{key} stays in each server's files, as Patroni wrote it"

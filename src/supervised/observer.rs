@@ -4,16 +4,19 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{Client, Logins, Servers};
-use crate::engine::{Engine, Input, PersonOrder, rules};
-use crate::health::{self, History, Sources, Trends};
-use crate::model::plan::{Plan, Proposal};
-use crate::model::record::{ChainedRecord, Record};
-use crate::model::supervised::{Attempt, Event, Observation, Supervisor, Tool};
-use crate::model::topology::{Cluster, Node};
-use crate::model::view::{ClusterView, Maker};
-use crate::model::{ClusterId, DatabaseKind, Span, Timestamp, WallTime};
-use crate::os;
+use quorate_engine::{Engine, Input};
+use quorate_health as health;
+use quorate_health::{History, Sources, Trends};
+use quorate_model::plan::{Plan, Proposal};
+use quorate_model::record::{ChainedRecord, Record};
+use quorate_model::request::PersonOrder;
+use quorate_model::supervised::{Attempt, Event, Observation, Supervisor, Tool};
+use quorate_model::topology::{Cluster, Node};
+use quorate_model::view::{ClusterView, Maker};
+use quorate_model::{ClusterId, DatabaseKind, Span, Timestamp, WallTime, rules};
+use quorate_os as os;
+
+use crate::{Client, Logins, Servers};
 
 /// How many events are shown.
 const RECORDS_MAX: usize = 200;
@@ -21,7 +24,7 @@ const RECORDS_MAX: usize = 200;
 const WAITS_TIMED_FOR: Span = Span::millis(2_500);
 
 /// One cluster's client and engine.
-pub(crate) struct Observer {
+pub struct Observer {
     client: Client,
     engine: Engine,
     history: History,
@@ -30,7 +33,7 @@ pub(crate) struct Observer {
     /// When the newest recorded change of objects was noticed.
     last_event: WallTime,
     /// The codes of the findings that only show.
-    pub(crate) ignored: Vec<String>,
+    pub ignored: Vec<String>,
 }
 
 fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
@@ -72,16 +75,13 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
 
 impl Observer {
     /// Polls the cluster for the first time. It succeeds even if all logins to PostgreSQL fail.
-    pub(crate) async fn log_in(
-        supervisor: Supervisor,
-        logins: Option<Logins>,
-    ) -> Result<Self, String> {
+    pub async fn log_in(supervisor: Supervisor, logins: Option<Logins>) -> Result<Self, String> {
         let client = Client::with_logins(&supervisor, None, logins)?;
         // It takes two polls to find the other Sentinels, or to be sure of two primaries.
         client.observe().await?;
         let first = client.observe().await?;
         let cluster = cluster(supervisor, &first);
-        let policy = crate::config::policy::of_observer(&cluster).map_err(|e| e.to_string())?;
+        let policy = quorate_config::policy::of_observer(&cluster).map_err(|e| e.to_string())?;
         let engine = Engine::new(cluster, policy, os::now(), os::wall());
         let mut observer = Self {
             client,
@@ -96,7 +96,7 @@ impl Observer {
         Ok(observer)
     }
 
-    pub(crate) fn servers(&self) -> Option<Arc<Servers>> {
+    pub fn servers(&self) -> Option<Arc<Servers>> {
         self.client.servers().cloned()
     }
 
@@ -107,8 +107,8 @@ impl Observer {
         records.extend(self.changed_objects(now));
         for record in records {
             let last = self.records.back().map(|last| (last.number, last.hash.clone()));
-            let (number, previous) = last.unwrap_or_else(|| (0, crate::audit::GENESIS.to_owned()));
-            self.records.push_back(crate::audit::seal(number + 1, &previous, record));
+            let (number, previous) = last.unwrap_or_else(|| (0, quorate_audit::GENESIS.to_owned()));
+            self.records.push_back(quorate_audit::seal(number + 1, &previous, record));
         }
         self.records.drain(..self.records.len().saturating_sub(RECORDS_MAX));
         self.history.remember(&self.view());
@@ -139,27 +139,27 @@ impl Observer {
     }
 
     /// Polls the cluster again.
-    pub(crate) async fn poll(&mut self) {
+    pub async fn poll(&mut self) {
         let observed = self.client.observe().await.map(Box::new);
         self.feed(Input::Supervisor(Event::Observed(observed)));
     }
 
     /// Polls for as long as it takes to tell a wait that passes from one that lasts.
-    pub(crate) async fn time_waits(&mut self) {
+    pub async fn time_waits(&mut self) {
         let end = os::now() + WAITS_TIMED_FOR;
         while os::now() < end && self.client.queried().values().any(|own| own.has_waits) {
-            tokio::time::sleep(super::POLL_INTERVAL / 4).await;
+            tokio::time::sleep(crate::POLL_INTERVAL / 4).await;
             self.poll().await;
         }
     }
 
     /// The cluster as of the last poll.
-    pub(crate) fn view(&self) -> ClusterView {
+    pub fn view(&self) -> ClusterView {
         self.assessed(Some(&self.history))
     }
 
     /// The same for a single look, which cannot wait to see whether a problem lasts.
-    pub(crate) fn view_without_grace(&self) -> ClusterView {
+    pub fn view_without_grace(&self) -> ClusterView {
         self.assessed(None)
     }
 
@@ -184,18 +184,18 @@ impl Observer {
     ///
     /// # Errors
     /// Why there can be none.
-    pub(crate) fn plan(&mut self, proposal: Proposal) -> Result<Plan, crate::model::NotDone> {
+    pub fn plan(&mut self, proposal: Proposal) -> Result<Plan, quorate_model::NotDone> {
         self.engine.would_propose("operator", &proposal)?;
         self.feed(Input::Person { who: "operator".into(), order: PersonOrder::Propose(proposal) });
         self.engine
             .view()
             .plan
             .clone()
-            .ok_or_else(|| crate::model::NotDone::new("plan", self.engine.refusal()))
+            .ok_or_else(|| quorate_model::NotDone::new("plan", self.engine.refusal()))
     }
 
     /// Asks the tool to carry out the plan, and polls again.
-    pub(crate) async fn switch_over(&mut self, plan: &Plan) -> Attempt {
+    pub async fn switch_over(&mut self, plan: &Plan) -> Attempt {
         let attempt = self.client.switch_over(plan).await;
         self.poll().await;
         attempt

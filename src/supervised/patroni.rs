@@ -3,16 +3,16 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_model::supervised::{Attempt, Observation, Server};
+use quorate_model::view::Verdict;
+use quorate_model::{Lsn, NodeId, Position};
+use quorate_os as os;
 use reqwest::StatusCode;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
-use super::http::{self, Discovered, Http};
-use super::{Import, all};
-use crate::model::supervised::{Attempt, Observation, Server};
-use crate::model::view::Verdict;
-use crate::model::{Lsn, NodeId, Position};
-use crate::os;
+use crate::http::{self, Discovered, Http};
+use crate::{Import, all};
 
 /// Patroni replies when it has seen the new leader, or after twice its `loop_wait`.
 const SWITCHOVER_MAX: Duration = Duration::from_secs(75);

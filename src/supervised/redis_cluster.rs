@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::http::Discovered;
-use super::{ASKED_MAX, all, password};
-use crate::model::supervised::{Observation, Server, Slots, Supervisor};
-use crate::model::view::Verdict;
-use crate::model::words::joined;
-use crate::model::{Lsn, NodeId, Position};
-use crate::wire::redis::{ClientTls, Connection, Error, Info, Login};
+use quorate_model::supervised::{Observation, Server, Slots, Supervisor};
+use quorate_model::view::Verdict;
+use quorate_model::words::joined;
+use quorate_model::{Lsn, NodeId, Position};
+use quorate_wire::redis::{ClientTls, Connection, Error, Info, Login};
+
+use crate::http::Discovered;
+use crate::{ASKED_MAX, all, password};
 
 const SLOTS: u32 = 16_384;
 
@@ -100,7 +101,7 @@ fn server(member: &Member, answers: &Answers) -> Server {
         lag: upstream.map(|(own, master)| master.offset().saturating_sub(own.offset())),
         ..Server::default()
     };
-    server.check_memory(own);
+    crate::check_memory(&mut server, own);
     server
 }
 

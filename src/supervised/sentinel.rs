@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::http::Discovered;
-use super::{Import, all, password};
-use crate::model::supervised::{Observation, Server, Setting, Supervisor};
-use crate::model::view::Verdict;
-use crate::model::{Lsn, NodeId, Position};
-use crate::wire::redis::{ClientTls, Connection, Error, Info, Login};
+use quorate_model::supervised::{Observation, Server, Setting, Supervisor};
+use quorate_model::view::Verdict;
+use quorate_model::{Lsn, NodeId, Position};
+use quorate_wire::redis::{ClientTls, Connection, Error, Info, Login};
+
+use crate::http::Discovered;
+use crate::{Import, all, password};
 
 /// The setting that makes the old master refuse writes once a replica has left it.
 pub(super) const GUARD: &str = "min-replicas-to-write";
@@ -128,7 +129,7 @@ fn server(entry: &Entry, own: &Own, master: (&Entry, &Own), epoch: u64) -> Serve
     } else if !leads && !is_linked {
         server.mark(Verdict::Degraded, "it is not replicating from the master");
     }
-    server.check_memory(info);
+    crate::check_memory(&mut server, info);
     let setting = |name: &str, value: &str| Setting {
         address: address.clone(),
         name: name.into(),
@@ -183,7 +184,7 @@ fn observation(name: &str, views: &[View], own: &[Own]) -> Observation {
     if voters < 3 {
         warnings.push(format!(
             "{} cannot survive the loss of one",
-            crate::model::text::counted(voters, "Sentinel")
+            quorate_model::text::counted(voters, "Sentinel")
         ));
     }
     if let Some(other) = views.iter().find(|other| other.master.address() != master.address()) {

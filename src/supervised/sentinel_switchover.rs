@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
-use super::sentinel::{GUARD, PRIORITY, Sentinels};
-use crate::model::Span;
-use crate::model::loss::LossAccount;
-use crate::model::supervised::{Attempt, Server, Setting};
-use crate::model::words::Basis;
-use crate::os;
-use crate::wire::redis::{Connection, Info, host_and_port};
+use quorate_model::Span;
+use quorate_model::loss::LossAccount;
+use quorate_model::supervised::{Attempt, Server, Setting};
+use quorate_model::words::Basis;
+use quorate_os as os;
+use quorate_wire::redis::{Connection, Info, host_and_port};
+
+use crate::sentinel::{GUARD, PRIORITY, Sentinels};
 
 /// A Sentinel reads its replicas' priorities every ten seconds.
 const NOTICED_MAX: Duration = Duration::from_secs(15);
@@ -101,7 +102,7 @@ impl Sentinels {
     async fn prefer(&self, to: &Server) -> Result<String, String> {
         self.redis(&to.address).await?.call::<()>(&["CONFIG", "SET", PRIORITY, "1"]).await?;
         let noticed = || async {
-            let prefers = |view: &super::sentinel::View| {
+            let prefers = |view: &crate::sentinel::View| {
                 let mut first =
                     view.replicas.iter().filter(|replica| replica.text("slave-priority") == "1");
                 first.next().is_some_and(|replica| replica.address() == to.address)
@@ -153,7 +154,7 @@ impl Sentinels {
         let held = self.drain(&mut master, to).await?;
         // Without a reply, the failover may have started all the same.
         let started = chosen.call::<()>(&["SENTINEL", "FAILOVER", &self.name]).await;
-        if let Err(crate::wire::redis::Error::Refused(why)) = started {
+        if let Err(quorate_wire::redis::Error::Refused(why)) = started {
             return Err(format!("Sentinel refused: {why}"));
         }
         // Sentinel may still choose another replica, and one that hangs must not delay the others.

@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
+use quorate_model::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::Client;
-use crate::model::Digest;
+use crate::Client;
 
 /// The request is the digest of the rules that the caller knows.
-pub(crate) const KIND: &str = "access-rules";
+pub const KIND: &str = "access-rules";
 /// The same for Redis, whose rules are the server's run ID and the lines of `ACL LIST`.
-pub(crate) const REDIS_KIND: &str = "redis-users";
+pub const REDIS_KIND: &str = "redis-users";
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Reply {
-    pub(crate) is_primary: bool,
+pub struct Reply {
+    pub is_primary: bool,
     /// `None` if the caller knows them, or the server has not loaded them.
-    pub(crate) rules: Option<Vec<String>>,
+    pub rules: Option<Vec<String>>,
 }
 
 impl Client {
-    pub(crate) async fn access_rules(&self, kind: &str, known: &Digest) -> Option<Reply> {
+    pub async fn access_rules(&self, kind: &str, known: &Digest) -> Option<Reply> {
         self.send(kind, known, ANSWERED_WITHIN).await.ok()
     }
 }

@@ -4,21 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::config::Identity;
-use crate::model::ClusterId;
 use hyper_util::rt::TokioIo;
+use quorate_config::{AgentConfig, Identity, TlsFiles};
+use quorate_messages::{CallReply, CallRequest, PeerMessage, PeerReply};
+use quorate_model::{ClusterId, Span};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 
-use super::message::{CallReply, CallRequest, PeerMessage, PeerReply};
-use super::proto::console_client::ConsoleClient;
-use super::proto::peer_client::PeerClient;
-use super::tls::Credentials;
-use super::{NotLeading, open, resolver, seal};
-use crate::config::TlsFiles;
+use crate::proto::console_client::ConsoleClient;
+use crate::proto::peer_client::PeerClient;
+use crate::tls::Credentials;
+use crate::{NotLeading, open, resolver, seal};
 
 /// A failed call, with a message for the user.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -29,24 +28,24 @@ pub struct Refused {
     /// The server's `host:port`.
     pub(crate) address: String,
     /// What went wrong, phrased to follow the server's name and address.
-    pub(crate) why: String,
+    pub why: String,
     /// Whether the server may have acted on the request.
-    pub(crate) outcome_unknown: bool,
+    pub outcome_unknown: bool,
     /// The server denied this identity, which is reported as a refusal and not as an error.
-    pub(crate) not_allowed: bool,
+    pub not_allowed: bool,
     /// The connection was refused: the host is up, but the server is not running.
     pub closed: bool,
     /// The plane has several clusters, and the request named none.
-    pub(crate) needs_cluster: bool,
+    pub needs_cluster: bool,
     /// The plane is not the leader.
     pub(crate) not_leading: Option<NotLeading>,
     /// The request did not reach the server.
-    pub(crate) unreachable: bool,
+    pub unreachable: bool,
 }
 
 /// No connection was established, so the request was not sent and had no effect.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotConnected {
+pub enum NotConnected {
     /// Any other connection error, with its message.
     #[error("{0}")]
     Failed(String),
@@ -148,7 +147,7 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 /// The bytes of files that may be in flight: 1 Gbit/s at a round trip of 130 ms.
 const BULK_WINDOW: u32 = 16 << 20;
 /// The size limit of a message, in bytes.
-pub(crate) const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// The largest reply to a user. A page of the audit log may hold very long records of earlier releases.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 
@@ -179,11 +178,7 @@ impl Client {
         })
     }
     /// A client for receiving files. Its caller notices a silent server.
-    pub(crate) fn bulk(
-        address: &str,
-        name: &str,
-        credentials: &Credentials,
-    ) -> Result<Self, Refused> {
+    pub fn bulk(address: &str, name: &str, credentials: &Credentials) -> Result<Self, Refused> {
         Self::connect(address, name, credentials, |endpoint| {
             endpoint
                 .initial_stream_window_size(BULK_WINDOW)
@@ -202,7 +197,7 @@ impl Client {
         Ok(Self { who: server_label(name), servers, current: Arc::default(), cluster: None })
     }
     /// A client for each of its servers.
-    pub(crate) fn each(&self) -> Vec<Self> {
+    pub fn each(&self) -> Vec<Self> {
         let only = |server: &(String, Channel)| Self {
             servers: [server.clone()].into(),
             current: Arc::default(),
@@ -218,7 +213,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Refused`] when the address or the certificates cannot be used.
-    pub(crate) fn watcher(address: &str, name: &str, files: &TlsFiles) -> Result<Self, Refused> {
+    pub fn watcher(address: &str, name: &str, files: &TlsFiles) -> Result<Self, Refused> {
         Self::connect(address, name, &read(files, address, name)?, |endpoint| endpoint)
     }
     /// A user's client of their plane.
@@ -239,12 +234,12 @@ impl Client {
     pub fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         if let Some(cluster) = &self.cluster {
-            request.metadata_mut().insert(super::CLUSTER, cluster.clone());
+            request.metadata_mut().insert(crate::CLUSTER, cluster.clone());
         }
         request
     }
     /// The server's `host:port`.
-    pub(crate) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.server().0
     }
     /// The underlying gRPC channel.
@@ -372,7 +367,7 @@ impl Client {
     }
 
     /// Converts a gRPC status into an error for the user.
-    pub(crate) fn refused(&self, status: &tonic::Status) -> Refused {
+    pub fn refused(&self, status: &tonic::Status) -> Refused {
         let text = deepest(status);
         let connected = !was_not_connected(status);
         // Transport errors have a source; errors returned by the server do not.
@@ -429,7 +424,7 @@ fn was_not_connected(status: &tonic::Status) -> bool {
 }
 
 /// The connection error behind `status`; `None` if a connection was established.
-pub(crate) fn not_connected(status: &tonic::Status) -> Option<&NotConnected> {
+pub fn not_connected(status: &tonic::Status) -> Option<&NotConnected> {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(status);
     while let Some(error) = cause {
         if let Some(found) = error.downcast_ref() {
@@ -447,4 +442,27 @@ fn deepest(error: &dyn std::error::Error) -> String {
         cause = inner;
     }
     cause.to_string()
+}
+
+/// A client for calls to another of the cluster's processes.
+pub fn client_for(config: &AgentConfig, credentials: &Credentials, name: &str) -> Option<Client> {
+    let peer = config.routes.get(&name.into()).map(|route| &route.agent);
+    let client = Client::with(
+        peer.or(config.plane.as_ref())?,
+        name,
+        credentials,
+        ping_after(config.cluster.lease),
+    );
+    Some(client.ok()?.about(Some(&config.cluster.cluster_id)))
+}
+
+/// A connection is pinged after this much silence, which is longer than the idle probe interval.
+pub fn ping_after(lease: Span) -> std::time::Duration {
+    Span(unasked_max(lease).0 * 5 / 4).max(Span::secs(1)).std()
+}
+
+/// The longest time without a hello. It is short enough to detect a failed primary well within its
+/// lease, and to keep peers' reports fresh.
+pub fn unasked_max(lease: Span) -> Span {
+    Span(lease.0 * 2 / 5).min(Span::secs(2))
 }

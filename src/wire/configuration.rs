@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::message::{CallReply, CallRequest};
-use super::{Client, Refused};
-use crate::config::Identity;
-use crate::engine::planning::candidates::FRESH;
-use crate::model::maintenance::{Changes, Maintenance};
-use crate::model::observation::ResourceState;
-use crate::model::plan::Proposal;
-use crate::model::revision::{Revision, RevisionQuery};
-use crate::model::topology::Role;
-use crate::model::{ClusterId, NodeId, NotDone};
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::maintenance::{Changes, Maintenance};
+use quorate_model::observation::ResourceState;
+use quorate_model::plan::Proposal;
+use quorate_model::revision::{Revision, RevisionQuery};
+use quorate_model::topology::Role;
+use quorate_model::{ClusterId, NodeId, NotDone, freshness};
+
+use crate::{Client, Refused};
 
 impl Client {
-    pub(crate) async fn revision(&self, query: RevisionQuery) -> Result<Option<Revision>, Refused> {
+    pub async fn revision(&self, query: RevisionQuery) -> Result<Option<Revision>, Refused> {
         Ok(match self.call(&CallRequest::Revision(query)).await? {
             CallReply::Revision(found) => found.map(|revision| *revision),
             _ => None,
@@ -42,10 +42,7 @@ impl Client {
         Ok(Some((cluster.cluster_id, addresses.collect())))
     }
 
-    pub(crate) async fn agents(
-        &self,
-        identity: &Identity,
-    ) -> Result<Vec<(String, Client)>, Refused> {
+    pub async fn agents(&self, identity: &Identity) -> Result<Vec<(String, Client)>, Refused> {
         let Some((id, addresses)) = self.addresses(identity).await? else { return Ok(vec![]) };
         let client = |(node, address): (NodeId, String)| {
             Ok((
@@ -57,7 +54,7 @@ impl Client {
     }
 
     /// The identity with the agents that the cluster has now, if its plane says which those are.
-    pub(crate) async fn with_current_agents(identity: &Identity) -> Result<Identity, Refused> {
+    pub async fn with_current_agents(identity: &Identity) -> Result<Identity, Refused> {
         let mut identity = identity.clone();
         if let Ok(Some((_, current))) = Self::of(&identity)?.addresses(&identity).await {
             identity.agents = current.into_iter().collect();
@@ -66,7 +63,7 @@ impl Client {
     }
 
     /// Asks the agent of each node with a database. Also returns whether the plane sees its server running.
-    pub(crate) async fn ask_servers(
+    pub async fn ask_servers(
         &self,
         identity: &Identity,
         request: &CallRequest,
@@ -81,8 +78,10 @@ impl Client {
             else {
                 continue;
             };
-            let fresh =
-                node.report.as_ref().filter(|_| node.heartbeat_age.is_some_and(|age| age <= FRESH));
+            let fresh = node
+                .report
+                .as_ref()
+                .filter(|_| node.heartbeat_age.is_some_and(|age| age <= freshness::DECISION));
             let runs = fresh.is_some_and(|report| {
                 matches!(report.resource.state, ResourceState::Primary | ResourceState::Standby)
             });
@@ -101,7 +100,7 @@ impl Client {
     }
 
     /// Has every running node validate the changes, and say whether it has to restart for them.
-    pub(crate) async fn settings_proposal(
+    pub async fn settings_proposal(
         &self,
         identity: &Identity,
         changes: Changes,

@@ -7,6 +7,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_config::TlsFiles;
+use quorate_config::pins::Pins;
+use quorate_model::observation::Certificate;
+use quorate_model::{Span, WallTime};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -18,21 +22,17 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig};
 
-use super::renewed::Renewed;
-use super::revocable::{Serial, revoked_in};
-use crate::config::TlsFiles;
-use crate::config::pins::Pins;
-use crate::model::observation::Certificate;
-use crate::model::{Span, WallTime};
+use crate::renewed::Renewed;
+use crate::revocable::{Serial, revoked_in};
 
 /// A certificate file that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {why}")]
 pub struct TlsError {
     /// The path of the file.
-    pub(crate) file: String,
+    pub file: String,
     /// What is wrong with the file.
-    pub(crate) why: String,
+    pub why: String,
 }
 
 impl TlsError {
@@ -135,7 +135,7 @@ impl Credentials {
     }
 
     /// Those of an agent or a plane, with what was delivered to its state directory.
-    pub(crate) fn of_service(files: &TlsFiles, state_dir: &Path) -> Result<Self, TlsError> {
+    pub fn of_service(files: &TlsFiles, state_dir: &Path) -> Result<Self, TlsError> {
         Self::with(files, Some(Renewed::in_directory(state_dir)))
     }
 
@@ -153,12 +153,12 @@ impl Credentials {
 
     /// Enforces an allowlist's pins on every connection, in both directions.
     #[must_use]
-    pub(crate) fn pinned(self, pins: &Pins) -> Self {
+    pub fn pinned(self, pins: &Pins) -> Self {
         Self(self.0, Arc::new(Mutex::new(Arc::new(pins.clone()))))
     }
 
     /// Replaces the pins, in every clone.
-    pub(crate) fn repin(&self, pins: &Pins) {
+    pub fn repin(&self, pins: &Pins) {
         *self.1.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(pins.clone());
     }
 
@@ -167,7 +167,7 @@ impl Credentials {
     }
 
     /// Why peers with these pins would refuse this process; `None` if they would not.
-    pub(crate) fn refused_by(&self, pins: &Pins) -> Option<String> {
+    pub fn refused_by(&self, pins: &Pins) -> Option<String> {
         let loaded = self.now();
         pins.refuses_certificate(&loaded.name, &loaded.own.cert[0])
     }
@@ -176,7 +176,7 @@ impl Credentials {
     /// name that was called; `None` for an incoming connection.
     pub(super) fn admit(&self, tls: &CommonState, server: Option<&str>) -> std::io::Result<()> {
         let der = tls.peer_certificates().and_then(<[_]>::first).map_or(&[][..], |der| der);
-        let name = server.map(String::from).or_else(|| super::tls::common_name(der));
+        let name = server.map(String::from).or_else(|| crate::tls::common_name(der));
         let suite = tls.negotiated_cipher_suite().and_then(|suite| suite.suite().as_str());
         let suite = suite.unwrap_or_default().replace("TLS13_", "TLS_");
         let refused = self.pins().refuses_certificate(&name.unwrap_or_default(), der);
@@ -186,7 +186,7 @@ impl Credentials {
     }
 
     /// Reads the files again if they changed. May wait for the disk.
-    pub(crate) fn look(&self) {
+    pub fn look(&self) {
         // Only one check runs at a time, so that a hung disk blocks only one thread.
         let Ok(mut known) = self.0.reading.try_lock() else { return };
         let found = stamps(&self.0.files, self.0.renewed.as_ref());
@@ -229,14 +229,14 @@ impl Credentials {
 
     /// Why peers would reject these files for the node called `name`; `None` if they would not.
     /// Expiry is reported by [`Credentials::certificates`].
-    pub(crate) fn unfit_for_node(&self, name: &str) -> Option<String> {
+    pub fn unfit_for_node(&self, name: &str) -> Option<String> {
         let loaded = self.now();
         let unfit = self.unfit_for_user(name).or_else(|| loaded.rejected[1].clone());
         unfit.or_else(|| self.pins().refuses_certificate(name, &loaded.own.cert[0]))
     }
 
     /// The same for a user, whose certificate need not be valid for a server.
-    pub(crate) fn unfit_for_user(&self, name: &str) -> Option<String> {
+    pub fn unfit_for_user(&self, name: &str) -> Option<String> {
         let loaded = self.now();
         if loaded.name != name {
             return Some(format!("it is issued to {:?}, not {name:?}", loaded.name));
@@ -249,7 +249,7 @@ impl Credentials {
     }
 
     /// Reloads the files if they changed, waiting at most `READ_MAX` for the disk.
-    pub(crate) async fn refresh(&self) {
+    pub async fn refresh(&self) {
         let me = self.clone();
         let look = tokio::task::spawn_blocking(move || me.look());
         // After a timeout, the previous credentials stay in use.
@@ -263,7 +263,7 @@ impl Credentials {
     }
 
     /// The remaining validity of each certificate.
-    pub(crate) fn certificates(&self, wall: WallTime) -> Vec<Certificate> {
+    pub fn certificates(&self, wall: WallTime) -> Vec<Certificate> {
         self.now().validity.iter().map(|found| certificate(found, found.what, wall)).collect()
     }
 }
@@ -276,11 +276,7 @@ fn now_ms() -> i64 {
 ///
 /// # Errors
 /// When it cannot be read.
-pub(crate) fn certificate_in(
-    path: &Path,
-    what: &str,
-    wall: WallTime,
-) -> Result<Certificate, TlsError> {
+pub fn certificate_in(path: &Path, what: &str, wall: WallTime) -> Result<Certificate, TlsError> {
     let all = validities("", path, &certificates(path)?)?;
     let first = all.iter().min_by_key(|v| v.until).unwrap_or(&all[0]);
     Ok(certificate(first, what, wall))
@@ -326,13 +322,13 @@ fn stamps(files: &TlsFiles, renewed: Option<&Renewed>) -> [Stamp; 5] {
 
 /// The bytes of a PEM file, without a byte order mark.
 fn pem(path: &Path) -> Result<Vec<u8>, TlsError> {
-    crate::os::read_text(path)
+    quorate_os::read_text(path)
         .map(String::into_bytes)
         .map_err(|e| TlsError::new(path, format!("cannot be read: {e}")))
 }
 
 /// Reads the certificates in a PEM file; it is an error if there are none.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all = CertificateDer::pem_slice_iter(&pem(path)?)
         .collect::<Result<Vec<_>, _>>()
         .map_err(|e| TlsError::new(path, format!("cannot be read: {e}")));
@@ -380,7 +376,7 @@ pub(super) fn load(
         roots.add(authority.clone()).map_err(|e| TlsError::new(&files.ca, e))?;
     }
     let roots = Arc::new(roots);
-    let provider = Arc::new(super::tls::provider());
+    let provider = Arc::new(crate::tls::provider());
     let unusable = |e| {
         TlsError::new(
             &files.cert,
@@ -411,7 +407,7 @@ pub(super) fn load(
     // Checked at a time when the whole chain is valid, so that dates hide no other fault.
     let valid_from = own.iter().chain(&intermediates).map(|v| v.from).max().unwrap_or_default();
     let at = UnixTime::since_unix_epoch(Duration::from_millis(valid_from.try_into().unwrap_or(0)));
-    let name = super::tls::common_name(&chain[0]).unwrap_or_default();
+    let name = crate::tls::common_name(&chain[0]).unwrap_or_default();
     let as_client = verifier.verify_client_cert(&chain[0], &chain[1..], at).map(drop);
     let as_server = || -> Result<(), Box<dyn std::error::Error>> {
         let name = ServerName::try_from(name.as_str())?;

@@ -110,7 +110,7 @@ async fn a_slow_handshake_does_not_count_as_a_request_that_was_sent() {
     let files = install(directory.path(), &root, &root, &params("ann", 24));
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let client = crate::wire::Client::new(&address, "plane", &files).unwrap();
+    let client = crate::Client::new(&address, "plane", &files).unwrap();
     // Each step of connecting starts late, as on an overloaded host.
     tokio::spawn(async {
         loop {

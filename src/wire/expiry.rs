@@ -2,11 +2,11 @@
 
 use std::io;
 
+use quorate_model::WallTime;
+use quorate_os as os;
 use tokio_rustls::rustls::{CertificateError, Error};
 
-use super::credentials::Credentials;
-use crate::model::WallTime;
-use crate::os;
+use crate::credentials::Credentials;
 
 fn expired(what: &str, at: WallTime) -> io::Error {
     io::Error::other(format!(

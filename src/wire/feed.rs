@@ -8,20 +8,21 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_model::view::ClusterView;
 use tokio::sync::watch;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::proto::{WatchEvent, WatchRequest, watch_event::Body};
-use super::{from_json, program, unreadable};
-use crate::model::view::ClusterView;
+use crate::proto::watch_event::Body;
+use crate::proto::{WatchEvent, WatchRequest};
+use crate::{from_json, program, unreadable};
 
 /// The metadata key in a watch response that lists the caller's permissions.
-pub(crate) const MAY: &str = "quorate-may";
+pub const MAY: &str = "quorate-may";
 /// The response header that lists the user's permissions, separated by commas.
-pub(crate) const PERMISSIONS: &str = "quorate-permissions";
+pub const PERMISSIONS: &str = "quorate-permissions";
 /// The metadata key that is present if the user is an auditor who can only read.
-pub(crate) const AUDITOR: &str = "quorate-auditor";
+pub const AUDITOR: &str = "quorate-auditor";
 
 /// The most patches kept for clients that reconnect.
 pub(crate) const REMEMBERED_MAX: usize = 256;
@@ -50,7 +51,7 @@ impl Feed {
     }
 
     /// A feed that takes no memory yet. A view must be published before its first stream begins.
-    pub(crate) fn empty(stream_id: String) -> Self {
+    pub fn empty(stream_id: String) -> Self {
         Self::starting_with(stream_id, serde_json::Value::Null)
     }
 
@@ -60,7 +61,7 @@ impl Feed {
     }
 
     /// Whether any client is watching.
-    pub(crate) fn is_watched(&self) -> bool {
+    pub fn is_watched(&self) -> bool {
         self.newest.receiver_count() > 0
     }
 
@@ -119,7 +120,7 @@ impl Feed {
         let mut seen = if ours { request.sequence } else { 0 };
         let shared = Arc::clone(&self.shared);
         let mut newest = self.newest.subscribe();
-        crate::os::tasks::spawn(async move {
+        quorate_os::tasks::spawn(async move {
             loop {
                 for event in Self::behind(&shared, seen) {
                     seen = event.sequence;
@@ -142,7 +143,7 @@ pub type EventStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, tonic::Statu
 
 /// The client side: rebuilds the view from a snapshot and patches.
 #[derive(Debug, Default)]
-pub(crate) struct Picture {
+pub struct Picture {
     stream_id: String,
     sequence: u64,
     value: serde_json::Value,
@@ -150,7 +151,7 @@ pub(crate) struct Picture {
 
 impl Picture {
     /// The request that resumes the stream after the last applied event.
-    pub(crate) fn resume(&self) -> WatchRequest {
+    pub fn resume(&self) -> WatchRequest {
         WatchRequest { stream_id: self.stream_id.clone(), sequence: self.sequence }
     }
 
@@ -158,7 +159,7 @@ impl Picture {
     ///
     /// # Errors
     /// If the event is unreadable or out of sequence. The caller must then start a new watch.
-    pub(crate) fn take(&mut self, event: WatchEvent) -> Result<ClusterView, String> {
+    pub fn take(&mut self, event: WatchEvent) -> Result<ClusterView, String> {
         match event.body {
             Some(Body::Snapshot(body)) => {
                 self.value = from_json(&body).map_err(|e| format!("unreadable snapshot: {e}"))?

@@ -4,16 +4,16 @@
 //! The body of a change is the CRC-32 of the resulting message as four big-endian bytes, and then
 //! [`edits`] of the previous one. The sequence number and the ages change, so every heartbeat has them.
 
+use quorate_messages::FromAgent;
+use quorate_model::edits;
+use quorate_model::observation::NodeReport;
+use quorate_model::report_changes::may_change_decision;
 use tonic::Status;
 
-use super::FromAgent;
-use super::channel::DOCUMENT_BYTES_MAX;
-use super::proto::Envelope;
-use crate::engine::evidence::node::may_change_decision;
-use crate::model::edits;
-use crate::model::observation::NodeReport;
+use crate::channel::DOCUMENT_BYTES_MAX;
+use crate::proto::Envelope;
 
-pub(crate) const CHANGE: &str = "report-change";
+pub const CHANGE: &str = "report-change";
 const WHOLE: &str = "from-agent";
 
 fn checksum(bytes: &[u8]) -> [u8; 4] {
@@ -32,7 +32,7 @@ impl ReportEncoder {
     /// The next envelope. All must be sent, in order.
     pub fn seal(&mut self, report: NodeReport) -> Envelope {
         let message = FromAgent::Report(Box::new(report));
-        let whole = super::seal(WHOLE, &message);
+        let whole = crate::seal(WHOLE, &message);
         let FromAgent::Report(report) = message else { return whole };
         let Ok(new) = str::from_utf8(&whole.body) else {
             return whole;
@@ -48,14 +48,14 @@ impl ReportEncoder {
 
 /// The plane's end.
 #[derive(Debug, Default)]
-pub(crate) struct ReportDecoder {
+pub struct ReportDecoder {
     previous: String,
 }
 
 impl ReportDecoder {
     /// Turns a change into the whole report, and returns any other envelope as it is. After an error the
     /// stream has to end, so that the agent begins again with a whole report.
-    pub(crate) fn complete(&mut self, envelope: Envelope) -> Result<Envelope, Status> {
+    pub fn complete(&mut self, envelope: Envelope) -> Result<Envelope, Status> {
         if envelope.kind != CHANGE {
             if envelope.kind == WHOLE && envelope.body.starts_with(b"{\"report\":") {
                 self.previous = String::from_utf8_lossy(&envelope.body).into_owned();
@@ -79,7 +79,7 @@ mod tests {
 
     fn reports() -> [NodeReport; 3] {
         [(1, "good"), (2, "poor"), (3, "poor")].map(|(sequence, complaint)| {
-            let report = crate::engine::tests::report("n1");
+            let report = quorate_model::fixtures::report("n1");
             NodeReport { sequence, complaint: complaint.into(), ..report }
         })
     }
@@ -96,13 +96,13 @@ mod tests {
         assert!(sent()[1].body.len() * 10 < whole[1].body.len());
         for (change, whole) in sent().into_iter().zip(whole) {
             assert_eq!(decoder.complete(change).unwrap(), whole);
-            decoder.complete(crate::wire::seal(WHOLE, &FromAgent::AuditHead(None))).unwrap();
+            decoder.complete(crate::seal(WHOLE, &FromAgent::AuditHead(None))).unwrap();
         }
     }
 
     #[test]
     fn news_is_sent_whole() {
-        use crate::engine::tests::{report, stepped_down};
+        use quorate_model::fixtures::{report, stepped_down};
         let mut encoder = ReportEncoder::default();
         let kinds = [report, report, stepped_down].map(|of| encoder.seal(of("n1")).kind);
         assert_eq!(kinds, [WHOLE, CHANGE, WHOLE]);

@@ -12,7 +12,7 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::Semaphore;
 
-use super::metrics::Metrics;
+use crate::metrics::Metrics;
 
 /// The most connections served concurrently. Others wait.
 const CONNECTIONS_MAX: usize = 256;
@@ -31,18 +31,18 @@ pub struct Reply {
 
 impl Reply {
     /// A JSON document.
-    pub(crate) fn json(code: StatusCode, body: &impl serde::Serialize) -> Self {
+    pub fn json(code: StatusCode, body: &impl serde::Serialize) -> Self {
         Self { code, content_type: JSON, body: serde_json::to_vec(body).unwrap_or_default() }
     }
 
     /// Metrics for Prometheus.
-    pub(crate) fn metrics(metrics: Metrics) -> Self {
+    pub fn metrics(metrics: Metrics) -> Self {
         let content_type = "text/plain; version=0.0.4; charset=utf-8";
         Self { code: StatusCode::OK, content_type, body: metrics.into_text().into_bytes() }
     }
 
     /// The status, content type and body as a response.
-    pub(crate) fn into_http(self) -> Response<Full<Bytes>> {
+    pub fn into_http(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(Bytes::from(self.body)));
         *response.status_mut() = self.code;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
@@ -54,13 +54,13 @@ impl Reply {
 ///
 /// # Errors
 /// If the listener cannot be used.
-pub(crate) fn serve(
+pub fn serve(
     name: &str,
     listener: std::net::TcpListener,
     answer: impl Fn(&Uri) -> Reply + Clone + Send + 'static,
 ) -> std::io::Result<()> {
     listener.set_nonblocking(true)?;
-    let runtime = crate::os::threads::local_runtime()?;
+    let runtime = quorate_os::threads::local_runtime()?;
     let serve = async move {
         // The listener is valid and non-blocking, so this should not fail.
         let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
@@ -77,7 +77,7 @@ pub(crate) fn serve(
                 }
             };
             let answer = answer.clone();
-            crate::os::tasks::spawn(async move {
+            quorate_os::tasks::spawn(async move {
                 let service = hyper::service::service_fn(move |request| {
                     let response = respond(&request, &answer);
                     async move { Ok::<_, Infallible>(response) }
@@ -95,7 +95,7 @@ pub(crate) fn serve(
             });
         }
     };
-    crate::os::threads::named(name).spawn(move || runtime.block_on(serve))?;
+    quorate_os::threads::named(name).spawn(move || runtime.block_on(serve))?;
     Ok(())
 }
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Client, Refused};
+use crate::{Client, Refused};
 
 /// The kind of the envelopes. The request is empty.
-pub(crate) const KIND: &str = "installed";
+pub const KIND: &str = "installed";
 
 impl Client {
     /// The version that the server's next start would run; `None` if it is unknown.
-    pub(crate) async fn installed_version(&self) -> Result<Option<String>, Refused> {
+    pub async fn installed_version(&self) -> Result<Option<String>, Refused> {
         self.send(KIND, &(), Duration::from_secs(10)).await
     }
 }

@@ -1,9 +1,8 @@
 //! How a plane tells callers that it does not lead, and how agents and the leader exchange tokens.
 
+use quorate_model::leader::LeaderToken;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
-
-use crate::model::leader::LeaderToken;
 
 /// The metadata key of a [`NotLeading`] status. Its value is `follows` or `none`.
 const NOT_LEADING: &str = "quorate-not-leading";
@@ -12,7 +11,7 @@ const TOKEN: &str = "quorate-leader-token";
 
 /// Why a plane takes no requests. The request had no effect, and another plane may take it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotLeading {
+pub enum NotLeading {
     /// The plane with this name leads.
     #[error("is a standby; the leader is {0}")]
     Follows(String),
@@ -38,7 +37,7 @@ const FOLLOWS: &str = "this plane is a standby; the leader is ";
 
 impl NotLeading {
     /// The reason, if that is what `status` is.
-    pub(crate) fn of(status: &Status) -> Option<Self> {
+    pub fn of(status: &Status) -> Option<Self> {
         let (kind, message) = (status.metadata().get(NOT_LEADING)?, status.message());
         Some(match message.strip_prefix(FOLLOWS) {
             Some(name) if kind == "follows" => Self::Follows(name.to_owned()),
@@ -48,12 +47,12 @@ impl NotLeading {
 }
 
 /// The sender's token; the default one if it is an earlier release.
-pub(crate) fn token_in(metadata: &MetadataMap) -> LeaderToken {
+pub fn token_in(metadata: &MetadataMap) -> LeaderToken {
     metadata.get(TOKEN).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or_default()
 }
 
 /// Adds a token to a request or a response.
-pub(crate) fn add_token(metadata: &mut MetadataMap, token: LeaderToken) {
+pub fn add_token(metadata: &mut MetadataMap, token: LeaderToken) {
     if let Ok(value) = token.to_string().parse() {
         metadata.insert(TOKEN, value);
     }
@@ -63,7 +62,7 @@ pub(crate) fn add_token(metadata: &mut MetadataMap, token: LeaderToken) {
 ///
 /// # Errors
 /// The explanation, for both of them.
-pub(crate) fn check_token(plane: LeaderToken, obeyed: LeaderToken) -> Result<(), String> {
+pub fn check_token(plane: LeaderToken, obeyed: LeaderToken) -> Result<(), String> {
     if plane >= obeyed {
         return Ok(());
     }

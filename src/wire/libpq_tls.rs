@@ -13,7 +13,7 @@ use tokio_rustls::rustls::{
 };
 use x509_parser::prelude::X509Certificate;
 
-use super::trusted_file::TrustedFile;
+use crate::trusted_file::TrustedFile;
 
 #[derive(Debug)]
 struct Verifier {
@@ -24,12 +24,12 @@ struct Verifier {
 }
 
 /// `client` has the paths of a certificate and its key. A name is checked only against `roots`.
-pub(crate) fn config(
+pub fn config(
     client: Option<(&Path, &Path)>,
     roots: Option<&Path>,
     checks_name: bool,
 ) -> Result<ClientConfig, String> {
-    let mut config = super::outbound::tls_as(client, None, false)?;
+    let mut config = crate::outbound::tls_as(client, None, false)?;
     let provider = Arc::clone(config.crypto_provider());
     let algorithms = provider.signature_verification_algorithms;
     let roots = roots.map(|file| TrustedFile::read(file, provider)).transpose()?;

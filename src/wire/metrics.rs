@@ -4,22 +4,22 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
-use crate::model::Span;
+use quorate_model::Span;
 
 /// A page of metrics. Every sample carries the `cluster` label.
-pub(crate) struct Metrics {
+pub struct Metrics {
     text: String,
     cluster: String,
     family: &'static str,
 }
 
 /// A duration in seconds.
-pub(crate) fn seconds(span: Span) -> f64 {
+pub fn seconds(span: Span) -> f64 {
     span.std().as_secs_f64()
 }
 
 /// A duration in milliseconds, with its fraction.
-pub(crate) fn millis(span: Span) -> f64 {
+pub fn millis(span: Span) -> f64 {
     span.0 as f64 / 1e6
 }
 
@@ -29,24 +29,24 @@ fn escaped(value: &str) -> String {
 
 impl Metrics {
     /// An empty page for this cluster.
-    pub(crate) fn new(cluster: &str) -> Self {
+    pub fn new(cluster: &str) -> Self {
         Self { text: String::new(), cluster: escaped(cluster), family: "" }
     }
 
     /// Begins a metric of a Prometheus type, such as `counter`. Its samples follow.
-    pub(crate) fn family(&mut self, name: &'static str, kind: &str, help: &str) -> &mut Self {
+    pub fn family(&mut self, name: &'static str, kind: &str, help: &str) -> &mut Self {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         self.family = name;
         self
     }
 
     /// Adds a sample to the current metric.
-    pub(crate) fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
+    pub fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.suffixed("", labels, value);
     }
 
     /// Adds a sample whose name has a suffix, such as a histogram's `_bucket`.
-    pub(crate) fn suffixed(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
+    pub fn suffixed(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
         let _ = write!(self.text, "{}{suffix}{{cluster=\"{}\"", self.family, self.cluster);
         for (name, value) in labels {
             let _ = write!(self.text, ",{name}=\"{}\"", escaped(value));
@@ -55,7 +55,7 @@ impl Metrics {
     }
 
     /// Adds a gauge with one sample, or with none if its value is unknown.
-    pub(crate) fn gauge(
+    pub fn gauge(
         &mut self,
         name: &'static str,
         help: &str,
@@ -69,18 +69,12 @@ impl Metrics {
     }
 
     /// Adds a gauge that is 1 or 0.
-    pub(crate) fn flag(
-        &mut self,
-        name: &'static str,
-        help: &str,
-        labels: &[(&str, &str)],
-        value: bool,
-    ) {
+    pub fn flag(&mut self, name: &'static str, help: &str, labels: &[(&str, &str)], value: bool) {
         self.gauge(name, help, labels, Some(u8::from(value)));
     }
 
     /// The pages of several clusters as one, in which each metric has one heading.
-    pub(crate) fn merge(pages: &[Self]) -> Self {
+    pub fn merge(pages: &[Self]) -> Self {
         let mut families: BTreeMap<[&str; 2], String> = BTreeMap::new();
         for page in pages {
             let mut lines = page.text.split_inclusive('\n');
@@ -100,7 +94,7 @@ impl Metrics {
     }
 
     /// The finished page.
-    pub(crate) fn into_text(self) -> String {
+    pub fn into_text(self) -> String {
         self.text
     }
 }

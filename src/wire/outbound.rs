@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_model::route::Login;
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -12,9 +13,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::credentials::{certificates, private_key};
-use super::trusted_file::TrustedFile;
-use crate::model::route::Login;
+use crate::credentials::{certificates, private_key};
+use crate::trusted_file::TrustedFile;
 
 /// The message with which a PostgreSQL client asks for TLS.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
@@ -23,7 +23,7 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const CLOSE_MAX: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// The innermost cause of an error, which is the informative one.
-pub(crate) fn cause(error: &dyn std::error::Error) -> String {
+pub fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
 
@@ -32,18 +32,18 @@ pub(crate) fn cause(error: &dyn std::error::Error) -> String {
 ///
 /// # Errors
 /// If the certificates cannot be read.
-pub(crate) fn tls(ca: Option<&Path>, encrypted: bool) -> Result<ClientConfig, String> {
+pub fn tls(ca: Option<&Path>, encrypted: bool) -> Result<ClientConfig, String> {
     tls_as(None, ca, encrypted)
 }
 
 /// Like [`tls`], with the paths of a client certificate and its key.
-pub(crate) fn tls_as(
+pub fn tls_as(
     client: Option<(&Path, &Path)>,
     ca: Option<&Path>,
     encrypted: bool,
 ) -> Result<ClientConfig, String> {
     use rustls_platform_verifier::BuilderVerifierExt as _;
-    let provider = Arc::new(super::tls::provider());
+    let provider = Arc::new(crate::tls::provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_safe_default_protocol_versions().map_err(|e| cause(&e))?;
     let builder = match ca {
@@ -66,9 +66,9 @@ pub(crate) fn tls_as(
 ///
 /// # Errors
 /// If it is unreadable or empty.
-pub(crate) fn password(login: &Login) -> Result<Option<SecretString>, String> {
+pub fn password(login: &Login) -> Result<Option<SecretString>, String> {
     let read = |path: &Path| {
-        let text = crate::config::read_text(path).map_err(|problem| problem.to_string())?;
+        let text = quorate_config::read_text(path).map_err(|problem| problem.to_string())?;
         match text.trim_end_matches(['\r', '\n']) {
             "" => Err(format!("{} is empty", path.display())),
             password => Ok(password.into()),
@@ -96,10 +96,7 @@ impl Postgres {
     }
 
     /// The same, with a password in place of the login's file.
-    pub(crate) async fn connect_with(
-        login: &Login,
-        given: Option<SecretString>,
-    ) -> Result<Self, String> {
+    pub async fn connect_with(login: &Login, given: Option<SecretString>) -> Result<Self, String> {
         let Login { host, port, .. } = login;
         Box::pin(Self::open(login, given))
             .await
@@ -136,14 +133,14 @@ impl Postgres {
                 .as_db_error()
                 .is_some_and(|error| error.message().contains("authentication failed"))
             {
-                crate::os::secrets::note_refused_login();
+                quorate_os::secrets::note_refused_login();
             }
             cause(&error)
         })?;
         let is_on = |name| connection.parameter(name) == Some("on");
         let is_read_only = is_on("in_hot_standby") || is_on("default_transaction_read_only");
         let (_alive, dropped) = oneshot::channel();
-        crate::os::tasks::spawn(async move {
+        quorate_os::tasks::spawn(async move {
             let overdue = async {
                 let _ = dropped.await;
                 tokio::time::sleep(CLOSE_MAX).await;
@@ -156,7 +153,7 @@ impl Postgres {
         Ok(Self { client, is_read_only, _alive })
     }
 
-    pub(crate) fn is_read_only(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         self.is_read_only
     }
 

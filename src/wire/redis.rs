@@ -1,11 +1,11 @@
 //! A client for Redis servers and Sentinels, and the parsed output of `INFO`.
 
-use crate::model::message::Message;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_model::message::Message;
 use redis::aio::MultiplexedConnection;
 use redis::{ConnectionAddr, FromRedisValue, IntoConnectionInfo as _};
 use secrecy::{ExposeSecret as _, SecretString};
@@ -75,7 +75,7 @@ impl From<redis::RedisError> for Error {
                 Self::Refused(format!("{} {}", first.code(), first.details().unwrap_or_default()))
             }
             _ if error.kind() == redis::ErrorKind::AuthenticationFailed => {
-                crate::os::secrets::note_refused_login();
+                quorate_os::secrets::note_refused_login();
                 Self::Refused("WRONGPASS the user name or the password is wrong".into())
             }
             _ => Self::Unreachable(error.to_string()),
@@ -100,7 +100,7 @@ impl From<Error> for String {
 pub struct Connection(MultiplexedConnection);
 
 /// Splits `host:port`. An IPv6 address may be in brackets.
-pub(crate) fn host_and_port(address: &str) -> Option<(&str, u16)> {
+pub fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host.trim_start_matches('[').trim_end_matches(']'), port.parse().ok()?))
 }
@@ -122,7 +122,7 @@ impl Connection {
     }
 
     /// Connects with the caller's own TLS.
-    pub(crate) async fn with_tls(
+    pub async fn with_tls(
         (host, port): (&str, u16),
         login: &Login,
         tls: ClientConfig,
@@ -137,7 +137,7 @@ impl Connection {
                 MultiplexedConnection::new_with_config(&login.settings(), stream, limits).await;
             let (connection, driver) = opened.map_err(Error::from)?;
             // It ends with the last clone of the connection.
-            crate::os::tasks::spawn(driver);
+            quorate_os::tasks::spawn(driver);
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Self(connection))
         };
         let opened = tokio::time::timeout(REPLY_MAX, open).await.map_err(|_| "timed out")?;
@@ -148,7 +148,7 @@ impl Connection {
     ///
     /// # Errors
     /// As for [`Connection::tcp`].
-    pub(crate) async fn unix(socket: &Path, login: &Login) -> Result<Self, Error> {
+    pub async fn unix(socket: &Path, login: &Login) -> Result<Self, Error> {
         let opened = async {
             let mut opened =
                 Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None, REPLY_MAX).await?;
@@ -168,11 +168,7 @@ impl Connection {
     }
 
     /// Connects to a Unix socket, and waits this long for each reply.
-    pub(crate) async fn patient(
-        socket: &Path,
-        login: &Login,
-        limit: Duration,
-    ) -> Result<Self, Error> {
+    pub async fn patient(socket: &Path, login: &Login, limit: Duration) -> Result<Self, Error> {
         Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None, limit).await
     }
 
@@ -207,10 +203,7 @@ impl Connection {
     ///
     /// # Errors
     /// As for [`Connection::call`], for the first command that fails.
-    pub(crate) async fn pipeline<T: FromRedisValue>(
-        &mut self,
-        commands: &[&[&str]],
-    ) -> Result<T, Error> {
+    pub async fn pipeline<T: FromRedisValue>(&mut self, commands: &[&[&str]]) -> Result<T, Error> {
         let mut pipeline = redis::pipe();
         for words in commands {
             pipeline.add_command(redis::Cmd::new()).arg(words);
@@ -222,7 +215,7 @@ impl Connection {
     ///
     /// # Errors
     /// As for [`Connection::call`].
-    pub(crate) async fn info(&mut self) -> Result<Info, Error> {
+    pub async fn info(&mut self) -> Result<Info, Error> {
         Ok(Info::parse(&self.call::<String>(&["INFO"]).await?))
     }
 }
@@ -260,15 +253,15 @@ pub struct Info(BTreeMap<String, String>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     /// The host that it announces.
-    pub(crate) host: String,
+    pub host: String,
     /// The port that it announces.
-    pub(crate) port: u16,
+    pub port: u16,
     /// Its initial synchronisation is complete.
-    pub(crate) online: bool,
+    pub online: bool,
     /// The offset in its last acknowledgement, which is up to a second old.
-    pub(crate) offset: u64,
+    pub offset: u64,
     /// The seconds since that acknowledgement.
-    pub(crate) silence_s: u64,
+    pub silence_s: u64,
 }
 
 /// A value in a list such as `keys=3,expires=0`.
@@ -284,7 +277,7 @@ impl Info {
     }
 
     /// A value; empty if the server has none of that name.
-    pub(crate) fn text(&self, name: &str) -> &str {
+    pub fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
@@ -294,14 +287,14 @@ impl Info {
     }
 
     /// How often the server has replied with each error code.
-    pub(crate) fn errors(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub fn errors(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix("errorstat_")?, field(value, "count")?.parse().ok()?))
         })
     }
 
     /// Each command's calls and microseconds, from `INFO commandstats`.
-    pub(crate) fn commands(&self) -> impl Iterator<Item = (&str, u64, u64)> {
+    pub fn commands(&self) -> impl Iterator<Item = (&str, u64, u64)> {
         self.0.iter().filter_map(|(name, value)| {
             let number = |name| field(value, name)?.parse().ok();
             Some((name.strip_prefix("cmdstat_")?, number("calls")?, number("usec")?))
@@ -309,7 +302,7 @@ impl Info {
     }
 
     /// The server's version, as its own project counts.
-    pub(crate) fn version(&self) -> &str {
+    pub fn version(&self) -> &str {
         self.0.get("valkey_version").map_or(self.text("redis_version"), String::as_str)
     }
 
@@ -319,12 +312,12 @@ impl Info {
     }
 
     /// Identifies the history of its data.
-    pub(crate) fn replid(&self) -> &str {
+    pub fn replid(&self) -> &str {
         self.text("master_replid")
     }
 
     /// How many bytes of that history it has applied.
-    pub(crate) fn offset(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.number("master_repl_offset").unwrap_or(0)
     }
 
@@ -334,22 +327,22 @@ impl Info {
     }
 
     /// The host and port that it replicates from; `None` on a primary.
-    pub(crate) fn upstream(&self) -> Option<(&str, u16)> {
+    pub fn upstream(&self) -> Option<(&str, u16)> {
         Some((self.text("master_host"), self.text("master_port").parse().ok()?))
     }
 
     /// Whether it is connected to its upstream, and past the initial synchronisation.
-    pub(crate) fn is_linked(&self) -> bool {
+    pub fn is_linked(&self) -> bool {
         self.text("master_link_status") == "up"
     }
 
     /// Whether it is reading a snapshot, from disk or from its upstream.
-    pub(crate) fn is_loading(&self) -> bool {
+    pub fn is_loading(&self) -> bool {
         self.text("loading") == "1" || self.text("async_loading") == "1"
     }
 
     /// Whether a full synchronisation is in progress.
-    pub(crate) fn is_syncing(&self) -> bool {
+    pub fn is_syncing(&self) -> bool {
         self.text("master_sync_in_progress") == "1"
     }
 
@@ -360,36 +353,36 @@ impl Info {
     }
 
     /// The number of keys in all databases.
-    pub(crate) fn keys(&self) -> u64 {
+    pub fn keys(&self) -> u64 {
         self.numbered("db").filter_map(|list| field(list, "keys")?.parse::<u64>().ok()).sum()
     }
 
     /// The number of those that have an expiry.
-    pub(crate) fn expiring_keys(&self) -> u64 {
+    pub fn expiring_keys(&self) -> u64 {
         self.numbered("db").filter_map(|list| field(list, "expires")?.parse::<u64>().ok()).sum()
     }
 
     /// The memory that counts against `maxmemory`.
-    pub(crate) fn counted_memory(&self) -> Option<u64> {
+    pub fn counted_memory(&self) -> Option<u64> {
         let exempt = self.number("mem_not_counted_for_evict").unwrap_or(0);
         Some(self.number("used_memory")?.saturating_sub(exempt))
     }
 
     /// How much of `maxmemory` a primary has used, in percent; `None` if it has no limit or can evict.
-    pub(crate) fn fullness(&self) -> Option<u64> {
+    pub fn fullness(&self) -> Option<u64> {
         let limit = self.number("maxmemory").filter(|limit| *limit > 0 && self.is_primary())?;
-        let evicts = crate::model::vitals::can_evict(
+        let evicts = quorate_model::vitals::can_evict(
             self.text("maxmemory_policy"),
             self.keys(),
             self.expiring_keys(),
         );
         self.counted_memory()
             .filter(|_| !evicts)
-            .map(|used| crate::model::vitals::percent(used, limit))
+            .map(|used| quorate_model::vitals::percent(used, limit))
     }
 
     /// The replicas that are connected to it.
-    pub(crate) fn replicas(&self) -> Vec<Replica> {
+    pub fn replicas(&self) -> Vec<Replica> {
         let replica = |list| {
             Some(Replica {
                 host: field(list, "ip")?.to_owned(),

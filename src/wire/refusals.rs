@@ -12,7 +12,7 @@ const REMEMBERED_MAX: usize = 256;
 
 /// When each (peer, reason) pair was last logged.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<BTreeMap<(String, String), Instant>>);
+pub struct Refusals(Mutex<BTreeMap<(String, String), Instant>>);
 
 impl Refusals {
     fn should_log(&self, whom: &str, why: &str, now: Instant) -> bool {
@@ -31,14 +31,14 @@ impl Refusals {
     }
 
     /// Logs why a connection to or from `whom` was refused, unless it was logged recently.
-    pub(crate) fn say(&self, whom: &str, why: &str) {
+    pub fn say(&self, whom: &str, why: &str) {
         if self.should_log(whom, why, Instant::now()) {
             tracing::warn!("{why}");
         }
     }
 
     /// Records a successful connection, so that the next refusal is logged at once.
-    pub(crate) fn over(&self, whom: &str) {
+    pub fn over(&self, whom: &str) {
         let mut message = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let before = message.len();
         message.retain(|(other, _), _| other != whom);

@@ -8,16 +8,16 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use quorate_config::TlsFiles;
+use quorate_config::pins::subject_of;
+use quorate_config::store::EtcdConfig;
+use quorate_model::text::counted;
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::rustls::pki_types::CertificateRevocationListDer as List;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
-use super::credentials::{Credentials, TlsError, certificates, load};
-use super::revocable::{revoked_in, serial_of};
-use crate::config::TlsFiles;
-use crate::config::pins::subject_of;
-use crate::config::store::EtcdConfig;
-use crate::model::text::counted;
+use crate::credentials::{Credentials, TlsError, certificates, load};
+use crate::revocable::{revoked_in, serial_of};
 
 const UNTRUSTED: &str = "the revocation list is not signed by a trusted authority";
 
@@ -37,7 +37,7 @@ impl Renewed {
     pub(super) fn in_use(&self, configured: &TlsFiles) -> TlsFiles {
         let renewed = self.0.exists().then(|| self.file_for(configured).ok()).flatten();
         match renewed.filter(|file| file.exists()) {
-            Some(file) => configured.with_pair_in(&file),
+            Some(file) => with_pair_in(configured, &file),
             None => configured.clone(),
         }
     }
@@ -71,7 +71,7 @@ impl Renewed {
         let failed = |error| format!("cannot write to {}: {error}", self.0.display());
         std::fs::create_dir_all(&self.0).map_err(failed)?;
         let mut checked = Ok(());
-        let written = crate::os::write_prepared(file, text.as_bytes(), 0o600, |new| {
+        let written = quorate_os::write_prepared(file, text.as_bytes(), 0o600, |new| {
             checked = check(new.path());
             checked.clone().map_err(std::io::Error::other)
         });
@@ -97,25 +97,24 @@ fn trusted_list(pem: &[u8], ca: &Path) -> Result<Option<List<'static>>, String> 
     Ok(is_signed.then_some(der))
 }
 
-impl TlsFiles {
-    fn with_pair_in(&self, file: &Path) -> Self {
-        Self { ca: self.ca.clone(), cert: file.into(), key: file.into() }
-    }
+fn with_pair_in(files: &TlsFiles, file: &Path) -> TlsFiles {
+    TlsFiles { ca: files.ca.clone(), cert: file.into(), key: file.into() }
+}
 
+/// Configured certificates that a renewal can stand in for.
+pub trait Renewable {
     /// The files that a service with this state directory uses in place of these.
-    pub(crate) fn in_use(&self, state_dir: &Path) -> Self {
+    fn in_use(&self, state_dir: &Path) -> Self;
+}
+
+impl Renewable for TlsFiles {
+    fn in_use(&self, state_dir: &Path) -> Self {
         Renewed::in_directory(state_dir).in_use(self)
     }
 }
 
-impl EtcdConfig {
-    /// The files that a plane shares with its own member.
-    pub(crate) fn member_files(&self) -> Option<TlsFiles> {
-        let (cert, key) = self.member.as_ref().and(self.certificate.clone())?;
-        Some(TlsFiles { ca: self.ca.clone()?, cert, key })
-    }
-
-    pub(crate) fn in_use(&self, state_dir: &Path) -> Self {
+impl Renewable for EtcdConfig {
+    fn in_use(&self, state_dir: &Path) -> Self {
         let own = self.member_files().map(|files| files.in_use(state_dir));
         let certificate = own.map(|own| (own.cert, own.key)).or(self.certificate.clone());
         Self { certificate, ..self.clone() }
@@ -124,7 +123,7 @@ impl EtcdConfig {
 
 impl Credentials {
     /// The serial number of the certificate in use, in hex.
-    pub(crate) fn serial(&self) -> String {
+    pub fn serial(&self) -> String {
         hex::encode(serial_of(&self.now().own.cert[0]).unwrap_or_default().1)
     }
 
@@ -142,7 +141,7 @@ impl Credentials {
         let file = renewed.file_for(self.configured()).map_err(|error| error.to_string())?;
         let list = renewed.list(&self.configured().ca).map_err(|error| error.to_string())?;
         renewed.replace(&file, pem, |new| {
-            let unfit = match load(&self.configured().with_pair_in(new), list) {
+            let unfit = match load(&with_pair_in(self.configured(), new), list) {
                 Ok(next)
                     if subject_of(&next.own.cert[0]) != subject_of(&self.now().own.cert[0]) =>
                 {
@@ -158,7 +157,7 @@ impl Credentials {
     }
 
     /// The number of certificates that it refuses as revoked.
-    pub(crate) fn revoked_count(&self) -> usize {
+    pub fn revoked_count(&self) -> usize {
         self.now().revoked.len()
     }
 
@@ -167,7 +166,7 @@ impl Credentials {
     }
 
     /// Stores a peer's revocation list, unless it adds nothing.
-    pub(crate) fn keep_longer_list(&self, pem: &str) -> Result<(), String> {
+    pub fn keep_longer_list(&self, pem: &str) -> Result<(), String> {
         let list = trusted_list(pem.as_bytes(), &self.configured().ca)?.ok_or(UNTRUSTED)?;
         let theirs = serials(&list);
         if theirs.is_subset(&self.revoked()) {

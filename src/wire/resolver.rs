@@ -26,7 +26,7 @@ type Lookup = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
 /// The names that one process has looked up.
 #[derive(Clone)]
-pub(crate) struct Resolver {
+pub struct Resolver {
     lookup: Arc<Lookup>,
     state: Arc<Mutex<State>>,
 }
@@ -58,7 +58,7 @@ impl Name {
 }
 
 /// This process's resolver, which asks the operating system.
-pub(crate) fn system() -> &'static Resolver {
+pub fn system() -> &'static Resolver {
     static SYSTEM: LazyLock<Resolver> = LazyLock::new(|| {
         Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.map(|found| found.ip()).collect()))
     });
@@ -84,8 +84,8 @@ impl Resolver {
 
     /// Loads the addresses that an earlier process saved in `file`, and saves new ones there. It is
     /// only a cache: a file that is missing or damaged is ignored.
-    pub(crate) fn persist(&self, file: PathBuf) {
-        let saved = std::fs::read(&file).ok().and_then(|json| crate::wire::from_json(&json).ok());
+    pub fn persist(&self, file: PathBuf) {
+        let saved = std::fs::read(&file).ok().and_then(|json| crate::from_json(&json).ok());
         let saved: BTreeMap<String, Vec<IpAddr>> = saved.unwrap_or_default();
         let mut state = self.state();
         for (host, addresses) in saved {
@@ -99,11 +99,7 @@ impl Resolver {
     ///
     /// # Errors
     /// If no address is known by then.
-    pub(crate) async fn resolve(
-        &self,
-        address: &str,
-        patience: Duration,
-    ) -> io::Result<Vec<SocketAddr>> {
+    pub async fn resolve(&self, address: &str, patience: Duration) -> io::Result<Vec<SocketAddr>> {
         let (host, port) = split(address)?;
         if let Ok(literal) = host.parse::<IpAddr>() {
             return Ok(vec![(literal, port).into()]);
@@ -133,7 +129,7 @@ impl Resolver {
 
     /// The last known addresses of a host whose lookups are slow or failing, for programs that would
     /// otherwise look it up themselves. Empty for any other host.
-    pub(crate) fn fallback(&self, host: &str) -> Vec<IpAddr> {
+    pub fn fallback(&self, host: &str) -> Vec<IpAddr> {
         let state = self.state();
         let name = state.names.get(host).filter(|name| name.problem().is_some());
         name.map_or(vec![], |name| name.addresses.clone())
@@ -141,7 +137,7 @@ impl Resolver {
 
     /// The last known addresses of a host, for a program that must never wait for the name server. They are looked up
     /// again in the background.
-    pub(crate) fn known(&self, host: &str) -> Vec<IpAddr> {
+    pub fn known(&self, host: &str) -> Vec<IpAddr> {
         if host.parse::<IpAddr>().is_ok() {
             return vec![];
         }
@@ -153,7 +149,7 @@ impl Resolver {
 
     /// What is wrong with name resolution; empty if nothing is. Calling it also repeats the lookups
     /// that went wrong, so that the problem clears.
-    pub(crate) fn problem(&self) -> String {
+    pub fn problem(&self) -> String {
         let mut first = String::new();
         for (host, name) in &mut self.state().names {
             let Some(problem) = name.problem() else { continue };
@@ -174,7 +170,7 @@ impl Resolver {
         let resolver = self.clone();
         let host = host.to_owned();
         let began = Instant::now();
-        let thread = crate::os::threads::named("resolver").spawn(move || {
+        let thread = quorate_os::threads::named("resolver").spawn(move || {
             let found = (resolver.lookup)(&host);
             resolver.finish(host, found, began.elapsed(), done);
         });
@@ -204,7 +200,7 @@ impl Resolver {
         // Connections do not wait for the disk.
         drop((state, done));
         if let Some(file) = file
-            && let Err(error) = crate::os::write_durably(&file, &json)
+            && let Err(error) = quorate_os::write_durably(&file, &json)
         {
             tracing::warn!("cannot save addresses in {}: {error}", file.display());
         }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::rustls::CommonState;
 use tonic::transport::server::Connected;
 
-use super::credentials::Credentials;
+use crate::credentials::Credentials;
 
 /// Identifies a certificate in a revocation list: its issuer's name and its serial number.
 pub(super) type Serial = (Vec<u8>, Vec<u8>);
@@ -26,7 +26,7 @@ pub(super) fn revoked_in(list: &[u8]) -> Vec<Serial> {
 }
 
 /// Every read checks the current lists. Keep-alive messages make an idle connection read too.
-pub(crate) struct Revocable<S> {
+pub struct Revocable<S> {
     stream: S,
     chain: Vec<Serial>,
     credentials: Credentials,
@@ -34,7 +34,7 @@ pub(crate) struct Revocable<S> {
 
 impl Credentials {
     /// `state` finds the finished handshake in the stream.
-    pub(crate) fn revocable<S>(&self, stream: S, state: fn(&S) -> &CommonState) -> Revocable<S> {
+    pub fn revocable<S>(&self, stream: S, state: fn(&S) -> &CommonState) -> Revocable<S> {
         let chain = state(&stream).peer_certificates().unwrap_or_default();
         let chain = chain.iter().filter_map(|der| serial_of(der)).collect();
         Revocable { stream, chain, credentials: self.clone() }

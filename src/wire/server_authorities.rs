@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Client;
+use crate::Client;
 
-pub(crate) const KIND: &str = "server-authorities";
+pub const KIND: &str = "server-authorities";
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 /// Each certificate's DER in hex, or why the server cannot be verified. `None` while it does not answer.
-pub(crate) type Reply = Option<Result<BTreeSet<String>, String>>;
+pub type Reply = Option<Result<BTreeSet<String>, String>>;
 
 impl Client {
-    pub(crate) async fn server_authorities(&self) -> Reply {
+    pub async fn server_authorities(&self) -> Reply {
         self.send(KIND, &(), ANSWERED_WITHIN).await.ok()?
     }
 }

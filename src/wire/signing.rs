@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use quorate_model::WallTime;
+use quorate_model::seal::{Seal, Statement};
 use tokio_rustls::rustls::SignatureScheme;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::credentials::{self, Credentials, TlsError};
-use crate::model::WallTime;
-use crate::model::seal::{Seal, Statement};
+use crate::credentials::{self, Credentials, TlsError};
 
 /// Precedes the signed text. No TLS handshake signs a message that begins like this.
 const CONTEXT: &str = "quorate audit seal\n";
@@ -28,7 +28,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If the key cannot sign.
-    pub(crate) fn seal(&self, statement: &Statement) -> Result<Seal, String> {
+    pub fn seal(&self, statement: &Statement) -> Result<Seal, String> {
         self.sign(CONTEXT, statement)
     }
 
@@ -53,14 +53,14 @@ impl Credentials {
 
 /// The certificate authorities that an auditor trusts.
 #[derive(Debug)]
-pub(crate) struct Authorities(Vec<CertificateDer<'static>>);
+pub struct Authorities(Vec<CertificateDer<'static>>);
 
 impl Authorities {
     /// Reads a PEM file.
     ///
     /// # Errors
     /// If it cannot be read or has no certificate.
-    pub(crate) fn read(path: &Path) -> Result<Self, TlsError> {
+    pub fn read(path: &Path) -> Result<Self, TlsError> {
         credentials::certificates(path).map(Self)
     }
 
@@ -69,9 +69,9 @@ impl Authorities {
     ///
     /// # Errors
     /// Why the seal is not to be trusted.
-    pub(crate) fn verify(&self, seal: &Seal) -> Result<(), String> {
+    pub fn verify(&self, seal: &Seal) -> Result<(), String> {
         let signer = self.signer(CONTEXT, seal, seal.claimed().ok_or("it is damaged")?.at)?;
-        match super::tls::common_name(&signer).unwrap_or_default() {
+        match crate::tls::common_name(&signer).unwrap_or_default() {
             name if name == "plane" => Ok(()),
             name => Err(format!("it was signed by {name:?}, not by the control plane")),
         }
@@ -94,7 +94,7 @@ impl Authorities {
         let at = UnixTime::since_unix_epoch(Duration::from_millis(at));
         let anchors = self.0.iter().filter_map(|der| webpki::anchor_from_trusted_cert(der).ok());
         let anchors: Vec<_> = anchors.collect();
-        let algorithms = super::tls::provider().signature_verification_algorithms;
+        let algorithms = crate::tls::provider().signature_verification_algorithms;
         let usage = webpki::KeyUsage::server_auth();
         certificate
             .verify_for_usage(algorithms.all, &anchors, intermediates, at, usage, None, None)
@@ -112,4 +112,4 @@ impl Authorities {
 
 #[cfg(test)]
 #[path = "signing_tests.rs"]
-pub(crate) mod tests;
+mod tests;

@@ -2,38 +2,14 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use quorate_audit::check::check;
+use quorate_audit::exporter::{Exporter, Known};
+use quorate_audit::{sample_chain, seal};
+use quorate_model::record::ChainedRecord;
+use quorate_model::seal::{ExportFormat, Filter, Head};
 
 use super::*;
-use crate::audit::check::check;
-use crate::audit::exporter::{Exporter, Known};
-use crate::audit::{sample_chain, seal};
-use crate::config::TlsFiles;
-use crate::model::record::ChainedRecord;
-use crate::model::seal::{ExportFormat, Filter, Head};
-
-/// Writes a new authority's `ca.pem` into `directory`, and issues a certificate for each name.
-pub(crate) fn issue(directory: &Path, names: &[&str]) -> Vec<Credentials> {
-    let named = |name: &str| {
-        let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params
-    };
-    let mut params = named("authority");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|file| directory.join(file));
-    std::fs::write(&ca, authority.pem()).unwrap();
-    let files = TlsFiles { ca, cert, key };
-    let one = |name: &&str| {
-        let key = KeyPair::generate().unwrap();
-        std::fs::write(&files.cert, named(name).signed_by(&key, &authority).unwrap().pem())
-            .unwrap();
-        std::fs::write(&files.key, key.serialize_pem()).unwrap();
-        Credentials::read(&files).unwrap()
-    };
-    names.iter().map(one).collect()
-}
+use crate::testing::issue;
 
 fn export(
     log: &[ChainedRecord],
@@ -49,7 +25,7 @@ fn export(
     for record in log {
         exporter.push(record.number, &serde_json::to_string(record).unwrap(), &mut text);
     }
-    let about = ("c".into(), crate::os::wall(), "auditor".into());
+    let about = ("c".into(), quorate_os::wall(), "auditor".into());
     exporter.finish(about, None, |statement| by.seal(statement), &mut text).unwrap();
     text.lines().map(String::from).collect()
 }
@@ -62,7 +38,7 @@ fn verify(lines: &[String], authorities: &Authorities) -> Result<u64, String> {
 
 /// The log with one record changed, and every hash recomputed.
 fn rechained(log: &[ChainedRecord], changed: usize) -> Vec<ChainedRecord> {
-    let mut previous = crate::audit::GENESIS.to_owned();
+    let mut previous = quorate_audit::GENESIS.to_owned();
     let again = |(at, old): (usize, &ChainedRecord)| {
         let mut record = old.record.clone();
         record.text += if at == changed { " was harmless" } else { "" };

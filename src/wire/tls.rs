@@ -10,10 +10,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 
-pub use super::credentials::Credentials;
-pub(crate) use super::credentials::TlsError;
-use super::refusals::Refusals;
-use super::revocable::Revocable;
+pub use crate::credentials::Credentials;
+pub use crate::credentials::TlsError;
+use crate::refusals::Refusals;
+use crate::revocable::Revocable;
 
 /// A connection is closed if its TLS handshake takes longer than this.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub fn incoming(
     let (taken, stream) = mpsc::channel(16);
     let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let refusals = Arc::new(Refusals::default());
-    crate::os::tasks::spawn(async move {
+    quorate_os::tasks::spawn(async move {
         loop {
             let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
             let (tcp, from) = tokio::select! {
@@ -48,7 +48,7 @@ pub fn incoming(
             let credentials = credentials.clone();
             let refusals = Arc::clone(&refusals);
             let taken = taken.clone();
-            crate::os::tasks::spawn(async move {
+            quorate_os::tasks::spawn(async move {
                 let from = from.ip().to_string();
                 match tokio::time::timeout(HANDSHAKE_MAX, handshake(tcp, &credentials)).await {
                     Ok(Ok(stream)) => {
@@ -72,7 +72,7 @@ pub fn incoming(
 }
 
 /// Like [`incoming`], and a connection ends when its certificate is revoked.
-pub(crate) fn until_revoked(
+pub fn until_revoked(
     listener: TcpListener,
     credentials: Credentials,
 ) -> impl tokio_stream::Stream<Item = std::io::Result<Revocable<TlsStream<TcpStream>>>> {
@@ -98,7 +98,7 @@ async fn handshake(
 ///
 /// # Errors
 /// `unauthenticated` when there is none.
-pub(crate) fn caller<T>(request: &tonic::Request<T>) -> Result<String, tonic::Status> {
+pub fn caller<T>(request: &tonic::Request<T>) -> Result<String, tonic::Status> {
     let none = || tonic::Status::unauthenticated("no client certificate with a common name");
     let certificates = request.peer_certs().ok_or_else(none)?;
     let first = certificates.first().ok_or_else(none)?;
@@ -111,7 +111,7 @@ impl Credentials {
     ///
     /// # Errors
     /// `unauthenticated` when there is no name, or the name is pinned to another certificate.
-    pub(crate) fn caller<T>(&self, request: &tonic::Request<T>) -> Result<String, tonic::Status> {
+    pub fn caller<T>(&self, request: &tonic::Request<T>) -> Result<String, tonic::Status> {
         let chain = request.peer_certs().unwrap_or_default();
         self.name_in(chain.first().map_or(&[], |der| der)).map_err(tonic::Status::unauthenticated)
     }
@@ -120,7 +120,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If it has none, or the name is pinned to another certificate.
-    pub(crate) fn name_in(&self, der: &[u8]) -> Result<String, String> {
+    pub fn name_in(&self, der: &[u8]) -> Result<String, String> {
         let name = common_name(der).ok_or("no client certificate with a common name")?;
         self.pins().refuses_certificate(&name, der).map_or(Ok(name), Err)
     }
@@ -129,10 +129,7 @@ impl Credentials {
     ///
     /// # Errors
     /// If the handshake fails, or the allowlist refuses the certificate or the cipher suite.
-    pub(crate) async fn accept_https(
-        &self,
-        tcp: TcpStream,
-    ) -> std::io::Result<TlsStream<TcpStream>> {
+    pub async fn accept_https(&self, tcp: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
         let stream = TlsAcceptor::from(Arc::clone(&self.now().https)).accept(tcp).await?;
         self.admit(stream.get_ref().1, None)?;
         Ok(stream)
@@ -140,7 +137,7 @@ impl Credentials {
 }
 
 /// The common name in a DER certificate.
-pub(crate) fn common_name(der: &[u8]) -> Option<String> {
+pub fn common_name(der: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
     Some(name.to_owned())
@@ -151,6 +148,6 @@ pub(crate) fn common_name(der: &[u8]) -> Option<String> {
     deprecated,
     reason = "the provider with post-quantum key exchange would add a second C library"
 )]
-pub(crate) fn provider() -> tokio_rustls::rustls::crypto::CryptoProvider {
+pub fn provider() -> tokio_rustls::rustls::crypto::CryptoProvider {
     tokio_rustls::rustls::crypto::ring::default_provider()
 }

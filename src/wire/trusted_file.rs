@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-use super::credentials::certificates;
+use crate::credentials::certificates;
 
 #[derive(Debug)]
 pub(super) struct TrustedFile {
@@ -95,7 +95,7 @@ mod tests {
         };
         let (own, other, file) = (issue(), issue(), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(&file, own.pem()).unwrap();
-        let provider = Arc::new(crate::wire::tls::provider());
+        let provider = Arc::new(crate::tls::provider());
         let trusted = TrustedFile::read(file.path(), provider).unwrap();
         let accepts = |certificate: &rcgen::Certificate, name: &'static str, now| {
             let name = ServerName::try_from(name).unwrap();

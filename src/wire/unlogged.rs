@@ -5,41 +5,41 @@
 use serde::{Deserialize, Serialize};
 use tonic::{Status, Streaming};
 
-use super::channel::DOCUMENT_BYTES_MAX;
-use super::proto::Envelope;
-use super::proto::peer_client::PeerClient;
-use super::{Client, seal};
+use crate::channel::DOCUMENT_BYTES_MAX;
+use crate::proto::Envelope;
+use crate::proto::peer_client::PeerClient;
+use crate::{Client, seal};
 
-pub(crate) const REQUEST: &str = "unlogged";
+pub const REQUEST: &str = "unlogged";
 /// The files; `null` if the tables have no rows.
-pub(crate) const LISTING: &str = "listing";
+pub const LISTING: &str = "listing";
 /// The next bytes of a file, as they are.
-pub(crate) const DATA: &str = "data";
+pub const DATA: &str = "data";
 /// The CRC-32 of that file.
-pub(crate) const CHECKSUM: &str = "checksum";
+pub const CHECKSUM: &str = "checksum";
 
 /// The most bytes in one `DATA`.
-pub(crate) const CHUNK_BYTES: usize = 256 << 10;
+pub const CHUNK_BYTES: usize = 256 << 10;
 /// The size of a sample.
-pub(crate) const SAMPLE_BYTES: usize = 32 << 20;
+pub const SAMPLE_BYTES: usize = 32 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Request {
+pub enum Request {
     Files,
     /// Only `DATA` of random bytes, to measure the speed.
     Sample,
     /// Only `DATA`, with the WAL pages from this position on.
-    LastWal(crate::model::Position),
+    LastWal(quorate_model::Position),
 }
 
-pub(crate) fn data(body: Vec<u8>) -> Envelope {
+pub fn data(body: Vec<u8>) -> Envelope {
     Envelope { kind: DATA.into(), body, program: String::new() }
 }
 
 impl Client {
     /// Has no timeout.
-    pub(crate) async fn fetch(&self, request: Request) -> Result<Streaming<Envelope>, Status> {
+    pub async fn fetch(&self, request: Request) -> Result<Streaming<Envelope>, Status> {
         let mut peer =
             PeerClient::new(self.channel()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
         Ok(peer.fetch(self.request(seal(REQUEST, &request))).await?.into_inner())

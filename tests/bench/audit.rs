@@ -9,14 +9,14 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate::config::Identity;
-use quorate::engine::PersonOrder;
-use quorate::lab::measure::{self, Event};
-use quorate::lab::{Lab, Options};
-use quorate::model::record::ChainVerdict;
-use quorate::store::{Batch, Sqlite, Store as _};
-use quorate::wire::Client;
-use quorate::wire::message::{CallReply, CallRequest};
+use quorate_config::Identity;
+use quorate_lab::measure::{self, Event};
+use quorate_lab::{Lab, Options};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::record::ChainVerdict;
+use quorate_model::request::PersonOrder;
+use quorate_store::{Batch, Sqlite, Store as _};
+use quorate_wire::Client;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 const RECORDS: u64 = 1_000_000;

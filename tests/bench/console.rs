@@ -13,9 +13,10 @@ mod pty;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use quorate_lab::background_load::BackgroundLoad;
+use quorate_lab::{Lab, Options};
+
 use pty::Pty;
-use quorate::lab::background_load::BackgroundLoad;
-use quorate::lab::{Lab, Options};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 

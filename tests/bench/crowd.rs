@@ -4,15 +4,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::config::{Identity, PlaneConfig};
-use quorate::lab::{Lab, measure};
-use quorate::model::NodeId;
-use quorate::model::view::{ClusterState, ClusterView, NodeView};
-use quorate::os;
-use quorate::wire::feed::{EventStream, Feed};
-use quorate::wire::proto::console_server::{Console, ConsoleServer};
-use quorate::wire::proto::{Envelope, WatchRequest};
-use quorate::wire::{Client, tls};
+use quorate_config::{Identity, PlaneConfig};
+use quorate_lab::{Lab, measure};
+use quorate_model::NodeId;
+use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_os as os;
+use quorate_wire::feed::{EventStream, Feed};
+use quorate_wire::proto::console_server::{Console, ConsoleServer};
+use quorate_wire::proto::{Envelope, WatchRequest};
+use quorate_wire::{Client, tls};
 use tonic::{Request, Response, Status};
 
 struct Crowd(Feed);

@@ -8,13 +8,14 @@
 )]
 
 use divan::{AllocProfiler, Bencher, black_box};
-use quorate::engine::evidence::detector::Detector;
-use quorate::engine::fleet::Fleet;
-use quorate::engine::{Engine, Input, PersonOrder};
-use quorate::model::observation::NodeReport;
-use quorate::model::plan::Proposal;
-use quorate::model::topology::Detection;
-use quorate::model::{ClusterId, Timestamp, WallTime};
+use quorate_engine::evidence::detector::Detector;
+use quorate_engine::fleet::Fleet;
+use quorate_engine::{Engine, Input};
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::Detection;
+use quorate_model::{ClusterId, Timestamp, WallTime};
 
 #[path = "fixture.rs"]
 mod fixture;

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate::config::Identity;
-use quorate::lab::measure::{self, Event};
-use quorate::lab::{Engine, Lab, Options, load};
-use quorate::model::view::ClusterView;
-use quorate::wire::Client;
-use quorate::wire::redis::{Connection, Login};
+use quorate_config::Identity;
+use quorate_lab::measure::{self, Event};
+use quorate_lab::{Engine, Lab, Options, load};
+use quorate_model::view::ClusterView;
+use quorate_wire::Client;
+use quorate_wire::redis::{Connection, Login};
 
 const RUNS: usize = 20;
 
 /// Measures on a lab of its own, which is stopped afterwards.
 async fn with_lab<T>(
     engine: Engine,
-    measure: impl AsyncFnOnce(&mut Lab) -> Result<T, quorate::lab::LabError>,
+    measure: impl AsyncFnOnce(&mut Lab) -> Result<T, quorate_lab::LabError>,
 ) -> T {
     let directory = tempfile::Builder::new().prefix("qb-").tempdir_in("/tmp").unwrap();
     // Redis clients do not use WAIT here, so every acknowledged write counts.
@@ -29,7 +29,7 @@ async fn with_lab<T>(
     let mut lab = Lab::create(&directory.path().join("lab"), options, program, |_| {}).unwrap();
     let result = match lab.target().prepare(Duration::from_secs(60)).await {
         Ok(()) => measure(&mut lab).await,
-        Err(why) => Err(quorate::lab::LabError(why)),
+        Err(why) => Err(quorate_lab::LabError(why)),
     };
     lab.down(false).unwrap();
     result.unwrap()
@@ -46,7 +46,7 @@ async fn median(engine: Engine, event: Event) -> f64 {
 }
 
 /// The writes that one bare `SENTINEL FAILOVER` loses, for a client that stays connected.
-async fn bare_failover(lab: &Lab, client: &Client) -> Result<u64, quorate::lab::LabError> {
+async fn bare_failover(lab: &Lab, client: &Client) -> Result<u64, quorate_lab::LabError> {
     let limit = Duration::from_secs(90);
     let before = measure::until(client, limit, "a steady cluster", measure::is_calm).await?;
     let (target, stop) = (lab.target(), Arc::<AtomicBool>::default());

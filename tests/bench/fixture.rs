@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
-use quorate::config;
-use quorate::engine::{Engine, Input};
-use quorate::model::epoch_history::EpochSync;
-use quorate::model::observation::{
+use quorate_config as config;
+use quorate_engine::{Engine, Input};
+use quorate_model::epoch_history::EpochSync;
+use quorate_model::observation::{
     CheckTimes, HoldingFacts, NodeReport, PeerProbe, Pids, ResourceFacts, ResourceState,
     StandbyFacts, VoteFacts,
 };
-use quorate::model::topology::{Cluster, Node, Policy};
-use quorate::model::{Epoch, Lsn, Member, NodeId, Position, Span, SyncSet, Timestamp, WallTime};
+use quorate_model::topology::{Cluster, Node, Policy};
+use quorate_model::{Epoch, Lsn, Member, NodeId, Position, Span, SyncSet, Timestamp, WallTime};
 
 pub fn files(id: &str, nodes: usize) -> (Cluster, Policy) {
     let mut text = format!("cluster_id: {id}\nname: Bench\nregions: [r]\nnodes:\n");
@@ -81,7 +81,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
                 sync: SyncSet { members: (2..=nodes).map(member).collect(), k: 1 }.into(),
                 won: true,
                 promoted: true,
-                doubt: quorate::model::loss::Doubt::default(),
+                doubt: quorate_model::loss::Doubt::default(),
             }],
             ..VoteFacts::default()
         },
@@ -91,7 +91,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
             lapses: false,
             promised_by: (1..=nodes).map(name).collect(),
             sync: SyncSet::default(),
-            doubt: quorate::model::loss::Doubt::default(),
+            doubt: quorate_model::loss::Doubt::default(),
         }),
         resource: ResourceFacts {
             kind: "postgres".into(),
@@ -133,7 +133,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         resolver: String::new(),
         activity: String::new(),
         complaint: String::new(),
-        data: quorate::model::DataFound::default(),
+        data: quorate_model::DataFound::default(),
         mark: None,
         data_fault: None,
         backup: None,

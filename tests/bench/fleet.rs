@@ -12,21 +12,24 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate::config::{Identity, TlsFiles};
-use quorate::engine::journal::{self, Entry};
-use quorate::engine::{Input, PersonOrder};
-use quorate::lab::measure::{self, Event};
-use quorate::lab::ports::Block;
-use quorate::lab::{Lab, Options, What};
-use quorate::model::ClusterId;
-use quorate::model::command::Order;
-use quorate::model::observation::{NodeReport, ResourceState};
-use quorate::model::view::{ClusterState, ClusterView, NodeView};
-use quorate::setup::authority::Usage;
-use quorate::setup::{Authority, FileSet};
-use quorate::store::{Sqlite, Store as _};
-use quorate::wire::proto::attach_client::AttachClient;
-use quorate::wire::{self, CallReply, CallRequest, Client, FromAgent, ReportEncoder, ToAgent, tls};
+use quorate_config::{Identity, TlsFiles};
+use quorate_engine::Input;
+use quorate_engine::journal::{self, Entry};
+use quorate_lab::measure::{self, Event};
+use quorate_lab::ports::Block;
+use quorate_lab::{Lab, Options, What};
+use quorate_messages::{CallReply, CallRequest, FromAgent, ToAgent};
+use quorate_model::ClusterId;
+use quorate_model::command::Order;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::request::PersonOrder;
+use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_setup::authority::Usage;
+use quorate_setup::{Authority, FileSet};
+use quorate_store::{Sqlite, Store as _};
+use quorate_wire as wire;
+use quorate_wire::proto::attach_client::AttachClient;
+use quorate_wire::{Client, ReportEncoder, tls};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -135,7 +138,7 @@ async fn agent(
 
     let mut beat = tokio::time::interval(script.interval);
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let mut sequence = quorate::os::wall().0.unsigned_abs();
+    let mut sequence = quorate_os::wall().0.unsigned_abs();
     loop {
         let (up, stream) = tokio::sync::mpsc::channel(16);
         let request = client.request(tokio_stream::wrappers::ReceiverStream::new(stream));
@@ -169,14 +172,14 @@ async fn agent(
                         due.map_or(usual, |(_, report)| report)
                     }
                 };
-                let report = NodeReport { sequence, sent: quorate::os::wall(), ..report.clone() };
+                let report = NodeReport { sequence, sent: quorate_os::wall(), ..report.clone() };
                 let _ = up.send(encoder.seal(report)).await;
                 if count % VITALS_EVERY == 0 {
                     let _ = up.send(wire::seal("vitals", &script.vitals)).await;
                 }
             }
         }
-        tokio::time::sleep(quorate::agent::runtime::ATTACH_RETRY).await;
+        tokio::time::sleep(quorate_agent::runtime::ATTACH_RETRY).await;
     }
 }
 
@@ -191,7 +194,7 @@ async fn record(top: &Path) -> Vec<Arc<Script>> {
     tokio::time::sleep(HEARTBEAT * (RECORDED + 4)).await;
     let view = steady(&client).await;
     let primary = view.primary.clone().unwrap();
-    let lost = quorate::os::wall();
+    let lost = quorate_os::wall();
     // A frozen agent closes no connection.
     lab.0.freeze(primary.as_str(), What::Host, true).unwrap();
     measure::until(&client, MEASURED, "a failover", |now| now.epoch > view.epoch).await.unwrap();
@@ -470,7 +473,7 @@ fn main() {
         std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     let (wanted, runtime) =
         (|name: &str| named.is_empty() || named.iter().any(|n| n == name), Runtime::new().unwrap());
-    quorate::os::raise_file_limit();
+    quorate_os::raise_file_limit();
     if wanted("flapping") {
         runtime.block_on(flapping());
     }

@@ -14,14 +14,14 @@ mod fixture;
 use std::time::{Duration, Instant};
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use quorate::console::event::{Command, Event, Found, Link, Moment};
-use quorate::console::input::keymap::{BUILT_IN, Keymap};
-use quorate::console::model::{Access, Model, Screen};
-use quorate::console::theme::{Depth, Theme};
-use quorate::console::update::update;
-use quorate::console::view;
-use quorate::model::view::{ClusterView, NodeView};
-use quorate::model::{ClusterId, NodeId, Timestamp, WallTime};
+use quorate_console::event::{Command, Event, Found, Link, Moment};
+use quorate_console::input::keymap::{BUILT_IN, Keymap};
+use quorate_console::model::{Access, Model, Screen};
+use quorate_console::theme::{Depth, Theme};
+use quorate_console::update::update;
+use quorate_console::view;
+use quorate_model::view::{ClusterView, NodeView};
+use quorate_model::{ClusterId, NodeId, Timestamp, WallTime};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 

@@ -6,17 +6,18 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use quorate::config::Identity;
-use quorate::engine::PersonOrder;
-use quorate::lab::measure::{self, Event};
-use quorate::lab::{Lab, Options};
-use quorate::model::reload::ReloadRequest;
-use quorate::wire::Client;
-use quorate::wire::message::CallRequest;
+use quorate_config::Identity;
+use quorate_lab::measure::{self, Event};
+use quorate_lab::{Lab, Options};
+use quorate_messages::CallRequest;
+use quorate_model::reload::ReloadRequest;
+use quorate_model::request::PersonOrder;
+use quorate_wire::Client;
 
 const EVENTS: usize = 1_000;
 const FAILOVERS: usize = 15;

@@ -10,9 +10,9 @@
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate::config::Identity;
-use quorate::lab::{Lab, Options, measure};
-use quorate::wire::Client;
+use quorate_config::Identity;
+use quorate_lab::{Lab, Options, measure};
+use quorate_wire::Client;
 
 const ROUND_TRIP_MS: u64 = 30;
 const LAG_MAX_MS: f64 = 100.0;

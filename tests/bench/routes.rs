@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate::config::Identity;
-use quorate::lab::measure::{self, Event};
-use quorate::lab::ports::Block;
-use quorate::lab::{Lab, Options, What};
-use quorate::model::route::{Login, RouteState};
-use quorate::model::view::ClusterView;
-use quorate::wire::Client;
-use quorate::wire::outbound::Postgres;
+use quorate_config::Identity;
+use quorate_lab::measure::{self, Event};
+use quorate_lab::ports::Block;
+use quorate_lab::{Lab, Options, What};
+use quorate_model::route::{Login, RouteState};
+use quorate_model::view::ClusterView;
+use quorate_wire::Client;
+use quorate_wire::outbound::Postgres;
 
 const RUNS: usize = 20;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");

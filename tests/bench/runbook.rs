@@ -6,14 +6,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate::config::Identity;
-use quorate::engine::rules;
-use quorate::lab::{Lab, Options, What, measure};
-use quorate::model::runbook::{RunbookRequest, RunbookRun, StepInput};
-use quorate::model::view::{ClusterState, ClusterView};
-use quorate::os;
-use quorate::wire::Client;
-use quorate::wire::message::{CallReply, CallRequest};
+use quorate_config::Identity;
+use quorate_lab::{Lab, Options, What, measure};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::rules;
+use quorate_model::runbook::{RunbookRequest, RunbookRun, StepInput};
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_os as os;
+use quorate_wire::Client;
 
 const ROUNDS: usize = 20;
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -11,9 +11,10 @@
 use std::path::Path;
 
 use divan::{Bencher, black_box};
-use quorate::config;
-use quorate::model::topology::{Cluster, Policy};
-use quorate::sim::{self, Conditions, WarmCluster, scenario};
+use quorate_config as config;
+use quorate_model::topology::{Cluster, Policy};
+use quorate_sim as sim;
+use quorate_sim::{Conditions, WarmCluster, scenario};
 
 fn main() {
     divan::main();

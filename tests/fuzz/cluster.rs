@@ -3,6 +3,6 @@
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let Ok(text) = std::str::from_utf8(data) {
-        quorate::cli::bytes::cluster(text);
+        quorate_cli::bytes::cluster(text);
     }
 });

@@ -2,5 +2,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    quorate::cli::bytes::wire(data);
+    quorate_cli::bytes::wire(data);
 });

@@ -19,8 +19,9 @@ mod bounds;
 mod model;
 mod world;
 
-use bounds::{Bounds, Mutant, QUIET};
 use stateright::{Checker, HasDiscoveries, Model};
+
+use bounds::{Bounds, Mutant, QUIET};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

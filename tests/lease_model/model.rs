@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::lease::{EpochSync, Holder, Renew, Voter, VoterRecord};
-use quorate::model::{Epoch, Member, SyncSet, TimelineHistory, Timestamp, VoterSet};
+use quorate_lease::{EpochSync, Holder, Renew, Voter, VoterRecord};
+use quorate_model::{Epoch, Member, SyncSet, TimelineHistory, Timestamp, VoterSet};
 use stateright::{Model, Property};
 
 use super::bounds::{Bounds, Mutant};
@@ -167,7 +167,7 @@ impl Model for Bounds {
             sync: sync.clone().into(),
             won: true,
             promoted: true,
-            doubt: quorate::model::loss::Doubt::default(),
+            doubt: quorate_model::loss::Doubt::default(),
         };
         let nodes = (0..self.voters + self.non_members)
             .map(|n| {
@@ -203,7 +203,7 @@ impl Model for Bounds {
                     ended: false,
                     system: None,
                     process: 0,
-                    doubt: quorate::model::loss::Doubt::default(),
+                    doubt: quorate_model::loss::Doubt::default(),
                     trail: None,
                 };
                 assert_eq!(voter.renew(Timestamp(0), &renew).reply.is_ok(), votes);

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::lease::{
+use quorate_lease::{
     Ack, Claim, ClaimRequest, Cut, Grant, Holder, Local, Refusal, ReleaseNotice, Renew, Standing,
     Terms, Voter, VoterChange, VoterRecord,
 };
-use quorate::model::loss::LossAccount;
-use quorate::model::{
+use quorate_model::loss::LossAccount;
+use quorate_model::{
     Epoch, Lsn, Member, Position, Span, SyncSet, SyncStage, TimelineHistory, Timestamp, VoterSet,
 };
 

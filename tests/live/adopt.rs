@@ -4,8 +4,8 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use quorate::lab::{Options, What};
-use quorate::model::view::ClusterState;
+use quorate_lab::{Options, What};
+use quorate_model::view::ClusterState;
 
 use crate::harness::{Cluster, NODES, comes_true, nothing_lost, quick};
 
@@ -32,7 +32,7 @@ impl Cluster {
         std::os::unix::fs::chown(path, Some(owner.uid()), Some(owner.gid())).unwrap();
     }
     fn pid_of(&self, node: &str) -> Option<u32> {
-        quorate::os::postmaster(&self.dir(node).join("data"))
+        quorate_os::postmaster(&self.dir(node).join("data"))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate::lab::Options;
+use quorate_lab::Options;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, quick};

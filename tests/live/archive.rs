@@ -4,12 +4,12 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use quorate::lab::What;
-use quorate::lab::measure::{Event, is_calm};
-use quorate::lease::VoterRecord;
-use quorate::model::Epoch;
-use quorate::os::Process;
-use quorate::store::{Batch, Sqlite, Store as _};
+use quorate_lab::What;
+use quorate_lab::measure::{Event, is_calm};
+use quorate_lease::VoterRecord;
+use quorate_model::Epoch;
+use quorate_os::Process;
+use quorate_store::{Batch, Sqlite, Store as _};
 
 use crate::harness::{Cluster, NODES, comes_true, nothing_lost, quick};
 
@@ -263,7 +263,7 @@ fn a_standby_that_starts_while_its_archive_hangs_does_not_wait_for_it() {
     std::fs::write(&hangs, "").unwrap();
     cluster.lab().heal(&standby).unwrap();
     let state = cluster.dir(&standby).join("state");
-    let fetches = || quorate::agent::adapter::postgres::archive::Fetching::look(&state).running;
+    let fetches = || quorate_postgres::archive::Fetching::look(&state).running;
     comes_true("it reads from the archive", 60, fetches);
     cluster.lab().kill(&standby, What::Postgres).unwrap();
     // Each file would take a minute.
@@ -390,7 +390,7 @@ fn an_archiver_like_wal_g_breaks_neither_clean_shutdown_nor_rewind() {
     let lingers = format!("sleep 600 >/dev/null 2>&1 & echo $! >{}/reader", archive.display());
     cluster.ok(&standby, &format!("COPY (SELECT WHERE false) TO PROGRAM '{lingers}'"));
     let left = reader();
-    quorate::os::signal(cluster.server(&standby).pid, rustix::process::Signal::INT);
+    quorate_os::signal(cluster.server(&standby).pid, rustix::process::Signal::INT);
     ends_cleanly(&cluster, epoch);
     assert!(!left.still_runs());
 
@@ -439,7 +439,7 @@ fn a_standby_that_reads_from_the_archive_is_detached_when_its_primary_dies() {
     cluster.until_archived(&primary);
     cluster.lab().heal(&standby).unwrap();
     let state = cluster.dir(&standby).join("state");
-    let fetches = || quorate::agent::adapter::postgres::archive::Fetching::look(&state).running;
+    let fetches = || quorate_postgres::archive::Fetching::look(&state).running;
     comes_true("it reads from the archive", 60, fetches);
     cluster.lab().kill(&primary, What::Host).unwrap();
     // Commits may be blocked meanwhile: the only standby left is still reading the slow archive.
@@ -536,7 +536,7 @@ fn a_diverged_former_primary_comes_back_where_passwords_are_asked_for() {
     let passfile = cluster.directory.path().join("lab/passfile");
     std::fs::write(&passfile, "*:*:*:postgres:secret\n").unwrap();
     std::fs::set_permissions(&passfile, std::fs::Permissions::from_mode(0o600)).unwrap();
-    if let Some(user) = quorate::lab::User::unprivileged() {
+    if let Some(user) = quorate_lab::User::unprivileged() {
         std::os::unix::fs::chown(&passfile, Some(user.uid), Some(user.gid)).unwrap();
     }
     cluster.steady();

@@ -1,9 +1,9 @@
 //! Data-loss assessment for asynchronous commits, when `synchronous_standbys` is raised in
 //! cluster.yaml or an operator stops the primary.
 
-use quorate::lab::{Options, What};
-use quorate::model::loss::LossAccount;
-use quorate::model::view::ClusterView;
+use quorate_lab::{Options, What};
+use quorate_model::loss::LossAccount;
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, quick, signal};
 

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
-use quorate::lab::{Engine, Options};
+use quorate_lab::{Engine, Options};
 
 use crate::harness::{Cluster, quick};
 
@@ -59,7 +59,7 @@ fn a_role_and_a_prepared_transaction_are_found_among_many_and_among_their_locks(
 
 #[test]
 fn a_redis_client_is_found_among_more_than_are_listed() {
-    quorate::os::raise_file_limit();
+    quorate_os::raise_file_limit();
     let mut cluster =
         Cluster::start(Options { engine: Engine::Redis, synchronous_standbys: 0, ..quick() });
     let primary = cluster.steady().primary.unwrap().to_string();

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use quorate::lab::Options;
-use quorate::model::view::{ClusterState, ClusterView};
+use quorate_lab::Options;
+use quorate_model::view::{ClusterState, ClusterView};
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, Killed, Terminal, as_user, comes_true, free_port, programs, quick};
@@ -37,7 +37,7 @@ impl Group {
     fn start() -> Self {
         let group =
             Self { directory: crate::harness::scratch(), ports: [(); 3].map(|()| free_port()) };
-        let user = quorate::lab::User::unprivileged().map(|user| user.uid);
+        let user = quorate_lab::User::unprivileged().map(|user| user.uid);
         std::os::unix::fs::chown(group.directory.path(), user, None).unwrap();
         group.run(0, PRIMARY);
         for n in [1, 2] {
@@ -171,7 +171,7 @@ fn the_console_names_five_faults_and_only_reads() {
     // A server that hangs is unknown, and the others are still shown.
     let backend = group.sql(1, &own.replace("count(*)", "pid"));
     let hung = [backend, group.run(1, "head -1 1/postmaster.pid")].map(|pid| pid.parse().unwrap());
-    let signal = |signal| hung.iter().for_each(|pid| quorate::os::signal(*pid, signal));
+    let signal = |signal| hung.iter().for_each(|pid| quorate_os::signal(*pid, signal));
     signal(Signal::STOP);
     let screen = std::panic::catch_unwind(|| console.wait("no response"));
     signal(Signal::CONT);
@@ -346,10 +346,10 @@ fn a_check_is_not_misled_by_a_hung_receiver_its_own_role_a_pooler_or_a_new_timel
     group.checks_as(0, "HEALTHY");
 
     let receiver = group.sql(1, "SELECT pid FROM pg_stat_wal_receiver").parse().unwrap();
-    quorate::os::signal(receiver, Signal::STOP);
+    quorate_os::signal(receiver, Signal::STOP);
     let _writer = group.in_background("INSERT INTO orders VALUES (1)");
     group.checks_as(6, "a commit has waited");
-    quorate::os::signal(receiver, Signal::CONT);
+    quorate_os::signal(receiver, Signal::CONT);
 
     group.run(0, "pg_ctl stop -D 0; pg_ctl promote -D 1");
     let (port, pooled) = (group.ports[1], free_port());

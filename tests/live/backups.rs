@@ -1,12 +1,12 @@
 //! Backups, their verification and point-in-time recovery with a real pgBackRest.
 
-use quorate::lab::Options;
-use quorate::model::WallTime;
-use quorate::model::restore::RestoreStage;
-use quorate::model::route::RouteState;
-use quorate::model::runbook::Awaits;
-use quorate::model::view::Outcome;
-use quorate::os;
+use quorate_lab::Options;
+use quorate_model::WallTime;
+use quorate_model::restore::RestoreStage;
+use quorate_model::route::RouteState;
+use quorate_model::runbook::Awaits;
+use quorate_model::view::Outcome;
+use quorate_os as os;
 
 use crate::harness::{Cluster, NODES, comes_true, edit, quick};
 
@@ -107,7 +107,7 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
     step("done", "prevent", Awaits::Done, &[]);
     let after = cluster.until("the new cluster and its first backup", 120, |view| {
         let count = view.backup.as_ref().and_then(|status| Some(status.repository.as_ref()?.count));
-        quorate::lab::measure::is_calm(view)
+        quorate_lab::measure::is_calm(view)
             && count == Some(3)
             && view.routes.iter().all(|route| route.state == RouteState::Routed)
     });
@@ -132,9 +132,9 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
     }
 
     // The new cluster fails over, and its archive restores.
-    cluster.lab().kill(&primary, quorate::lab::What::Postgres).unwrap();
+    cluster.lab().kill(&primary, quorate_lab::What::Postgres).unwrap();
     let view = cluster.until("a failover", 90, |view| {
-        quorate::lab::measure::is_calm(view) && view.epoch > after.epoch
+        quorate_lab::measure::is_calm(view) && view.epoch > after.epoch
     });
     let next = view.primary.unwrap().to_string();
     cluster.sql(&next, &["DELETE FROM orders WHERE id = 4", "SELECT pg_switch_wal()"]).unwrap();
@@ -217,7 +217,7 @@ fn a_new_primary_fills_the_archive_and_a_gap_is_shown_until_the_end_is_restored(
     cluster.until_sql(&first, "SHOW archive_command", "false");
     let behind = add(&cluster, &first);
     cluster.ok(&first, "CREATE TABLE after_the_switch ()");
-    cluster.lab().kill(&first, quorate::lab::What::Host).unwrap();
+    cluster.lab().kill(&first, quorate_lab::What::Host).unwrap();
     comes_true("the new primary archives it", 120, || find(&behind).is_some());
     cluster.lab().heal(&first).unwrap();
 
@@ -358,7 +358,7 @@ fn both_ends_of_the_shown_range_restore_after_each_kind_of_change() {
     cluster.restores_what_it_shows("orders", 0);
 
     let before = cluster.until("the primary", 10, |view| view.primary.is_some()).epoch;
-    cluster.lab().kill("node-1", quorate::lab::What::Postgres).unwrap();
+    cluster.lab().kill("node-1", quorate_lab::What::Postgres).unwrap();
     cluster.until("a new timeline", 90, |view| view.epoch > before && view.primary.is_some());
     cluster.until_sql("node-1", "SELECT pg_is_in_recovery()", "f");
     cluster.restores_what_it_shows("orders", 0);

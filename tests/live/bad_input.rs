@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use quorate::lab::Options;
+use quorate_lab::Options;
 
 use crate::harness::{Cluster, quick};
 
@@ -56,7 +56,7 @@ fn agent(config: &Path) -> (i32, String) {
         .arg(config)
         .stdin(Stdio::null())
         .current_dir("/");
-    if let Some(user) = quorate::lab::User::unprivileged() {
+    if let Some(user) = quorate_lab::User::unprivileged() {
         std::os::unix::process::CommandExt::uid(&mut command, user.uid);
         std::os::unix::process::CommandExt::gid(&mut command, user.gid);
     }
@@ -116,7 +116,7 @@ fn an_agent_reports_bad_configuration_before_it_changes_anything() {
     std::fs::create_dir_all(&data).unwrap();
     let mut other = Command::new("sleep");
     other.arg("60").current_dir(&data);
-    if let Some(user) = quorate::lab::User::unprivileged() {
+    if let Some(user) = quorate_lab::User::unprivileged() {
         for directory in [&data, &lab.join("node-2")] {
             std::os::unix::fs::chown(directory, Some(user.uid), Some(user.gid)).unwrap();
         }
@@ -151,11 +151,11 @@ fn an_agent_reports_bad_configuration_before_it_changes_anything() {
 fn a_data_directory_of_another_version_is_left_alone() {
     let mut cluster = Cluster::start(quick());
     cluster.steady();
-    cluster.lab().kill("node-3", quorate::lab::What::Host).unwrap();
+    cluster.lab().kill("node-3", quorate_lab::What::Host).unwrap();
     let version = cluster.directory.path().join("lab/node-3/data/PG_VERSION");
     std::fs::write(&version, "12\n").unwrap();
     cluster.lab().heal("node-3").unwrap();
-    let told = |v: &quorate::model::view::ClusterView| {
+    let told = |v: &quorate_model::view::ClusterView| {
         let node = v.nodes.iter().find(|n| n.node.as_str() == "node-3");
         node.and_then(|n| n.report.as_ref())
             .is_some_and(|r| r.resource.trouble.contains("was created by PostgreSQL 12"))
@@ -221,7 +221,7 @@ fn a_full_disk_under_the_planes_store_decides_nothing_and_costs_nothing() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let output = cluster.runtime.block_on(quorate::lab::measure::until(
+    let output = cluster.runtime.block_on(quorate_lab::measure::until(
         &cluster.client,
         std::time::Duration::from_secs(8),
         "the problem to be reported",

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate::lab::Options;
-use quorate::os::{self, processes};
+use quorate_lab::Options;
+use quorate_os as os;
+use quorate_os::processes;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, Killed, comes_true, nothing_lost, quick};

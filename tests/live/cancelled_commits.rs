@@ -1,8 +1,8 @@
 //! A client cancels a commit that waits for a standby, and is told that it has succeeded.
 
-use quorate::lab::What;
-use quorate::model::loss::LossAccount;
-use quorate::model::view::Phase;
+use quorate_lab::What;
+use quorate_model::loss::LossAccount;
+use quorate_model::view::Phase;
 
 use crate::harness::{Cluster, comes_true, durability_warning, quick};
 

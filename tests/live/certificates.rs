@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use quorate::model::Span;
-use quorate::model::view::ClusterState;
+use quorate_model::Span;
+use quorate_model::view::ClusterState;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use crate::harness::{Cluster, comes_true, quick};
@@ -99,7 +99,7 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
         next.issue(name, &lab.join(directory), in_days(100));
     }
     let until = in_days(100);
-    let told = |view: &quorate::model::view::ClusterView, node: &str| {
+    let told = |view: &quorate_model::view::ClusterView, node: &str| {
         let found = view.nodes.iter().find(|n| n.node.as_str() == node).unwrap();
         found.report.as_ref().unwrap().certificates[0].until.0
     };
@@ -120,8 +120,8 @@ fn certificates_are_read_again_and_told_of_before_they_end() {
     let free = format!("127.0.0.1:{}", crate::harness::free_port());
     let call = async {
         let tls = &cluster.identity.tls;
-        let nobody = quorate::wire::Client::new(&free, "node-1", tls).unwrap();
-        nobody.call(&quorate::wire::message::CallRequest::View).await
+        let nobody = quorate_wire::Client::new(&free, "node-1", tls).unwrap();
+        nobody.call(&quorate_messages::CallRequest::View).await
     };
     let refused = cluster.runtime.block_on(call).unwrap_err();
     assert!(refused.closed, "{refused}");

@@ -3,8 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
-use quorate::lab::{Options, What};
-use quorate::model::view::ClusterState;
+use quorate_lab::{Options, What};
+use quorate_model::view::ClusterState;
 use serde_json::Value;
 
 use crate::harness::{Cluster, Killed, NODES, comes_true, quick};

@@ -4,11 +4,10 @@ use std::process::Command;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use quorate::config::Identity;
-use quorate::engine::rules;
-use quorate::lab::{Lab, Options, What, measure};
-use quorate::model::ClusterId;
-use quorate::wire::Client;
+use quorate_config::Identity;
+use quorate_lab::{Lab, Options, What, measure};
+use quorate_model::{ClusterId, rules};
+use quorate_wire::Client;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -75,7 +74,7 @@ fn a_late_plane_suspects_no_node_and_still_notices_a_lost_one() {
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
     let throttle = std::thread::spawn(move || {
         let goes_on = |signal, ms| {
-            quorate::os::signal(plane, signal);
+            quorate_os::signal(plane, signal);
             stopped.recv_timeout(Duration::from_millis(ms)) == Err(RecvTimeoutError::Timeout)
         };
         // Shorter than the pause that the engine treats as a stall.
@@ -144,10 +143,10 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     (node.tls.cert, node.tls.key) =
         (dir.join("node-1/tls/cert.pem"), dir.join("node-1/tls/key.pem"));
     for (id, answers) in [("lab", true), ("lab-2", false)] {
-        let address = &agents[&ClusterId::new(id)][&quorate::model::NodeId::new("node-2")];
+        let address = &agents[&ClusterId::new(id)][&quorate_model::NodeId::new("node-2")];
         let hello = async || {
             Client::new(address, "node-2", &node.tls)?
-                .exchange(&quorate::wire::PeerMessage::Hello)
+                .exchange(&quorate_messages::PeerMessage::Hello)
                 .await
         };
         // On a busy machine, a handshake may time out.
@@ -206,7 +205,7 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     let pinned = format!("name: node-2, fingerprint: 'sha256:{}',", "0".repeat(64));
     cluster.edit_file("allowlist.yaml", "name: node-2,", &pinned);
     cluster.edit_file("allowlist.yaml", "name: plane,", "name: plain,");
-    quorate::os::signal(cluster.lab().plane_pid().unwrap(), rustix::process::Signal::HUP);
+    quorate_os::signal(cluster.lab().plane_pid().unwrap(), rustix::process::Signal::HUP);
     cluster.until("the refusal", 30, |v| {
         v.records.iter().any(|r| r.record.text.contains("no longer be allowed"))
     });
@@ -218,7 +217,7 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     // A host reads the status of its own cluster only.
     for (id, answers) in [("lab", true), ("lab-2", false)] {
         node.cluster = Some(ClusterId::new(id));
-        let asked = async { Client::of(&node)?.call(&quorate::wire::CallRequest::View).await };
+        let asked = async { Client::of(&node)?.call(&quorate_messages::CallRequest::View).await };
         assert_eq!(cluster.runtime.block_on(asked).is_ok(), answers, "{id}");
     }
     cluster.edit_file("allowlist.yaml", &pinned, "name: node-2,");

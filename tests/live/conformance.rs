@@ -1,12 +1,12 @@
 //! What every database under quorate's agents must do: two walks, run against each adapter.
 
-use quorate::agent::fencing::managed_server;
-use quorate::lab::measure::Event;
-use quorate::lab::{Engine, Options};
-use quorate::model::DatabaseKind;
-use quorate::model::loss::LossAccount;
-use quorate::model::view::Verdict;
-use quorate::os;
+use quorate_fencing::managed_server;
+use quorate_lab::measure::Event;
+use quorate_lab::{Engine, Options};
+use quorate_model::DatabaseKind;
+use quorate_model::loss::LossAccount;
+use quorate_model::view::Verdict;
+use quorate_os as os;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, comes_true, nothing_lost, short_lease};

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::model::view::{ClusterState, ClusterView, Verdict};
-use quorate::os;
+use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_os as os;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, nothing_lost, quick, short_lease};
@@ -108,11 +108,11 @@ fn a_server_full_of_ordinary_clients_is_degraded_and_stays_primary() {
 fn agents_that_restart_on_a_full_server_leave_a_connection_for_a_superuser() {
     const OWN: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'quorate' \
         AND backend_start < now() - interval '2 s'";
-    let mut cluster = Cluster::start(quorate::lab::Options { lease_ms: 10_000, ..quick() });
+    let mut cluster = Cluster::start(quorate_lab::Options { lease_ms: 10_000, ..quick() });
     cluster.steady_at("node-1");
     cluster.sql("node-1", &["CREATE ROLE app LOGIN"]).unwrap();
     let server = format!("host=127.0.0.1 port={} user=app dbname=postgres", cluster.port("node-1"));
-    cluster.lab().kill("node-1", quorate::lab::What::Agent).unwrap();
+    cluster.lab().kill("node-1", quorate_lab::What::Agent).unwrap();
     cluster.until_sql("node-1", OWN, "0");
     let connect =
         || cluster.runtime.block_on(tokio_postgres::connect(&server, tokio_postgres::NoTls)).ok();

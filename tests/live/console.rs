@@ -1,8 +1,8 @@
 //! Drives the console in a real terminal: an operator sees the primary fail, opens the plan, types
 //! the demoted node's name, confirms, and sees "verified".
 
-use quorate::lab::{Options, What};
-use quorate::model::topology::Strategy;
+use quorate_lab::{Options, What};
+use quorate_model::topology::Strategy;
 
 use crate::harness::{Cluster, Terminal, quick};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
-use quorate::lab::{Options, What};
-use quorate::model::words::{PartName, joined};
+use quorate_lab::{Options, What};
+use quorate_model::words::{PartName, joined};
 
 use crate::harness::{Cluster, Killed, comes_true, quick};
 use crate::slots::programs_that_carry;

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use quorate::lab::{Options, What};
-use quorate::model::loss::LossAccount;
-use quorate::model::view::ClusterView;
+use quorate_lab::{Options, What};
+use quorate_model::loss::LossAccount;
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, NODES, free_port, programs, quick, short_lease};
 
@@ -78,7 +78,7 @@ fn another_clusters_data_is_neither_deleted_nor_promoted() {
                     r.resource.trouble.contains("another cluster's data")
                         && matches!(
                             r.data_fault,
-                            Some(quorate::model::DataFault::AnotherSystem { .. })
+                            Some(quorate_model::DataFault::AnotherSystem { .. })
                         )
                 })
         })
@@ -89,7 +89,7 @@ fn another_clusters_data_is_neither_deleted_nor_promoted() {
     cluster.lab().kill("node-1", What::Host).unwrap();
     let view = cluster.until("the primary is known to have failed", 30, |v| {
         v.nodes.iter().any(|n| {
-            n.node.as_str() == "node-1" && n.verdict == quorate::model::view::Verdict::Failed
+            n.node.as_str() == "node-1" && n.verdict == quorate_model::view::Verdict::Failed
         })
     });
     assert_ne!(primary(&view), "node-3");
@@ -123,7 +123,7 @@ fn an_older_copy_of_the_data_has_no_position() {
     cluster
         .ok("node-1", "create table real(i int); insert into real select generate_series(1,500)");
     // The high-water mark follows within about a second, and is in the node's report.
-    let end: quorate::model::Lsn =
+    let end: quorate_model::Lsn =
         cluster.ok("node-1", "select pg_current_wal_flush_lsn()")[0].parse().unwrap();
     cluster.until("node-3's high-water mark", 30, |v| {
         v.nodes.iter().any(|n| {
@@ -141,7 +141,7 @@ fn an_older_copy_of_the_data_has_no_position() {
         v.nodes.iter().any(|n| {
             n.node.as_str() == "node-3"
                 && n.report.as_ref().is_some_and(|r| {
-                    matches!(r.data_fault, Some(quorate::model::DataFault::Below { .. }))
+                    matches!(r.data_fault, Some(quorate_model::DataFault::Below { .. }))
                 })
         })
     });
@@ -393,7 +393,7 @@ fn a_manually_promoted_standby_is_stopped_and_its_timeline_is_ignored() {
     cluster.lab().heal("node-1").unwrap();
     // The plane may not have noticed the outage yet.
     let view = cluster.until("a steady cluster in a newer epoch", 90, |v| {
-        quorate::lab::measure::is_calm(v) && v.epoch > before
+        quorate_lab::measure::is_calm(v) && v.epoch > before
     });
     assert_ne!(primary(&view), "node-3");
     assert_eq!(cluster.count(&primary(&view), "acked"), 555);
@@ -604,7 +604,7 @@ fn two_operators_choose_the_authoritative_data_after_every_node_was_restored() {
     cluster.steady();
     let writer = cluster.writer(60);
     cluster.ok(&writer, "insert into e select generate_series(1,5000)");
-    let end: quorate::model::Lsn =
+    let end: quorate_model::Lsn =
         cluster.ok(&writer, "select pg_current_wal_flush_lsn()")[0].parse().unwrap();
     let marked = |v: &ClusterView| {
         v.nodes.iter().all(|n| n.report.as_ref().and_then(|r| r.mark).is_some_and(|m| m.lsn >= end))
@@ -656,7 +656,7 @@ fn a_node_whose_wal_was_reset_has_no_position() {
     let view = cluster.until("it has no position, and why", 60, |v| {
         v.nodes.iter().filter_map(|n| n.report.as_ref()).any(|r| {
             r.member.node.as_str() == writer
-                && matches!(r.data_fault, Some(quorate::model::DataFault::Stray { .. }))
+                && matches!(r.data_fault, Some(quorate_model::DataFault::Stray { .. }))
                 && r.resource.found.iter().any(|f| f.what.contains("pg_resetwal"))
         })
     });
@@ -683,7 +683,7 @@ fn a_copy_that_accepts_writes_elsewhere_is_reported_and_left_running() {
     let line = format!("-p {port} -c unix_socket_directories={data}");
     cluster.postgres("pg_ctl", &["-D", &data, "-l", &log, "-o", &line, "-w", "start"]);
     let seen = cluster.until("the copy", 30, |v| {
-        v.state == quorate::model::view::ClusterState::Critical
+        v.state == quorate_model::view::ClusterState::Critical
             && cluster.why_of(v, node).contains("accepts writes on a copy")
     });
     assert!(cluster.why_of(&seen, node).contains(&format!("port {port}")));

@@ -61,7 +61,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        if let Ok(lab) = quorate::lab::Lab::open(&self.lab()) {
+        if let Ok(lab) = quorate_lab::Lab::open(&self.lab()) {
             lab.down(false).unwrap();
         }
     }
@@ -171,7 +171,7 @@ fn the_faults_of_a_killed_runner_are_healed() {
     assert!(!place.run("drill run lost-quorum --auto --dir lab").status.success());
     assert!(place.ok("drill end --dir lab --keep").contains("faults are healed"));
     assert!(place.ok("audit").contains("not passed with score 0: its runner was gone"));
-    let lab = quorate::lab::Lab::open(&place.lab()).unwrap();
+    let lab = quorate_lab::Lab::open(&place.lab()).unwrap();
     let caught_up = |view: Value| view["nodes"][2]["lag_bytes"] == 0;
     let end = Instant::now() + Duration::from_secs(60);
     while !caught_up(place.json("status")) {

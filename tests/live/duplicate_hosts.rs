@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate::lab::{Options, What, measure};
-use quorate::model::recovery::Act;
-use quorate::model::view::ClusterState;
-use quorate::os;
+use quorate_lab::{Options, What, measure};
+use quorate_model::recovery::Act;
+use quorate_model::view::ClusterState;
+use quorate_os as os;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, NODES, free_port, short_lease};

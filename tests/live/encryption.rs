@@ -2,9 +2,9 @@
 
 use std::net::TcpListener;
 
-use quorate::lab::measure::Event;
-use quorate::lab::{Engine, Options};
-use quorate::wire::redis::Error;
+use quorate_lab::measure::Event;
+use quorate_lab::{Engine, Options};
+use quorate_wire::redis::Error;
 
 use crate::harness::{Cluster, NODES, edit, free_port, nothing_lost, quick};
 

@@ -1,9 +1,9 @@
 //! The return to the preferred node, under writes: by a plan, by the runbook, and automatically.
 
-use quorate::lab::{Options, What};
-use quorate::model::plan::PlanKind;
-use quorate::model::runbook::{Awaits, RunState};
-use quorate::model::view::Outcome;
+use quorate_lab::{Options, What};
+use quorate_model::plan::PlanKind;
+use quorate_model::runbook::{Awaits, RunState};
+use quorate_model::view::Outcome;
 
 use crate::harness::{Cluster, edit, nothing_lost, quick};
 

@@ -1,9 +1,9 @@
 //! Role changes after a crash, a planned switchover, a lost host, a frozen agent and a partition.
 
-use quorate::lab::What;
-use quorate::lab::measure::Event;
-use quorate::model::record::ChainVerdict;
-use quorate::model::view::{ClusterView, Outcome};
+use quorate_lab::What;
+use quorate_lab::measure::Event;
+use quorate_model::record::ChainVerdict;
+use quorate_model::view::{ClusterView, Outcome};
 
 use crate::harness::{Cluster, nothing_lost, quick, short_lease};
 
@@ -23,7 +23,7 @@ fn the_primarys_postgres_is_killed() {
     let fill = "INSERT INTO events SELECT generate_series(1, 50)";
     cluster.commit_unreplicated(&primary, &format!("{fill}; SELECT pg_switch_wal(); {fill}"));
     let epoch = cluster.until("the epoch", 10, |_| true).epoch;
-    cluster.lab().kill(&primary, quorate::lab::What::Postgres).unwrap();
+    cluster.lab().kill(&primary, quorate_lab::What::Postgres).unwrap();
     cluster.until("a failover", 60, |view| view.epoch > epoch);
     let next = cluster.steady().primary.unwrap().to_string();
     assert!(next != primary && cluster.count(&next, "events") == 100);
@@ -126,7 +126,7 @@ fn the_whole_cluster_restarts() {
         cluster.lab().heal(node).unwrap();
     }
     let view = cluster.until("writable again automatically", 60, |v| {
-        quorate::lab::measure::is_calm(v) && v.epoch > before.epoch
+        quorate_lab::measure::is_calm(v) && v.epoch > before.epoch
     });
     assert!(view.primary.is_some());
 }

@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
-use quorate::lab::{Options, What};
-use quorate::model::NodeId;
-use quorate::os;
-use quorate::os::{FolderId, Process};
+use quorate_lab::{Options, What};
+use quorate_model::NodeId;
+use quorate_os as os;
+use quorate_os::{FolderId, Process};
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, FailingDisk, Load, comes_true, edit, free_port, quick, short_lease};
@@ -20,7 +20,7 @@ fn asynchronous() -> Options {
     Options { synchronous_standbys: 0, ..short_lease() }
 }
 
-fn ends(cluster: &Cluster, load: Load) -> quorate::lab::load::Report {
+fn ends(cluster: &Cluster, load: Load) -> quorate_lab::load::Report {
     load.reach(200);
     let report = load.end(cluster);
     println!("{report:?}");
@@ -77,7 +77,7 @@ fn a_server_started_in_a_moved_data_directory_is_killed() {
     let (data, moved) = (cluster.file("node-1", "data"), cluster.file("node-1", "moved"));
     std::fs::rename(&data, &moved).unwrap();
     cluster.lab().heal("node-1").unwrap();
-    cluster.until("a new copy", 90, |v| v.epoch > before && quorate::lab::measure::is_calm(v));
+    cluster.until("a new copy", 90, |v| v.epoch > before && quorate_lab::measure::is_calm(v));
     let port = free_port();
     let (directory, log) = (moved.display().to_string(), format!("{}.log", moved.display()));
     for left in ["standby.signal", "postmaster.pid"] {
@@ -128,7 +128,7 @@ fn a_guard_follows_a_volume_that_was_moved() {
     edit(&node.join("agent.yaml"), "data_dir: data\n", "data_dir: volume\n");
     cluster.lab().start_agent("node-1").unwrap();
     let agent = cluster.lab().status()[0].pids.agent;
-    let armed_anew = |v: &quorate::model::view::ClusterView| {
+    let armed_anew = |v: &quorate_model::view::ClusterView| {
         let one = v.nodes.iter().find(|n| n.node.as_str() == "node-1");
         one.and_then(|n| n.report.as_ref()).is_some_and(|r| {
             r.pids.agent == agent && r.holding.is_some() && r.pids.postmaster == Some(server.pid)
@@ -323,7 +323,7 @@ fn an_agent_that_lost_its_state_leaves_its_guard_to_kill_the_server() {
         cluster.quorate(&["node", "readmit", "node-1", "--reason", "its state volume is empty"]).0
             == 0
     });
-    let follows = |v: &quorate::model::view::ClusterView| {
+    let follows = |v: &quorate_model::view::ClusterView| {
         let one = v.nodes.iter().find(|n| n.node.as_str() == "node-1");
         let report = one.and_then(|n| n.report.as_ref());
         report.is_some_and(|r| r.resource.receiving_from.is_some())
@@ -342,8 +342,8 @@ fn a_primary_without_a_guard_lets_its_lease_run_out() {
     std::fs::remove_file(&socket).unwrap();
     std::fs::create_dir_all(socket.join("x")).unwrap();
     os::signal(guard, Signal::KILL);
-    let one = |v: &quorate::model::view::ClusterView,
-               of: fn(&quorate::model::observation::NodeReport) -> bool| {
+    let one = |v: &quorate_model::view::ClusterView,
+               of: fn(&quorate_model::observation::NodeReport) -> bool| {
         let node = v.nodes.iter().find(|n| n.node.as_str() == "node-1");
         node.and_then(|n| n.report.as_ref()).is_some_and(of)
     };
@@ -382,7 +382,7 @@ fn an_orphan_that_keeps_the_port_is_killed_before_a_start() {
     cluster.until("the standby to follow again", 30, |v| follows_with_another(v, server));
 }
 
-fn follows_with_another(view: &quorate::model::view::ClusterView, server: Process) -> bool {
+fn follows_with_another(view: &quorate_model::view::ClusterView, server: Process) -> bool {
     let three = view.nodes.iter().find(|n| n.node.as_str() == "node-3");
     three.and_then(|n| n.report.as_ref()).is_some_and(|r| {
         r.pids.postmaster.is_some_and(|pid| pid != server.pid)
@@ -409,7 +409,7 @@ fn orphan_of(cluster: &Cluster, server: Process, port: u16) -> Process {
     );
     let mut command = std::process::Command::new("python3");
     command.arg("-c").arg(script).current_dir("/");
-    if let Some(user) = quorate::lab::User::unprivileged() {
+    if let Some(user) = quorate_lab::User::unprivileged() {
         std::os::unix::process::CommandExt::uid(&mut command, user.uid);
         std::os::unix::process::CommandExt::gid(&mut command, user.gid);
     }

@@ -3,8 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use quorate::lab::{Options, What};
-use quorate::model::view::{ClusterState, ClusterView};
+use quorate_lab::{Options, What};
+use quorate_model::view::{ClusterState, ClusterView};
 
 use crate::harness::{Cluster, quick};
 

@@ -4,8 +4,8 @@
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
-use quorate::lab::What;
-use quorate::lab::measure::Event;
+use quorate_lab::What;
+use quorate_lab::measure::Event;
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
@@ -24,7 +24,7 @@ impl Cluster {
         before
     }
     fn reload_by_signal(&self, node: &str) {
-        quorate::os::signal(self.server(node).pid, rustix::process::Signal::HUP);
+        quorate_os::signal(self.server(node).pid, rustix::process::Signal::HUP);
     }
     /// Restarts a standby with these configuration lines and makes it primary.
     pub(crate) fn primary_with(&mut self, lines: &str) -> String {
@@ -194,7 +194,7 @@ fn an_agent_may_be_started_in_the_data_directory() {
     agent.args(["agent", "--config", "../agent.yaml"]).current_dir(&data);
     let agent = Ends(agent.uid(owner.uid()).gid(owner.gid()).spawn().unwrap());
     crate::harness::comes_true("the server runs", 60, || {
-        assert!(quorate::os::runs(agent.0.id()), "the agent exited");
+        assert!(quorate_os::runs(agent.0.id()), "the agent exited");
         cluster.ask(&standby, "SELECT 1").is_ok()
     });
     cluster.steady();
@@ -261,7 +261,7 @@ fn a_client_that_is_shut_out_of_the_primary_stays_out_after_a_failover() {
 fn what_would_keep_the_server_from_starting_is_found_while_it_runs() {
     let cluster = Cluster::start(quick());
     let primary = cluster.primary();
-    let problem = |view: &quorate::model::view::ClusterView| {
+    let problem = |view: &quorate_model::view::ClusterView| {
         let mut reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
         reports.find_map(|report| Some(report.resource.start_problem.as_ref()?.to_string()))
     };

@@ -1,6 +1,6 @@
 //! An idle cluster is polled less often, and faults are still detected.
 
-use quorate::lab::{Options, What};
+use quorate_lab::{Options, What};
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, NODES, comes_true, quick};
@@ -39,7 +39,7 @@ fn an_idle_cluster_detects_a_setting_a_promotion_a_frozen_server_and_a_dead_host
     comes_true("the server is killed", 30, || !server.still_runs());
 
     let (primary, before) = (cluster.rests(), cluster.steady().epoch);
-    quorate::os::signal(cluster.server(&primary).pid, Signal::STOP);
+    quorate_os::signal(cluster.server(&primary).pid, Signal::STOP);
     cluster.until("the next epoch", 60, |view| view.epoch > before);
 
     let (primary, before) = (cluster.rests(), cluster.steady().epoch);

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use quorate::lab::Options;
-use quorate::lab::ports::Block;
-use quorate::model::view::ClusterView;
-use quorate::os::processes;
+use quorate_lab::Options;
+use quorate_lab::ports::Block;
+use quorate_model::view::ClusterView;
+use quorate_os::processes;
 
 use crate::adopt::plain_with;
 use crate::harness::{Cluster, NODES, comes_true, quick};
@@ -179,7 +179,7 @@ fn a_redis_cluster_is_set_up_restarted_and_joined_by_a_second_one() {
     let is_plane = |pid: &u32| processes::command_of(*pid).starts_with("quorate plane");
     let plane = processes::working_below(&lab, "quorate").into_iter().find(is_plane).unwrap();
     processes::signal(plane, rustix::process::Signal::TERM);
-    comes_true("the plane has stopped", 30, || !quorate::os::runs(plane));
+    comes_true("the plane has stopped", 30, || !quorate_os::runs(plane));
     printed.lines().filter(|line| line.starts_with("  (cd")).for_each(|line| _ = shell.ok(line));
     shell.run(ours.command("quorate plane"));
     ours.healthy();

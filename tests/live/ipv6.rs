@@ -1,7 +1,7 @@
 //! Nodes that know each other by IPv6 addresses alone.
 
-use quorate::lab::What;
-use quorate::lab::measure::Event;
+use quorate_lab::What;
+use quorate_lab::measure::Event;
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
 

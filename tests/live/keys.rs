@@ -1,7 +1,7 @@
 //! Rotation of the store's key and of the replication password.
 
-use quorate::lab::Options;
-use quorate::model::runbook::Awaits;
+use quorate_lab::Options;
+use quorate_model::runbook::Awaits;
 
 use crate::harness::{Cluster, NODES, comes_true, edit, quick};
 

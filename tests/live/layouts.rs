@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate::lab::measure::is_calm;
-use quorate::lab::{Options, What};
+use quorate_lab::measure::is_calm;
+use quorate_lab::{Options, What};
 
 use crate::harness::{Cluster, NODES, SmallDisk, as_user, nothing_lost, quick};
 
@@ -69,9 +69,9 @@ impl Cluster {
 }
 
 fn self_of<'a>(
-    view: &'a quorate::model::view::ClusterView,
+    view: &'a quorate_model::view::ClusterView,
     node: &str,
-) -> Option<&'a quorate::model::observation::NodeReport> {
+) -> Option<&'a quorate_model::observation::NodeReport> {
     view.nodes.iter().find(|n| n.node.as_str() == node).and_then(|n| n.report.as_ref())
 }
 
@@ -131,7 +131,7 @@ fn a_mounted_data_directory_with_separate_wal_is_rebuilt_in_place() {
         assert!(!data.join(leftover).exists() && !wal.join(leftover).exists(), "{leftover}");
     }
     assert!(cluster.runs(&["audit"]).contains("would have deleted attic/2019.dump"));
-    nothing_lost(&cluster.once(quorate::lab::measure::Event::Kill));
+    nothing_lost(&cluster.once(quorate_lab::measure::Event::Kill));
     cluster.steady();
 }
 
@@ -179,7 +179,7 @@ fn a_node_with_a_tablespace_is_cloned_again_and_rewound() {
     }
     let space = cluster.directory.path().join("lab/space");
     run("mkdir", &[space.to_str().unwrap()]);
-    if let Some(user) = quorate::lab::User::unprivileged() {
+    if let Some(user) = quorate_lab::User::unprivileged() {
         std::os::unix::fs::chown(&space, Some(user.uid), Some(user.gid)).unwrap();
     }
     let create = format!("CREATE TABLESPACE outside LOCATION '{}'", space.display());

@@ -4,13 +4,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use quorate::engine::rules;
-use quorate::lab::{Options, What, load};
-use quorate::model::leader::{PlaneRole, PlaneStatus};
-use quorate::model::view::{ClusterView, Outcome};
+use quorate_lab::{Options, What, load};
+use quorate_model::leader::{PlaneRole, PlaneStatus};
+use quorate_model::rules;
+use quorate_model::view::{ClusterView, Outcome};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -27,7 +28,7 @@ impl Cluster {
         let view = self.until("a standby plane", 90, |view| view.planes.iter().any(is_ready));
         let name = leader(&view).unwrap().to_owned();
         let home = self.lab.as_ref().unwrap().dir().join(name.trim_end_matches("-1"));
-        let files = quorate::config::plane::PlaneFiles::read(&home.join("plane.yaml")).unwrap();
+        let files = quorate_config::plane::PlaneFiles::read(&home.join("plane.yaml")).unwrap();
         let address = files.http.monitoring.unwrap();
         comes_true("the metric of the planes", 30, || {
             crate::metrics::get(&address, "/metrics")
@@ -57,10 +58,8 @@ impl Cluster {
 
     pub(crate) fn stop_planes(&mut self) {
         let pids: Vec<u32> = self.lab().planes().iter().filter_map(|plane| plane.pid).collect();
-        pids.iter().for_each(|pid| quorate::os::signal(*pid, Signal::TERM));
-        comes_true("the planes have exited", 60, || {
-            !pids.iter().any(|pid| quorate::os::runs(*pid))
-        });
+        pids.iter().for_each(|pid| quorate_os::signal(*pid, Signal::TERM));
+        comes_true("the planes have exited", 60, || !pids.iter().any(|pid| quorate_os::runs(*pid)));
     }
 
     /// Waits until the plane manages the cluster, with an audit log that extends the earlier one.
@@ -210,7 +209,7 @@ fn an_election_changes_no_access_rule_and_drops_no_cluster() {
     let first = leader(&cluster.until_in("lab", "a standby", is_ready)).unwrap().to_owned();
     crate::clusters::IDS[..2]
         .iter()
-        .for_each(|id| drop(cluster.until_in(id, "calm", quorate::lab::measure::is_calm)));
+        .for_each(|id| drop(cluster.until_in(id, "calm", quorate_lab::measure::is_calm)));
     cluster.edit_file("allowlist.yaml", "name: auditor", "name: former");
     cluster.runs(&["reload", "--reason", "the auditor has left"]);
     // Neither edit is reloaded.
@@ -240,7 +239,7 @@ fn a_leader_whose_disk_hangs_leaves_the_failover_to_another() {
     heal.args(["lab", "heal", "plane", "--dir"]).arg(cluster.lab().dir());
     assert!(heal.envs(disk.environment()).env("FAIL_BY_HANGING", "1").status().unwrap().success());
     if cluster.redundant() != "plane-1" {
-        quorate::lab::Lab::open(cluster.lab().dir()).unwrap().kill_plane().unwrap();
+        quorate_lab::Lab::open(cluster.lab().dir()).unwrap().kill_plane().unwrap();
         cluster.led_by_another("plane-2");
         cluster.runs(&["lab", "heal", "plane", "--dir", &cluster.file("", "").to_string_lossy()]);
         assert_eq!(cluster.redundant(), "plane-1");

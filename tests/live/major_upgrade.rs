@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use quorate::lab::{Options, What};
-use quorate::model::plan::StepKind;
-use quorate::model::view::{StepState, Verdict};
+use quorate_lab::{Options, What};
+use quorate_model::plan::StepKind;
+use quorate_model::view::{StepState, Verdict};
 
 use crate::harness::{Cluster, Load, NODES, comes_true, edit, fetch_postgres, on_disk, quick};
 

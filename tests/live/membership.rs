@@ -1,9 +1,9 @@
 //! Voter membership: a node is removed, returns with empty disks and a new identity, and is added
 //! again. Also evacuation, and `why`, `verify` and `replay` against a running plane.
 
-use quorate::lab::measure::{self, Event};
-use quorate::lab::{Options, What};
-use quorate::model::view::ClusterView;
+use quorate_lab::measure::{self, Event};
+use quorate_lab::{Options, What};
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, nothing_lost, quick};
 

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-use quorate::lab::What;
+use quorate_lab::What;
 use serde_json::Value;
 
 use crate::harness::{Cluster, NODES, comes_true, free_port, quick};

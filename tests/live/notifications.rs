@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use quorate::lab::What;
-use quorate::model::notification::ChannelState;
-use quorate::setup::authority::{Authority, Usage};
+use quorate_lab::What;
+use quorate_model::notification::ChannelState;
+use quorate_setup::authority::{Authority, Usage};
 use serde_json::Value;
 
 use crate::harness::{Cluster, comes_true, free_port, quick};

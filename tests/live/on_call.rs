@@ -3,8 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::process::Command;
 
-use quorate::lab::{Engine, Options};
-use quorate::model::view::ClusterState;
+use quorate_lab::{Engine, Options};
+use quorate_model::view::ClusterState;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Terminal, comes_true, nothing_lost, quick};
@@ -23,9 +23,9 @@ impl Cluster {
     /// Asks the plane to terminate a session, without the console's own checks.
     fn terminate(&mut self, user: &str, session: &Value) -> String {
         let request = json!({"intervene": {"node": self.primary(), "remedy": {"terminate": session}, "reason": "test"}});
-        let identity = quorate::config::Identity::read(&self.lab().identity(user)).unwrap();
+        let identity = quorate_config::Identity::read(&self.lab().identity(user)).unwrap();
         let call = async {
-            quorate::wire::Client::of(&identity)?
+            quorate_wire::Client::of(&identity)?
                 .call(&serde_json::from_value(request).unwrap())
                 .await
         };
@@ -234,7 +234,7 @@ fn an_auditor_exports_one_users_approvals_and_sees_no_query() {
     let mut files =
         std::fs::read_dir(cluster.directory.path()).unwrap().map(|entry| entry.unwrap().path());
     let export = files.find(|path| path.extension().is_some_and(|end| end == "jsonl")).unwrap();
-    let ca = quorate::config::Identity::read(&cluster.lab().identity("auditor")).unwrap().tls.ca;
+    let ca = quorate_config::Identity::read(&cluster.lab().identity("auditor")).unwrap().tls.ca;
     let verified = cluster.runs(&[
         "audit",
         "verify",
@@ -302,8 +302,8 @@ fn a_read_without_a_plane_is_audited_once_and_without_its_text() {
     for filter in ["ready", "card-number"] {
         cluster.runs(&["node", "log", "node-2", "--filter", filter]);
     }
-    let ended = cluster.lab().kill("node-2", quorate::lab::What::Agent).unwrap();
-    crate::harness::comes_true("the agent has ended", 10, || !quorate::os::runs(ended[0]));
+    let ended = cluster.lab().kill("node-2", quorate_lab::What::Agent).unwrap();
+    crate::harness::comes_true("the agent has ended", 10, || !quorate_os::runs(ended[0]));
     cluster.lab().start_agent("node-2").unwrap();
     cluster.lab().start_plane().unwrap();
     let first = "operator read the server's log of node-2";

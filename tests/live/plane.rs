@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::lab::{What, measure};
-use quorate::model::Span;
+use quorate_lab::{What, measure};
+use quorate_model::Span;
 
 use crate::harness::{Cluster, nothing_lost, quick, short_lease};
 
@@ -44,8 +44,8 @@ fn a_plane_killed_in_the_middle_of_a_failover_leaves_nothing_half_done() {
         let primary = before.primary.clone().unwrap();
         let load = cluster.load();
         cluster.lab().kill(primary.as_str(), What::Postgres).unwrap();
-        let fault = quorate::os::now();
-        while quorate::os::now().since(fault) < Span::millis(delay_ms) {
+        let fault = quorate_os::now();
+        while quorate_os::now().since(fault) < Span::millis(delay_ms) {
             std::hint::spin_loop();
         }
         cluster.lab().kill_plane().unwrap();

@@ -1,11 +1,11 @@
 //! Every host, including the plane's, loses power while clients write. No acknowledged write is
 //! lost, and writes resume automatically or through the recovery option shown.
 
-use quorate::lab::{Options, What, measure};
-use quorate::model::recovery::{Act, WayOut};
-use quorate::model::topology::Strategy;
-use quorate::model::view::ClusterView;
-use quorate::presentation::recovery_reasons::sentence;
+use quorate_lab::{Options, What, measure};
+use quorate_model::recovery::{Act, WayOut};
+use quorate_model::topology::Strategy;
+use quorate_model::view::ClusterView;
+use quorate_presentation::recovery_reasons::sentence;
 
 use crate::harness::{Cluster, Load, NODES, quick};
 

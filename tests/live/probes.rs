@@ -2,10 +2,10 @@
 
 use std::process::{Command, Stdio};
 
-use quorate::lab::Options;
-use quorate::model::probe::ProbeState::{self, Degraded, Failed, Healthy, Unknown};
-use quorate::model::runbook::Awaits;
-use quorate::model::view::ClusterView;
+use quorate_lab::Options;
+use quorate_model::probe::ProbeState::{self, Degraded, Failed, Healthy, Unknown};
+use quorate_model::runbook::Awaits;
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, Killed, Terminal, free_port, quick};
 
@@ -83,7 +83,7 @@ fn real_services_are_probed_and_a_runbook_waits_for_them() {
         states(view) == [Degraded, Healthy, Failed, Failed, Unknown, Healthy, Unknown]
             && is_alerted(view)
     });
-    let regions = quorate::engine::regions::assess(&[&view, &view]);
+    let regions = quorate_engine::regions::assess(&[&view, &view]);
     // The node counts for each cluster, and the shared probe once.
     assert!(regions[1].score > Some(0.5) && regions[1].score < Some(0.67), "{regions:?}");
     assert!(regions[1].failed_checks.iter().any(|check| check.starts_with("probe port is failed")));

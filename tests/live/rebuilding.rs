@@ -3,7 +3,7 @@
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use quorate::lab::{Options, What};
+use quorate_lab::{Options, What};
 
 use crate::harness::{Cluster, programs, quick};
 
@@ -114,7 +114,7 @@ fn an_orphaned_rewind_is_killed_before_the_next_rebuild() {
     cluster.crash_diverged(&former);
     cluster.client_sees("a rewind", 60, || pid.exists());
     let pid = std::fs::read_to_string(pid).unwrap().trim().parse().unwrap();
-    let rewind = quorate::os::Process::of(pid).unwrap();
+    let rewind = quorate_os::Process::of(pid).unwrap();
     cluster.lab().kill(&former, What::Agent).unwrap();
     cluster.lab().heal(&former).unwrap();
     cluster.steady();
@@ -138,10 +138,10 @@ fn a_standby_that_is_restarted_long_after_its_agent_is_not_cloned() {
         cluster.ok(&primary, "select pg_switch_wal()");
     }
     cluster.ok(&primary, "create table later()");
-    let of_standby = |v: &quorate::model::view::ClusterView| {
+    let of_standby = |v: &quorate_model::view::ClusterView| {
         v.nodes.iter().find(|n| n.node.as_str() == standby).and_then(|n| n.report.clone())
     };
-    let end = || -> quorate::model::Lsn {
+    let end = || -> quorate_model::Lsn {
         cluster.ok(&primary, "select pg_current_wal_flush_lsn()")[0].parse().unwrap()
     };
     // The fingerprint is taken there, and saved with the next high-water mark.
@@ -239,7 +239,7 @@ fn a_primary_that_crashed_before_its_first_checkpoint_misses_only_what_diverged(
     assert_eq!(cluster.ok(&second, timelines), ["t"], "it has a checkpoint already");
     cluster.lab().kill(&second, What::Postgres).unwrap();
     let view = cluster.until("the rejoin", 120, |view| {
-        quorate::lab::measure::is_calm(view) && view.primary != Some(second.as_str().into())
+        quorate_lab::measure::is_calm(view) && view.primary != Some(second.as_str().into())
     });
     let found = view.nodes.iter().flat_map(|node| &node.report).flat_map(|own| &own.resource.found);
     let missing: u64 = found.filter_map(|found| Some(found.diverged.as_ref()?.commits)).sum();
@@ -280,7 +280,7 @@ fn the_server_starts_although_its_old_pid_is_in_use() {
         .unwrap();
     cluster.lab().heal(&standby).unwrap();
     cluster.steady();
-    assert!(quorate::os::Process::of(other.0.id()).is_some_and(|process| process.still_runs()));
+    assert!(quorate_os::Process::of(other.0.id()).is_some_and(|process| process.still_runs()));
 }
 
 #[test]

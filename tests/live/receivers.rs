@@ -3,8 +3,8 @@
 
 use std::process::{Child, Command};
 
-use quorate::lab::{Options, What};
-use quorate::model::loss::LossAccount;
+use quorate_lab::{Options, What};
+use quorate_model::loss::LossAccount;
 
 use crate::data::programs_with_a_last_moment;
 use crate::harness::{Cluster, as_user, durability_warning, quick, signal};

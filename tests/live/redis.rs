@@ -4,13 +4,13 @@ use std::io::{BufRead as _, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use quorate::lab::measure::Event;
-use quorate::lab::{Engine, Options, What};
-use quorate::model::loss::{FenceRung, LossAccount};
-use quorate::model::view::{ClusterState, ClusterView, Outcome, Phase};
-use quorate::setup::authority::Usage;
-use quorate::setup::{Authority, FileSet};
-use quorate::wire::redis::{ClientTls, Connection, Error, Login};
+use quorate_lab::measure::Event;
+use quorate_lab::{Engine, Options, What};
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::view::{ClusterState, ClusterView, Outcome, Phase};
+use quorate_setup::authority::Usage;
+use quorate_setup::{Authority, FileSet};
+use quorate_wire::redis::{ClientTls, Connection, Error, Login};
 use serde_json::{Value, json};
 
 use crate::api::Service;
@@ -298,7 +298,7 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
     let other =
         NODES.into_iter().find(|node| ![lost.as_str(), primary.as_str()].contains(node)).unwrap();
     let is_ready = |view: &ClusterView| {
-        view.nodes.iter().all(|node| node.verdict == quorate::model::view::Verdict::Healthy)
+        view.nodes.iter().all(|node| node.verdict == quorate_model::view::Verdict::Healthy)
     };
     cluster.until("three healthy PostgreSQL servers", 90, is_ready);
     cluster.runs(&[
@@ -454,7 +454,7 @@ fn config_rewrite_outlasts_a_restart_and_the_agents_settings_still_come_last() {
     for node in ["node-1", "node-3"] {
         let run = |cluster: &Cluster| {
             let info = cluster.redis::<String>(node, &["INFO"]).ok()?;
-            Some(quorate::wire::redis::Info::parse(&info))
+            Some(quorate_wire::redis::Info::parse(&info))
         };
         let before = run(&cluster).unwrap();
         cluster.lab().kill(node, What::Redis).unwrap();
@@ -540,7 +540,7 @@ fn a_user_that_is_removed_on_the_primary_stays_out_after_a_restart_and_a_switcho
     };
     replicas.iter().for_each(|node| follows(&cluster, node));
     let run = |cluster: &Cluster| cluster.redis::<String>(&replicas[0], &["INFO", "server"]).ok();
-    let run_id = |info: String| quorate::wire::redis::Info::parse(&info).run_id().to_owned();
+    let run_id = |info: String| quorate_wire::redis::Info::parse(&info).run_id().to_owned();
     let before = run(&cluster).map(run_id);
     cluster.lab().kill(&replicas[0], What::Redis).unwrap();
     cluster.client_sees("the restart", 30, || {

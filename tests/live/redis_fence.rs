@@ -3,8 +3,8 @@
 use std::io::Read as _;
 use std::net::TcpStream;
 
-use quorate::lab::{Engine, Options, What};
-use quorate::os;
+use quorate_lab::{Engine, Options, What};
+use quorate_os as os;
 
 use crate::harness::{Cluster, NODES, comes_true, quick};
 
@@ -25,7 +25,7 @@ impl Filled {
         let fill = format!("for n = 1, {KEYS} do redis.call('set', 'order:' .. n, 'x') end");
         cluster.redis::<()>(&primary, &["EVAL", &fill, "0"]).unwrap();
         let info: String = cluster.redis(&primary, &["INFO", "server"]).unwrap();
-        let pid = quorate::wire::redis::Info::parse(&info).number("process_id").unwrap();
+        let pid = quorate_wire::redis::Info::parse(&info).number("process_id").unwrap();
         let filled = Self { cluster, primary, replicas, pid: pid.try_into().unwrap() };
         filled.until_all_have_the_keys();
         filled
@@ -53,7 +53,7 @@ impl Filled {
         });
         let state = self.cluster.dir(&self.primary).join("state");
         comes_true("the guard is disarmed", 30, || {
-            quorate::agent::fencing::guard::Guard::adopt(&state).is_ok_and(|(_, at)| at.is_none())
+            quorate_fencing::guard::Guard::adopt(&state).is_ok_and(|(_, at)| at.is_none())
         });
         assert_eq!((os::runs(self.pid), self.keys(&self.primary)), (true, KEYS));
     }

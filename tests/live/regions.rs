@@ -1,10 +1,10 @@
 //! Regions: evacuation, residency and configuration drift.
 
-use quorate::engine::rules;
-use quorate::lab::{Options, What, measure};
-use quorate::model::evacuation::Standing;
-use quorate::model::topology::Strategy;
-use quorate::model::view::ClusterView;
+use quorate_lab::{Options, What, measure};
+use quorate_model::evacuation::Standing;
+use quorate_model::rules;
+use quorate_model::topology::Strategy;
+use quorate_model::view::ClusterView;
 use serde_json::Value;
 
 use crate::clusters::IDS;
@@ -105,7 +105,7 @@ fn a_forbidden_standby_is_shown_a_layer_allows_it_and_drift_is_found() {
     let (code, line, _) = cluster.quorate(&["status", "--check"]);
     assert!(code == 6 && line.contains("node-3 has a copy of customer_data in region-3"), "{line}");
     let transfer = |text: &str| {
-        let is_it = |record: &quorate::model::record::Record| {
+        let is_it = |record: &quorate_model::record::Record| {
             record.rule == rules::REPLICATES_ACROSS && record.text.contains(text)
         };
         cluster.until(text, 30, |view| view.records.iter().any(|r| is_it(&r.record)));
@@ -123,7 +123,7 @@ fn a_forbidden_standby_is_shown_a_layer_allows_it_and_drift_is_found() {
         basis: explicit_consent, until: 2999-01-01T00:00:00Z}\n";
     std::fs::write(dir.join("layers/environments/lab.yaml"), layer).unwrap();
     cluster.edit_file("policy.yaml", "name:", "layers: layers\nname:");
-    quorate::os::signal(
+    quorate_os::signal(
         cluster.lab.as_ref().unwrap().plane_pid().unwrap(),
         rustix::process::Signal::HUP,
     );
@@ -142,7 +142,7 @@ fn a_forbidden_standby_is_shown_a_layer_allows_it_and_drift_is_found() {
 
     let own = "work_mem = '9MB'\nlock_timeout = '9s'\narchive_cleanup_command = 'true hunter2'\n";
     cluster.edit_file("node-2/data/postgresql.conf", "#work_mem", &format!("{own}#work_mem"));
-    quorate::os::signal(
+    quorate_os::signal(
         cluster.lab().status()[1].pids.postmaster.unwrap(),
         rustix::process::Signal::HUP,
     );
@@ -195,7 +195,7 @@ fn advice_to_evacuate_is_a_finding_that_opens_the_plan() {
 fn a_rule_refuses_a_new_clone_and_leaves_a_running_standby_alone() {
     let allowed_regions = vec!["region-1".into(), "region-2".into()];
     let options = Options {
-        engine: quorate::lab::Engine::PostgresRedis,
+        engine: quorate_lab::Engine::PostgresRedis,
         regions: 3,
         allowed_regions,
         ..quick()

@@ -1,6 +1,6 @@
 //! A server that rejects its agent's health checks.
 
-use quorate::model::loss::LossAccount;
+use quorate_model::loss::LossAccount;
 
 use crate::harness::{Cluster, durability_warning, quick};
 

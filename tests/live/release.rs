@@ -1,7 +1,7 @@
 //! Releasing a cluster: its servers keep running as plain, unmanaged PostgreSQL.
 
-use quorate::lab::{Options, What};
-use quorate::os::Process;
+use quorate_lab::{Options, What};
+use quorate_os::Process;
 
 use crate::harness::{Cluster, comes_true, quick};
 
@@ -24,7 +24,7 @@ fn a_cluster_is_given_back_and_its_servers_go_on() {
         .collect();
     let (last, first) = (standbys.pop().unwrap(), standbys.pop().unwrap());
     cluster.lab().kill_plane().unwrap();
-    let pid = |node: &str| quorate::os::postmaster(&cluster.dir(node).join("data")).unwrap();
+    let pid = |node: &str| quorate_os::postmaster(&cluster.dir(node).join("data")).unwrap();
     let before = [&primary, &first, &last].map(|node| pid(node));
 
     let release = |node: &str, more: &[&str]| {
@@ -90,11 +90,11 @@ fn a_release_that_is_interrupted_before_it_kills_the_guard_leaves_the_primary_ru
     let marker = format!("now; agent: {} {}; release token: 12345678\n", agent.pid, agent.started);
     std::fs::write(cluster.file("node-1", "state/released"), marker).unwrap();
     cluster.lab().freeze("node-1", What::Agent, true).unwrap();
-    comes_true("the guard has left", 20, || !quorate::os::runs(pids.guard.unwrap()));
+    comes_true("the guard has left", 20, || !quorate_os::runs(pids.guard.unwrap()));
 
     let (output, code) = cluster.on_host("node-1", "release", &["--begin", "node-1"]);
     assert!(code == Some(0) && word_of(&output) == "node-1=12345678", "{output}");
     assert!(!agent.still_runs());
-    assert_eq!(quorate::os::postmaster(&cluster.file("node-1", "data")), pids.postmaster);
+    assert_eq!(quorate_os::postmaster(&cluster.file("node-1", "data")), pids.postmaster);
     cluster.ok("node-1", "CREATE TABLE mine ()");
 }

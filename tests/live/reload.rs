@@ -1,7 +1,7 @@
 //! Reloads of a running plane and its agents, by command and by signal.
 
-use quorate::lab::Options;
-use quorate::model::topology::Strategy;
+use quorate_lab::Options;
+use quorate_model::topology::Strategy;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -50,7 +50,7 @@ fn a_change_is_validated_signed_off_applied_everywhere_and_audited() {
 
     // From now on, neither a signal nor an author alone can change the allowlist.
     cluster.edit_file("allowlist.yaml", "name: auditor", "name: successor");
-    quorate::os::signal(plane, Signal::HUP);
+    quorate_os::signal(plane, Signal::HUP);
     cluster.until_recorded("needs 1 valid signature");
     let checked: Value = serde_json::from_str(&cluster.runs(&["reload", "--dry-run"])).unwrap();
     let digest = checked["processes"][0]["change"]["sign_off"]["digest"].as_str().unwrap();

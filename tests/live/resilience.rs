@@ -1,9 +1,9 @@
 //! Lost regions and synchronous fallback, on real servers under write load.
 
-use quorate::lab::{Engine, Options, What, measure};
-use quorate::model::loss::LossAccount;
-use quorate::model::resilience::Hint;
-use quorate::model::view::{ClusterState, ClusterView};
+use quorate_lab::{Engine, Options, What, measure};
+use quorate_model::loss::LossAccount;
+use quorate_model::resilience::Hint;
+use quorate_model::view::{ClusterState, ClusterView};
 use serde_json::Value;
 
 use crate::harness::{Cluster, comes_true, nothing_lost, quick, short_lease};

@@ -1,7 +1,7 @@
 //! Revisions of the shared files, on running planes and agents.
 
-use quorate::lab::{Options, What};
-use quorate::model::view::ClusterState;
+use quorate_lab::{Options, What};
+use quorate_model::view::ClusterState;
 use serde_json::Value;
 
 use crate::harness::{Cluster, comes_true, quick};
@@ -49,8 +49,7 @@ fn a_route_is_added_with_one_file_and_reaches_a_host_that_was_away() {
     cluster.lab().start_plane().unwrap();
     let after =
         cluster.until("a working route", 60, |view| are_routed(view) && view.warnings.is_empty());
-    let pids =
-        |view: &quorate::model::view::ClusterView| view.nodes[0].report.clone().unwrap().pids;
+    let pids = |view: &quorate_model::view::ClusterView| view.nodes[0].report.clone().unwrap().pids;
     assert_eq!(pids(&before), pids(&after), "nothing was restarted");
 
     let rollback = ["config", "rollback", "0", "--reason", "CHG-2"];

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::lab::Options;
-use quorate::model::view::ClusterView;
+use quorate_lab::Options;
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
@@ -11,7 +11,7 @@ use crate::harness::{Cluster, NODES, nothing_lost, quick};
 fn programs(directory: &Path) -> PathBuf {
     use std::os::unix::fs::PermissionsExt as _;
     let real = quick().postgres.map_or_else(
-        || quorate::agent::adapter::postgres::Programs::find(None).unwrap().path("postgres"),
+        || quorate_pgdata::programs::Programs::find(None).unwrap().path("postgres"),
         |directory| directory.join("postgres"),
     );
     let real = real.canonicalize().unwrap();
@@ -42,7 +42,7 @@ fn a_minor_version_is_rolled_out() {
     let primary = cluster.steady().primary.unwrap().as_str().to_owned();
     cluster.until("every agent has asked which version is installed", 30, |v| {
         let resources = v.nodes.iter().filter_map(|n| Some(&n.report.as_ref()?.resource));
-        let knows = |r: &&quorate::model::observation::ResourceFacts| {
+        let knows = |r: &&quorate_model::observation::ResourceFacts| {
             !r.version.is_empty() && r.serving.as_ref().is_some_and(|s| !s.installed.is_empty())
         };
         resources.filter(knows).count() == NODES.len()

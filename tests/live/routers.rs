@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate::lab::{Target, What, measure};
+use quorate_lab::{Target, What, measure};
 use tokio_postgres::NoTls;
 
 use crate::harness::{Cluster, NODES, comes_true, free_port, quick, short_lease};

@@ -4,12 +4,12 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quorate::agent::routing::{Target, dns, haproxy, pgbouncer, virtual_ip};
-use quorate::lab::{Options, What};
-use quorate::model::Epoch;
-use quorate::model::route::{Login, Method, Route, RouteState, VirtualIp};
-use quorate::model::view::{ClusterState, ClusterView, Outcome};
-use quorate::wire::outbound::Postgres;
+use quorate_lab::{Options, What};
+use quorate_model::Epoch;
+use quorate_model::route::{Login, Method, Route, RouteState, VirtualIp};
+use quorate_model::view::{ClusterState, ClusterView, Outcome};
+use quorate_routing::{Target, dns, haproxy, pgbouncer, virtual_ip};
+use quorate_wire::outbound::Postgres;
 
 use crate::harness::{Cluster, Killed, NODES, comes_true, edit, free_port, quick};
 
@@ -23,7 +23,7 @@ fn switchover<'a>(primary: &'a str, output: &'a str) -> [&'a str; 7] {
 
 impl Cluster {
     fn routes(&mut self) -> Vec<Route> {
-        quorate::config::cluster::read(&self.lab().dir().join("cluster.yaml")).unwrap().routes
+        quorate_config::cluster::read(&self.lab().dir().join("cluster.yaml")).unwrap().routes
     }
 
     /// One value through a route, on a new connection.
@@ -37,7 +37,7 @@ impl Cluster {
     /// Waits until every route works, and checks that `client` reaches the primary.
     fn routed(&mut self, client: &Login) -> ClusterView {
         let view = self.until("working routes", 90, |view| {
-            are_routed(view) && quorate::lab::measure::is_calm(view)
+            are_routed(view) && quorate_lab::measure::is_calm(view)
         });
         let port = self.lab().postgres_ports()[view.primary.as_ref().unwrap().as_str()];
         assert_eq!(self.ask_through(client, "SHOW port"), Ok(Some(port.to_string())));
@@ -169,7 +169,7 @@ fn a_switchover_through_pgbouncer_fails_no_transaction_and_never_stays_paused() 
     );
     cluster.runs(&["runbook", "start", "routing-failed"]);
     let task =
-        cluster.run_awaits("cause", quorate::model::runbook::Awaits::Done).current.unwrap().text;
+        cluster.run_awaits("cause", quorate_model::runbook::Awaits::Done).current.unwrap().text;
     assert!(task.contains("pooler (cannot connect"), "{task}");
     cluster.lab().start_pgbouncer().unwrap();
     cluster.routed(client);

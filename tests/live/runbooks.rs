@@ -1,10 +1,10 @@
 //! Runbooks with approvals on real PostgreSQL under write load: one walked in a terminal, one from
 //! the command line.
 
-use quorate::lab::{Options, What};
-use quorate::model::runbook::{Awaits, RunState, RunbookRun};
-use quorate::model::topology::Strategy;
-use quorate::model::view::ClusterView;
+use quorate_lab::{Options, What};
+use quorate_model::runbook::{Awaits, RunState, RunbookRun};
+use quorate_model::topology::Strategy;
+use quorate_model::view::ClusterView;
 use serde_json::Value;
 
 use crate::harness::{Cluster, Terminal, nothing_lost, quick};
@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Terminal, nothing_lost, quick};
 pub(crate) fn with_one_approver() -> Cluster {
     let cluster = Cluster::start(Options { strategy: Strategy::Manual, approvals: 1, ..quick() });
     cluster.until("two standbys that could take over", 90, |view| {
-        quorate::lab::measure::is_calm(view)
+        quorate_lab::measure::is_calm(view)
             && view.outlook.candidates.iter().filter(|c| c.eligible).count() == 2
     });
     cluster

@@ -3,10 +3,10 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
-use quorate::lab::{Options, What};
-use quorate::model::view::ClusterView;
-use quorate::model::{Span, WallTime};
-use quorate::os;
+use quorate_lab::{Options, What};
+use quorate_model::view::ClusterView;
+use quorate_model::{Span, WallTime};
+use quorate_os as os;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, SmallDisk, Terminal, comes_true, edit, quick};
@@ -181,7 +181,7 @@ fn a_job_whose_agent_restarts_or_whose_repository_is_gone_is_not_green() {
     assert_eq!(webhook.event("job_failed", true)["key"], failed["key"]);
     comes_true("the metric is cleared", 30, || failing() == Some('0'));
 
-    let request = quorate::wire::message::CallRequest::RunJob { job: "b".into() };
+    let request = quorate_messages::CallRequest::RunJob { job: "b".into() };
     cluster.runtime.block_on(cluster.client.call(&request)).unwrap();
     cluster.lab().kill(&primary, What::Agent).unwrap();
     cluster.lab().heal(&primary).unwrap();

@@ -1,7 +1,7 @@
 //! The agent connects as a superuser, so it must never run code that a database owner planted.
 
-use quorate::lab::What;
-use quorate::lab::measure::is_calm;
+use quorate_lab::What;
+use quorate_lab::measure::is_calm;
 
 use crate::harness::{Cluster, NODES, quick};
 

@@ -1,12 +1,12 @@
 //! Standby readiness: obstacles to promotion are reported before a failure, and are removed only on
 //! the nodes where a role change requires it.
 
-use quorate::engine::PersonOrder;
-use quorate::lab::What;
-use quorate::lab::measure::{Event, is_calm};
-use quorate::model::plan::Proposal;
-use quorate::model::view::{ClusterState, ClusterView};
-use quorate::wire::message::{CallReply, CallRequest};
+use quorate_lab::What;
+use quorate_lab::measure::{Event, is_calm};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::view::{ClusterState, ClusterView};
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
@@ -279,8 +279,8 @@ fn a_hanging_archive_command_does_not_hold_up_a_switchover() {
     cluster.sql(&primary, &[fails, "SELECT pg_reload_conf()", "SELECT pg_switch_wal()"]).unwrap();
     let archiver = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'archiver'";
     let archiver: u32 = cluster.ok(&primary, archiver)[0].parse().unwrap();
-    for hung in quorate::os::processes::children(archiver) {
-        quorate::os::signal(hung, rustix::process::Signal::KILL);
+    for hung in quorate_os::processes::children(archiver) {
+        quorate_os::signal(hung, rustix::process::Signal::KILL);
     }
     cluster.until("the archiving failure is reported", 90, |v| {
         let node = v.nodes.iter().find(|n| n.node.as_str() == primary).unwrap();
@@ -369,7 +369,7 @@ fn an_unused_slot_is_reported_on_its_node() {
     };
     cluster.until("the slot is reported", 60, |v| reports(v, &primary));
     // Until the plane knows that, it refuses the standby for its lag.
-    let end: quorate::model::Lsn =
+    let end: quorate_model::Lsn =
         cluster.sql(&primary, &["SELECT pg_current_wal_lsn()"]).unwrap().trim().parse().unwrap();
     cluster.until("the standby has that WAL", 60, |v| {
         let own = v.nodes.iter().filter(|n| n.node.as_str() == standby);

@@ -2,12 +2,11 @@
 //! sessions, it is *unknown* until the effect is over. `sources` tests every setting from every
 //! source.
 
-use quorate::agent::adapter::postgres::settings;
-use quorate::lab::What;
-use quorate::lab::measure::Event;
-use quorate::model::loss::LossAccount;
-use quorate::model::observation::NodeReport;
-use quorate::model::view::{ClusterState, ClusterView};
+use quorate_lab::What;
+use quorate_lab::measure::Event;
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::NodeReport;
+use quorate_model::view::{ClusterState, ClusterView};
 use tokio_postgres::NoTls;
 
 use crate::harness::{Cluster, durability_warning, nothing_lost, quick};
@@ -231,7 +230,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
         .unwrap();
     cluster.lab().kill(&primary, What::Host).unwrap();
     let seen = cluster.until("a failover, or its refusal", 60, |v| {
-        v.state == quorate::model::view::ClusterState::Critical
+        v.state == quorate_model::view::ClusterState::Critical
             || v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
     });
     // Once its last report is stale, no node is shown as primary.
@@ -248,7 +247,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
 /// durability warning to the voters.
 #[test]
 fn a_durability_warning_outlives_a_server_not_proved_stopped() {
-    let mut cluster = Cluster::start(quorate::lab::Options { lease_ms: 15_000, ..quick() });
+    let mut cluster = Cluster::start(quorate_lab::Options { lease_ms: 15_000, ..quick() });
     let primary = cluster.primary();
     // Another PostgreSQL on the same port, at an address of its own.
     let other = cluster.file(&primary, "other").display().to_string();
@@ -404,7 +403,7 @@ fn doctor_prints_the_table_with_what_it_found() {
     let row = |name: &str| {
         found.iter().find(|f| f["name"] == name).unwrap_or_else(|| panic!("no {name}: {found:#?}"))
     };
-    for setting in settings::known(major()).filter(|s| !s.name.contains('(')) {
+    for setting in quorate_pgdata::settings::known(major()).filter(|s| !s.name.contains('(')) {
         assert_ne!(row(setting.name)["verdict"], "wrong", "{:#}", row(setting.name));
     }
     assert_eq!(row("fsync")["verdict"], "mind", "{:#}", row("fsync"));

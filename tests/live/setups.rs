@@ -1,9 +1,9 @@
 //! Ordinary PostgreSQL setups and faults that an agent has to cope with, or name.
 
-use quorate::lab::measure::{Event, is_calm};
-use quorate::lab::{Options, What};
-use quorate::model::view::{ClusterState, ClusterView};
-use quorate::os;
+use quorate_lab::measure::{Event, is_calm};
+use quorate_lab::{Options, What};
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_os as os;
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
 
@@ -84,10 +84,10 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
         cluster.append(node, "data/postgresql.conf", "wal_level = logical");
     };
     // Until every node has the setting, the plane may report it as drift.
-    let is_back = |view: &quorate::model::view::ClusterView| {
+    let is_back = |view: &quorate_model::view::ClusterView| {
         let mut view = view.clone();
         if view.why.starts_with("postgresql.wal_level differs") {
-            view.state = quorate::model::view::ClusterState::Healthy;
+            view.state = quorate_model::view::ClusterState::Healthy;
         }
         is_calm(&view) && eligible(&view).len() == 2
     };

@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
-use quorate::agent::adapter::postgres::Programs;
-use quorate::lab::What;
+use quorate_lab::What;
+use quorate_pgdata::programs::Programs;
 
 use crate::harness::{Cluster, NODES, SmallDisk, comes_true, quick};
 
@@ -153,7 +153,7 @@ pub(crate) fn programs_that_carry() -> PathBuf {
 #[test]
 fn a_logical_slot_goes_along_with_the_role() {
     let postgres = Some(programs_that_carry());
-    let mut cluster = Cluster::start(quorate::lab::Options { postgres, ..quick() });
+    let mut cluster = Cluster::start(quorate_lab::Options { postgres, ..quick() });
     let owners = "\nwal_level = logical\nsync_replication_slots = on\nhot_standby_feedback = on\n";
     let (before, [standby, other]) = cluster.others();
     for node in NODES {
@@ -184,7 +184,7 @@ fn a_logical_slot_goes_along_with_the_role() {
     carried(&cluster, &standby, &before);
     carried(&cluster, &standby, &other);
     // The PostgreSQL manual asks for this setting on some nodes only. The agent would revert it.
-    cluster.lab().kill(&other, quorate::lab::What::Agent).unwrap();
+    cluster.lab().kill(&other, quorate_lab::What::Agent).unwrap();
     cluster.ok(&other, "ALTER SYSTEM SET sync_replication_slots = off");
     cluster.ok(&other, "SELECT pg_reload_conf()");
     comes_true("doctor to warn", 30, || {

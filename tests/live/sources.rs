@@ -1,13 +1,13 @@
 //! Every setting in the agent's table, from every possible source, on primary and standby. Either
 //! the right value is in effect, or the problem is reported and data loss is unknown.
 
-use quorate::agent::adapter::postgres::settings::{self, Kind, READ_ONLY, Setting, Want};
-use quorate::lab::What;
-use quorate::lab::measure::Event;
-use quorate::model::loss::LossAccount;
-use quorate::model::view::ClusterState;
-use quorate::model::words::PartName;
-use quorate::wire::message::{CallReply, CallRequest};
+use quorate_lab::What;
+use quorate_lab::measure::Event;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::loss::LossAccount;
+use quorate_model::view::ClusterState;
+use quorate_model::words::PartName;
+use quorate_pgdata::settings::{Kind, READ_ONLY, Setting, Want};
 
 use crate::harness::{Cluster, NODES, durability_warning, nothing_lost, quick};
 
@@ -114,11 +114,11 @@ fn wrong_value(setting: &Setting) -> String {
 }
 
 fn fixed() -> Vec<&'static Setting> {
-    settings::known(major()).filter(|s| s.kind == Kind::Fixed).collect()
+    quorate_pgdata::settings::known(major()).filter(|s| s.kind == Kind::Fixed).collect()
 }
 
 pub fn check_fixed(cluster: &mut Cluster, node: &str, when: &str) {
-    let config = quorate::config::AgentConfig::read(&cluster.file(node, "agent.yaml")).unwrap();
+    let config = quorate_config::AgentConfig::read(&cluster.file(node, "agent.yaml")).unwrap();
     let config = config.postgres.unwrap();
     for setting in fixed() {
         let sql = format!("SELECT setting FROM pg_settings WHERE name = '{}'", setting.name);
@@ -189,10 +189,10 @@ fn a_managed_setting_is_reverted_from_every_source() {
         include(&cluster, node);
         reload(&mut cluster, node);
         // The agent leaves `synchronized_standby_slots` alone unless standbys synchronise slots.
-        let ordered = |s: &&settings::Setting| {
+        let ordered = |s: &&quorate_pgdata::settings::Setting| {
             s.kind == Kind::Moving && s.name != "synchronized_standby_slots"
         };
-        for setting in settings::known(major()).filter(ordered) {
+        for setting in quorate_pgdata::settings::known(major()).filter(ordered) {
             let name = setting.name;
             let sql = format!("SELECT setting FROM pg_settings WHERE name = '{name}'");
             let ordered = cluster.sql(node, &[&sql]).unwrap();
@@ -280,7 +280,7 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
         cluster.runtime.block_on(tokio_postgres::connect(&way, tokio_postgres::NoTls)).unwrap();
     cluster.runtime.spawn(connection);
     let mut monitor = Some(monitor);
-    let guarded = settings::known(major()).filter(|s| s.kind == Kind::Guarded);
+    let guarded = quorate_pgdata::settings::known(major()).filter(|s| s.kind == Kind::Guarded);
     for (set, reset, whose) in guarded.flat_map(session_sources) {
         cluster.sql(&primary, &[set]).unwrap();
         let seen = cluster.until(whose, 20, |v| {

@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command, Stdio};
 
-use quorate::lab::{Engine, Options};
+use quorate_lab::{Engine, Options};
 
 use crate::harness::{Cluster, comes_true, quick};
 

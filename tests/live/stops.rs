@@ -3,8 +3,8 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use quorate::lab::{Options, What};
-use quorate::model::view::ClusterState;
+use quorate_lab::{Options, What};
+use quorate_model::view::ClusterState;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, as_user, comes_true, quick};
@@ -16,7 +16,7 @@ impl Cluster {
         self.until("a steady cluster with two streaming standbys", 90, |v| {
             let reports = v.nodes.iter().filter_map(|n| n.report.as_ref());
             let streaming = reports.flat_map(|r| &r.resource.standbys).filter(|s| s.streams());
-            quorate::lab::measure::is_calm(v) && streaming.count() == 2
+            quorate_lab::measure::is_calm(v) && streaming.count() == 2
         });
     }
 }
@@ -47,7 +47,7 @@ fn a_drained_host_is_stopped_and_comes_back() {
     // The drain survives restarts of the host and the plane.
     cluster.lab().kill_plane().unwrap();
     cluster.lab().start_plane().unwrap();
-    let drained = |v: &quorate::model::view::ClusterView| {
+    let drained = |v: &quorate_model::view::ClusterView| {
         let node = v.nodes.iter().find(|n| n.node.as_str() == first).unwrap();
         node.drained.as_ref().is_some_and(|d| d.by == "operator" && d.reason == "a new kernel")
     };
@@ -109,7 +109,7 @@ fn a_reused_pid_in_a_lock_file_does_not_block_startup() {
         std::fs::write(&lock, &text).unwrap();
     }
     // In a container, where some processes are hidden, PostgreSQL's own check is left to decide.
-    let judged = quorate::os::processes::are_all_seen();
+    let judged = quorate_os::processes::are_all_seen();
     if !judged {
         other.kill().unwrap();
         other.wait().unwrap();
@@ -161,7 +161,7 @@ fn a_switchover_begins_with_a_checkpoint() {
     let (primary, [standby, _]) = cluster.others();
     let writer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
     let checkpointer: u32 = cluster.ok(&primary, writer)[0].parse().unwrap();
-    quorate::os::signal(checkpointer, rustix::process::Signal::STOP);
+    quorate_os::signal(checkpointer, rustix::process::Signal::STOP);
     let load = cluster.load();
     let output = std::thread::scope(|scope| {
         let cluster = &cluster;
@@ -172,7 +172,7 @@ fn a_switchover_begins_with_a_checkpoint() {
             steps.any(|s| s.found.contains("clients are still served"))
         });
         load.reach(200);
-        quorate::os::signal(checkpointer, rustix::process::Signal::CONT);
+        quorate_os::signal(checkpointer, rustix::process::Signal::CONT);
         moving.join().unwrap()
     });
     assert!(output.contains("none (proved)"), "{output}");
@@ -203,7 +203,7 @@ fn a_primary_steps_down_when_its_host_shuts_down() {
     cluster.lab().kill("node-1", What::Agent).unwrap();
     cluster.lab().start_agent_in(&[("PATH", &path)], "node-1").unwrap();
     let agent = cluster.lab().status()[0].pids.agent;
-    let holds = |r: &quorate::model::observation::NodeReport| {
+    let holds = |r: &quorate_model::observation::NodeReport| {
         r.pids.agent == agent && r.holding.is_some() && r.pids.postmaster.is_some()
     };
     let view = cluster.until("the new agent holds the lease", 30, |v| {
@@ -214,14 +214,14 @@ fn a_primary_steps_down_when_its_host_shuts_down() {
     cluster.until("the plane knows of the unlogged tables", 30, |v| {
         serde_json::json!(v.nodes[0].report)["resource"]["serving"]["transfer"]["files"].is_object()
     });
-    quorate::os::signal(agent, rustix::process::Signal::TERM);
+    quorate_os::signal(agent, rustix::process::Signal::TERM);
     let moved = cluster.until("a new primary, long before the lease expires", 30, |v| {
         v.primary.as_ref().is_some_and(|p| p.as_str() != "node-1") && v.epoch > view.epoch
     });
-    assert!(!quorate::os::runs(pids.postmaster.unwrap()), "the server stops with its host");
+    assert!(!quorate_os::runs(pids.postmaster.unwrap()), "the server stops with its host");
     let control = cluster.file("node-1", "data");
-    assert!(quorate::agent::adapter::postgres::is_shut_down(&control), "it shut down cleanly");
-    comes_true("the agent exits too", 30, || !quorate::os::runs(agent));
+    assert!(quorate_pgdata::control::is_shut_down(&control), "it shut down cleanly");
+    comes_true("the agent exits too", 30, || !quorate_os::runs(agent));
     let now = moved.primary.unwrap().to_string();
     cluster.lab().start_agent("node-1").unwrap();
     cluster.steady();
@@ -236,12 +236,12 @@ fn the_cause_of_a_crash_is_reported() {
     cluster.steady_at("node-1");
     let child = |cluster: &mut Cluster, node: usize| {
         let server = cluster.lab().status()[node].pids.postmaster.unwrap();
-        let children = quorate::os::processes::children(server).into_iter();
-        let of = quorate::os::processes::command_of;
+        let children = quorate_os::processes::children(server).into_iter();
+        let of = quorate_os::processes::command_of;
         children.into_iter().find(|pid| of(*pid).contains("checkpointer")).unwrap()
     };
     let pid = child(&mut cluster, 0);
-    quorate::os::signal(pid, rustix::process::Signal::KILL);
+    quorate_os::signal(pid, rustix::process::Signal::KILL);
     let words = format!("checkpointer process (PID {pid}) was terminated by signal 9");
     cluster.until("the cause of the crash", 60, |v| {
         v.records.iter().any(|r| r.record.text.contains(&words))
@@ -251,7 +251,7 @@ fn the_cause_of_a_crash_is_reported() {
     let view = cluster.steady();
     let standby = view.nodes.iter().position(|n| Some(&n.node) != view.primary.as_ref()).unwrap();
     let name = view.nodes[standby].node.clone();
-    let setback = |v: &quorate::model::view::ClusterView| {
+    let setback = |v: &quorate_model::view::ClusterView| {
         let report = v.nodes[standby].report.as_ref();
         report.and_then(|r| r.resource.setback.as_ref()).map(|s| s.what.clone())
     };
@@ -261,7 +261,7 @@ fn the_cause_of_a_crash_is_reported() {
             report.is_some_and(|r| r.resource.receiving_from.is_some())
         });
         let pid = child(&mut cluster, standby);
-        quorate::os::signal(pid, rustix::process::Signal::KILL);
+        quorate_os::signal(pid, rustix::process::Signal::KILL);
         cluster.until("the crash is detected", 30, |v| {
             let report = v.nodes[standby].report.as_ref();
             report.is_some_and(|r| r.resource.receiving_from.is_none())
@@ -281,13 +281,13 @@ fn a_client_that_connects_and_stays_silent_does_not_delay_a_shutdown() {
     // A frozen process keeps the server shutting down until the client has connected.
     let sql = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'";
     let frozen = cluster.ok(&primary, sql)[0].parse().unwrap();
-    quorate::os::signal(frozen, Signal::STOP);
+    quorate_os::signal(frozen, Signal::STOP);
     let client = std::thread::spawn(move || {
         comes_true("the shutdown", 60, || {
             std::fs::read_to_string(&lock).unwrap().contains("stopping")
         });
         let silent = std::net::TcpStream::connect(("127.0.0.1", port));
-        quorate::os::signal(frozen, Signal::CONT);
+        quorate_os::signal(frozen, Signal::CONT);
         silent.unwrap()
     });
     cluster.runs(&["switchover", "--to", &next, "--confirm", &primary]);

@@ -1,9 +1,9 @@
 //! A voter's store on a full or failing disk. A voter never grants what it cannot save.
 
-use quorate::lab::What;
-use quorate::model::Span;
-use quorate::model::observation::NodeReport;
-use quorate::model::view::{ClusterState, ClusterView};
+use quorate_lab::What;
+use quorate_model::Span;
+use quorate_model::observation::NodeReport;
+use quorate_model::view::{ClusterState, ClusterView};
 
 use crate::harness::{Cluster, FailingDisk, SmallDisk, comes_true, nothing_lost, quick};
 
@@ -18,7 +18,7 @@ fn with_small_disk(node: &str) -> (Cluster, SmallDisk) {
     let disk = SmallDisk::under(&cluster.node(node).join("state"), "2m");
     cluster.lab().heal(node).unwrap();
     cluster.until("the node is healthy and votes again", 60, |v| {
-        report(v, node).is_some_and(|r| r.vote.votes) && quorate::lab::measure::is_calm(v)
+        report(v, node).is_some_and(|r| r.vote.votes) && quorate_lab::measure::is_calm(v)
     });
     (cluster, disk)
 }
@@ -101,14 +101,14 @@ fn a_voter_whose_disk_fails_exits_and_votes_again_only_from_a_new_file() {
     cluster.lab().start_agent_in(&environment, "node-3").unwrap();
     let agent = cluster.lab().status()[2].pids.agent;
     cluster.until("the restarted agent to report", 30, |v| {
-        quorate::lab::measure::is_calm(v)
+        quorate_lab::measure::is_calm(v)
             && report(v, "node-3").is_some_and(|r| r.pids.agent == agent && r.vote.votes)
     });
     cluster.steady_at("node-1");
     let load = cluster.load();
     std::fs::write(flag, "").unwrap();
     cluster.runs(&["switchover", "--to", "node-2", "--confirm", "node-1"]);
-    comes_true("the agent to exit", 30, || !quorate::os::runs(agent));
+    comes_true("the agent to exit", 30, || !quorate_os::runs(agent));
     let log = std::fs::read_to_string(node.join("agent.log")).unwrap();
     assert!(log.contains("so this process exits"), "{log}");
     cluster.until("node-2 is primary", 60, |v| {
@@ -165,7 +165,7 @@ fn deleted_under_its_agent(files: &[&str]) {
     }
     // The stores survived, so the epochs continue.
     let view = cluster.until("another epoch", 90, |v| {
-        quorate::lab::measure::is_calm(v) && v.epoch > quorate::model::Epoch(2)
+        quorate_lab::measure::is_calm(v) && v.epoch > quorate_model::Epoch(2)
     });
     let primary = view.primary.unwrap().to_string();
     assert_eq!(cluster.count(&primary, "acked"), 55);

@@ -3,9 +3,9 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate::lab::{Engine, Options, What};
-use quorate::model::runbook::{Awaits, RunState};
-use quorate::model::view::{ClusterState, ClusterView, Outcome};
+use quorate_lab::{Engine, Options, What};
+use quorate_model::runbook::{Awaits, RunState};
+use quorate_model::view::{ClusterState, ClusterView, Outcome};
 
 use crate::harness::{Cluster, Killed, NODES, Terminal, free_port, nothing_lost, quick};
 use crate::redis::Python;
@@ -83,7 +83,7 @@ fn the_maintenance_runbook_switches_patroni_over_with_an_approval() {
     // What `attach` prints is a valid cluster file, and another server is not taken for Patroni.
     let (_, file) = attach(&["patroni", &url, "--print-config"]);
     assert_eq!(
-        quorate::config::cluster::parse("cluster.yaml".as_ref(), &file).unwrap().nodes.len(),
+        quorate_config::cluster::parse("cluster.yaml".as_ref(), &file).unwrap().nodes.len(),
         3
     );
     let other = format!("http://{}", cluster.lab().plane_http_address().unwrap());
@@ -228,9 +228,9 @@ fn the_console_shows_a_redis_cluster_losing_a_shard() {
     console.wait("10923 of 16384");
     plane.until_in("watched", "an incident", |view| view.incidents.open().is_some());
     // A plane that starts now has only the file.
-    let declared = quorate::config::cluster::parse("cluster.yaml".as_ref(), &file).unwrap();
+    let declared = quorate_config::cluster::parse("cluster.yaml".as_ref(), &file).unwrap();
     let client =
-        quorate::supervised::Client::new(declared.supervisor.as_ref().unwrap(), Some(&declared));
+        quorate_supervised::Client::new(declared.supervisor.as_ref().unwrap(), Some(&declared));
     assert_eq!(plane.runtime.block_on(client.unwrap().observe()).unwrap().servers.len(), 6);
     console.keys(&["v"]);
     console.wait("s!");

@@ -5,8 +5,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use quorate::lab::{Engine, Options, What};
-use quorate::os::processes;
+use quorate_lab::{Engine, Options, What};
+use quorate_os::processes;
 use serde_json::Value;
 
 use crate::harness::{Cluster, Killed, NODES, comes_true, nothing_lost, quick};
@@ -142,7 +142,7 @@ fn patroni_is_taken_over_failed_over_and_given_back() {
 fn sentinel_is_taken_over_and_given_back_with_every_key() {
     let mut cluster = Cluster::start(Options { engine: Engine::Sentinel, ..quick() });
     cluster.until("three servers and Sentinels", 90, |view| {
-        quorate::lab::measure::is_calm(view) && view.voters == 3
+        quorate_lab::measure::is_calm(view) && view.voters == 3
     });
     let (lab, sentinel) =
         (cluster.lab().dir().to_owned(), cluster.lab().sentinel_ports()["node-1"]);
@@ -219,7 +219,7 @@ fn sentinel_is_taken_over_and_given_back_with_every_key() {
         cluster.lab().start_agent(node).unwrap();
     }
     cluster.until("Sentinel runs the new primary", 90, |view| {
-        quorate::lab::measure::is_calm(view) && view.primary == Some("node-2".into())
+        quorate_lab::measure::is_calm(view) && view.primary == Some("node-2".into())
     });
     assert_eq!(cluster.redis::<String>("node-2", &["GET", "kept"]).unwrap(), "yes");
 }

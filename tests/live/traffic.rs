@@ -5,10 +5,10 @@ use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::Command;
 
-use quorate::model::probe::ProbeState;
-use quorate::model::rollout::RolloutState;
-use quorate::model::route::RouteState;
-use quorate::model::view::{ClusterState, ClusterView};
+use quorate_model::probe::ProbeState;
+use quorate_model::rollout::RolloutState;
+use quorate_model::route::RouteState;
+use quorate_model::view::{ClusterState, ClusterView};
 
 use crate::harness::{Cluster, Killed, NODES, edit, free_port, short_lease};
 
@@ -20,7 +20,7 @@ fn as_service(lab: &Path, socket: &Path, proxy: u16, ports: [u16; 3]) {
          {{name: dns, nodes: [node-2], client: {{address: '127.0.0.1:{proxy}'}}, \
          command: [/bin/sh, -c, 'echo $QUORATE_SHARES > $0.shares', {socket:?}]}}]\nnodes:\n"
     );
-    let declared = quorate::config::cluster::read(&lab.join("cluster.yaml")).unwrap();
+    let declared = quorate_config::cluster::read(&lab.join("cluster.yaml")).unwrap();
     let roles = ["primary, share: 60", "primary, share: 40", "secondary"];
     for ((node, role), port) in declared.nodes.iter().zip(roles).zip(ports) {
         let (name, agent) = (&node.node_id, node.agent_address.rsplit(':').next().unwrap());

@@ -4,7 +4,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use quorate::lab::{Options, What};
+use quorate_lab::{Options, What};
 
 use crate::harness::{Cluster, comes_true, on_disk, quick};
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate::agent::adapter::postgres::is_shut_down;
-use quorate::lab::What;
-use quorate::os;
+use quorate_lab::What;
+use quorate_os as os;
+use quorate_pgdata::control::is_shut_down;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, comes_true, quick};

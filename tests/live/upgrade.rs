@@ -1,9 +1,9 @@
 //! A major upgrade by hand: `pg_upgrade` on one node, and the others are cloned
 //! from it. `pg_upgrade` also accepts the same version, so one installation is enough.
 
-use quorate::lab::What;
-use quorate::model::DataFault;
-use quorate::model::observation::{ResourceState, StopEvidence};
+use quorate_lab::What;
+use quorate_model::DataFault;
+use quorate_model::observation::{ResourceState, StopEvidence};
 
 use crate::harness::{Cluster, NODES, free_port, quick};
 

@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::lab::measure::is_calm;
-use quorate::lab::{Options, What};
+use quorate_lab::measure::is_calm;
+use quorate_lab::{Options, What};
 
 use crate::harness::{Cluster, NODES, comes_true, quick};
 use crate::release::word_of;
@@ -32,7 +32,7 @@ impl Theirs {
     fn own(&self, path: &Path, mode: u32) {
         use std::os::unix::fs::PermissionsExt as _;
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
-        if let Some(user) = quorate::lab::User::unprivileged() {
+        if let Some(user) = quorate_lab::User::unprivileged() {
             std::os::unix::fs::chown(path, Some(user.uid), Some(user.gid)).unwrap();
         }
     }

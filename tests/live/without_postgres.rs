@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use quorate::config::Identity;
-use quorate::lab::{Lab, measure};
-use quorate::wire::Client;
+use quorate_config::Identity;
+use quorate_lab::{Lab, measure};
+use quorate_wire::Client;
 
 use crate::harness::{Cluster, Terminal, nothing_lost};
 

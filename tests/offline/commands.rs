@@ -56,7 +56,7 @@ fn the_declared_status_of_a_node_counts() {
 
 #[test]
 fn the_largest_cluster_can_be_planned() {
-    let statuses = ["healthy"; quorate::config::cluster::NODES_MAX];
+    let statuses = ["healthy"; quorate_config::cluster::NODES_MAX];
     assert_eq!(Files::new(&statuses).plan("plan --to n50"), "switchover n50");
 }
 

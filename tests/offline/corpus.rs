@@ -17,11 +17,11 @@ fn text(parser: impl Fn(&str) -> bool) -> impl Fn(&[u8]) -> bool {
 #[test]
 fn the_corpus_is_parsed_or_rejected() {
     for (target, (understood, files)) in [
-        ("cluster", each("cluster", text(quorate::cli::bytes::cluster))),
-        ("policy", each("policy", text(quorate::cli::bytes::policy))),
-        ("scenario", each("scenario", text(quorate::cli::bytes::scenario))),
-        ("journal", each("journal", text(quorate::cli::bytes::journal))),
-        ("wire", each("wire", quorate::cli::bytes::wire)),
+        ("cluster", each("cluster", text(quorate_cli::bytes::cluster))),
+        ("policy", each("policy", text(quorate_cli::bytes::policy))),
+        ("scenario", each("scenario", text(quorate_cli::bytes::scenario))),
+        ("journal", each("journal", text(quorate_cli::bytes::journal))),
+        ("wire", each("wire", quorate_cli::bytes::wire)),
     ] {
         assert!(understood > 0, "{target}: none of {files} files parses: the corpus is stale");
     }

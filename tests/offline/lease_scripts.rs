@@ -20,11 +20,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::lease::{
+use quorate_lease::{
     Claim, ClaimRequest, Cut, EpochSync, Local, ReleaseNotice, Renew, Standing, Terms, Voter,
     VoterRecord,
 };
-use quorate::model::{
+use quorate_model::{
     Epoch, Lsn, Member, Position, Span, SyncSet, TimelineHistory, Timestamp, VoterSet,
 };
 
@@ -80,7 +80,7 @@ impl World {
             sync: sync_of("n1").into(),
             won: true,
             promoted: true,
-            doubt: quorate::model::loss::Doubt::default(),
+            doubt: quorate_model::loss::Doubt::default(),
         };
         let voters = ["n1", "n2", "n3"].map(|node| {
             let record = VoterRecord {
@@ -164,7 +164,7 @@ impl World {
                         .then(TimelineHistory::default),
                     system: None,
                     process: 0,
-                    doubt: quorate::model::loss::Doubt::default(),
+                    doubt: quorate_model::loss::Doubt::default(),
                     trail: None,
                 };
                 let granted = |node: &String, world: &mut Self| {
@@ -264,9 +264,9 @@ impl World {
 }
 
 /// Formats a refusal with durations in ticks. One tick is one nanosecond.
-fn ticks(why: &quorate::lease::Refusal) -> String {
+fn ticks(why: &quorate_lease::Refusal) -> String {
     match why {
-        quorate::lease::Refusal::Promised { to, left } => {
+        quorate_lease::Refusal::Promised { to, left } => {
             format!(
                 "lease granted to {} for another {}",
                 to.as_ref().map_or("an unknown node", |m| m.node.as_str()),

@@ -1,40 +1,6 @@
-//! Laws about the source text: imports run down the list of rooms, every file says what it is for,
-//! every rule has its sentence in the printed table, and rejected words stay out.
+//! Checks of the source text that neither Cargo nor clippy can make.
 
 use std::path::{Path, PathBuf};
-
-/// The rooms in the order of `src/lib.rs`: a room uses only rooms that stand above it. `cli` knows
-/// all.
-const LAYERS: &[&str] = &[
-    "model",
-    "config",
-    "lease",
-    "access",
-    "engine",
-    "health",
-    "runbook",
-    "presentation",
-    "audit",
-    "incident",
-    "os",
-    "store",
-    "wire",
-    "probe",
-    "notify",
-    "setup",
-    "control",
-    "agent",
-    "supervised",
-    "sim",
-    "plane",
-    "lab",
-    "drill",
-    "evidence",
-    "console",
-    "cli",
-];
-/// Arrows that run up the list, each with its reason.
-const EXCEPTIONS: &[(&str, &str)] = &[];
 
 fn files(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory).unwrap().flatten() {
@@ -54,62 +20,6 @@ fn sources() -> Vec<(PathBuf, String)> {
     found.into_iter().map(|path| (path.clone(), std::fs::read_to_string(&path).unwrap())).collect()
 }
 
-fn layer(path: &Path) -> Option<String> {
-    let part = path.strip_prefix("src").unwrap().iter().next()?.to_str()?;
-    let name = part.strip_suffix(".rs").unwrap_or(part);
-    LAYERS.contains(&name).then(|| name.to_owned())
-}
-
-/// Rooms named in one line of code: `crate::x` and `crate::{x, y}`.
-fn named(line: &str) -> Vec<String> {
-    let mut names = vec![];
-    for (at, _) in line.match_indices("crate::") {
-        let rest = &line[at + 7..];
-        if let Some(list) = rest.strip_prefix('{') {
-            names.extend(list.split(',').map(|w| {
-                w.trim().split("::").next().unwrap_or_default().trim_matches('}').to_owned()
-            }));
-        } else {
-            names.push(rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect());
-        }
-    }
-    names
-}
-
-fn violations(sources: &[(PathBuf, String)]) -> Vec<String> {
-    let place = |layer: &str| LAYERS.iter().position(|r| *r == layer);
-    let mut wrong = vec![];
-    for (path, text) in sources {
-        let Some(from) = layer(path) else { continue };
-        for (number, line) in
-            text.lines().enumerate().filter(|(_, l)| !l.trim_start().starts_with("//"))
-        {
-            for to in named(line) {
-                let up = place(&to) > place(&from);
-                if up && from != "cli" && !EXCEPTIONS.contains(&(from.as_str(), to.as_str())) {
-                    wrong.push(format!(
-                        "{}:{}: {from} may not use {to}",
-                        path.display(),
-                        number + 1
-                    ));
-                }
-            }
-        }
-    }
-    wrong
-}
-
-#[test]
-fn a_module_imports_only_lower_layers() {
-    let wrong = violations(&sources());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    let planted = vec![(
-        PathBuf::from("src/lease/mod.rs"),
-        "use crate::{model::Span, plane::runtime};\n".to_owned(),
-    )];
-    assert_eq!(violations(&planted), ["src/lease/mod.rs:1: lease may not use plane"]);
-}
-
 #[test]
 fn every_file_says_what_it_is_for() {
     for (path, text) in sources() {
@@ -122,20 +32,12 @@ fn every_file_says_what_it_is_for() {
 }
 
 #[test]
-fn pure_modules_deny_clocks_and_hash_maps() {
-    for module in [
-        "src/lease/mod.rs",
-        "src/engine/mod.rs",
-        "src/runbook/mod.rs",
-        "src/incident/mod.rs",
-        "src/control/mod.rs",
-        "src/agent/machine/mod.rs",
-        "src/sim/mod.rs",
-    ] {
-        let text = std::fs::read_to_string(module).unwrap();
+fn pure_crates_deny_clocks_and_hash_maps() {
+    for name in ["lease", "machine", "engine", "health", "runbook", "incident", "control", "sim"] {
+        let text = std::fs::read_to_string(format!("src/{name}/lib.rs")).unwrap();
         assert!(
             text.contains("#![deny(clippy::disallowed_methods, clippy::disallowed_types)]"),
-            "{module}"
+            "{name}"
         );
     }
 }
@@ -158,10 +60,10 @@ fn rejected_words_stay_out() {
 #[test]
 fn the_printed_rules_are_the_rules_in_force() {
     let mut table = String::from(
-        "# Rules\n\nPrinted from `src/engine/rules.rs`; the number is in every audit record.\n\n| \
+        "# Rules\n\nPrinted from `src/model/rules.rs`; the number is in every audit record.\n\n| \
             rule | what it says |\n|---|---|\n",
     );
-    for (number, sentence) in quorate::engine::rules::RULES {
+    for (number, sentence) in quorate_model::rules::RULES {
         table.push_str(&format!("| {number} | {sentence} |\n"));
     }
     let path = Path::new("docs/reference/rules.md");
@@ -173,7 +75,7 @@ fn the_printed_rules_are_the_rules_in_force() {
         table,
         "docs/reference/rules.md is stale: UPDATE_GOLDEN=1 cargo nextest run tidy"
     );
-    let numbers: Vec<u16> = quorate::engine::rules::RULES.iter().map(|(n, _)| *n).collect();
+    let numbers: Vec<u16> = quorate_model::rules::RULES.iter().map(|(n, _)| *n).collect();
     let mut sorted = numbers.clone();
     sorted.sort_unstable();
     sorted.dedup();
@@ -183,7 +85,7 @@ fn the_printed_rules_are_the_rules_in_force() {
 #[test]
 fn threads_and_runtimes_are_built_with_a_stated_stack_size() {
     let may_build = |path: &Path| {
-        // `runbook` is above `os`, and states its own size.
+        // `runbook` is pure, and states its own size.
         path.ends_with("os/threads.rs")
             || path.ends_with("runbook/expression.rs")
             || path.to_string_lossy().ends_with("tests.rs")

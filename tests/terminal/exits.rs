@@ -143,7 +143,7 @@ const PANICS: &str = "QUORATE_TEST_PANICS";
 #[test]
 fn panics_while_holding_the_terminal() {
     if std::env::var_os(PANICS).is_some() {
-        let _guard = quorate::console::output::terminal::Guard::take().unwrap();
+        let _guard = quorate_console::output::terminal::Guard::take().unwrap();
         // Panic on another thread, as a task would, so that unwinding does not drop the guard.
         let ended = std::thread::spawn(|| panic!("planted")).join();
         assert!(ended.is_err());

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::lab::{Lab, Options, What};
+use quorate_lab::{Lab, Options, What};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::pty::Pty;

@@ -2,6 +2,16 @@
 
 use std::path::PathBuf;
 
+use quorate_machine::Founding;
+use quorate_messages::{FromAgent, ToAgent};
+use quorate_model::leader::LeaderToken;
+use quorate_model::observation::NodeReport;
+use quorate_store as store;
+use quorate_wire as wire;
+use quorate_wire::channel::ping_after;
+use quorate_wire::proto::attach_client::AttachClient;
+use quorate_wire::refusals::Refusals;
+use quorate_wire::{NotLeading, leader, tls};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -10,19 +20,9 @@ use tonic::metadata::MetadataValue;
 
 use super::audit_heads::AuditHeads;
 use super::grpc::MESSAGE_BYTES_MAX;
-use super::peers::ping_after;
 use super::reload::Reloader;
 use super::revisions::send_newer;
 use super::{ATTACH_RETRY, Request as Inward, Shown, StartError};
-use crate::agent::machine::Founding;
-use crate::model::leader::LeaderToken;
-use crate::model::observation::NodeReport;
-
-use crate::store;
-use crate::wire::message::{FromAgent, ToAgent};
-use crate::wire::proto::attach_client::AttachClient;
-use crate::wire::refusals::Refusals;
-use crate::wire::{self, NotLeading, leader, tls};
 
 /// The highest token of a plane whose commands this agent has taken.
 struct Obeyed {
@@ -78,7 +78,7 @@ pub(super) fn start(
     let mut obeyed = Obeyed::read(config.state_dir.clone());
     // With several planes, the next leader is only moments away.
     let pause = if planes.len() > 1 { ATTACH_RETRY / 2 } else { ATTACH_RETRY };
-    crate::os::tasks::spawn(async move {
+    quorate_os::tasks::spawn(async move {
         let refusals = Refusals::default();
         loop {
             let mut reason = None;
@@ -133,9 +133,9 @@ async fn session(
     }
     // Aborted when the session ends.
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(crate::os::tasks::boxed(super::settings::report(reloader.running(), up.clone())));
-    tasks.spawn(crate::os::tasks::boxed(vitals.report(up.clone())));
-    tasks.spawn(crate::os::tasks::boxed(reads.report(up.clone())));
+    tasks.spawn(quorate_os::tasks::boxed(super::settings::report(reloader.running(), up.clone())));
+    tasks.spawn(quorate_os::tasks::boxed(vitals.report(up.clone())));
+    tasks.spawn(quorate_os::tasks::boxed(reads.report(up.clone())));
     let workload = super::workload::Reader::new(up.clone());
     let mut applied = reloader.applied();
     applied.mark_changed();
@@ -185,7 +185,7 @@ async fn session(
                     Ok(ToAgent::Intervene(number, asked)) => {
                         let config = reloader.config();
                         let up = up.clone();
-                        crate::os::tasks::spawn(async move {
+                        quorate_os::tasks::spawn(async move {
                             let outcome = super::inspection::intervene(config, asked.remedy).await;
                             let reply = FromAgent::Intervened(number, outcome);
                             let _ = up.send(wire::seal("from-agent", &reply)).await;
@@ -212,7 +212,7 @@ async fn session(
                 let (answer, wait) = oneshot::channel();
                 if requests.send(Inward::Order(command, answer)).await.is_err() { return Ok(()); }
                 let up = up.clone();
-                crate::os::tasks::spawn(async move {
+                quorate_os::tasks::spawn(async move {
                     if let Ok(reply) = wait.await {
                         // The stream may have broken; the plane sees the outcome in the next
                         // report.

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
-use crate::model::seal::{Head, Seal, Statement};
+use quorate_model::seal::{Head, Seal, Statement};
 
 /// The newest head is looked for in this many bytes at the end of the file.
 const TAIL_BYTES: u64 = 256 << 10;
@@ -65,7 +65,7 @@ impl AuditHeads {
         file.seek(SeekFrom::Start(offset))?;
         let mut heads = vec![];
         for line in file.by_ref().split(b'\n') {
-            heads.extend(crate::wire::from_json::<Seal>(&line?).ok().and_then(|s| s.claimed()));
+            heads.extend(quorate_wire::from_json::<Seal>(&line?).ok().and_then(|s| s.claimed()));
             if heads.len() == PAGE_MAX {
                 return Ok((heads, Some(file.stream_position()?)));
             }
@@ -77,7 +77,7 @@ impl AuditHeads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::WallTime;
+    use quorate_model::WallTime;
 
     fn seal(number: u64) -> Seal {
         let head = Head { number, hash: format!("hash {number}") };

@@ -4,12 +4,12 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
+use quorate_routing::facts::RouterFacts;
+use quorate_wire::refusals::Refusals;
+use quorate_wire::resolver;
 use tokio::sync::watch;
 
 use super::StartError;
-use crate::agent::http::RouterFacts;
-use crate::wire::refusals::Refusals;
-use crate::wire::resolver;
 
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -54,7 +54,7 @@ impl Endpoint {
             Self::Bound(listener) => return start(listener, facts).map_err(StartError::Other),
             Self::Deferred(address) => address,
         };
-        crate::os::tasks::spawn(async move {
+        quorate_os::tasks::spawn(async move {
             let refusals = Refusals::default();
             let listener = loop {
                 if facts.borrow().unmanaged.is_none_or(|server| !server.has_active_manager) {

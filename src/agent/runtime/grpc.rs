@@ -2,6 +2,24 @@
 
 use std::sync::Arc;
 
+use quorate_access::reload;
+use quorate_config::allowlist::Permission;
+use quorate_config::{AgentConfig, Allowlist};
+use quorate_engine::status::without_plane;
+use quorate_messages::{CallReply, CallRequest, PeerMessage};
+use quorate_model::NotDone;
+use quorate_model::permission::Privilege;
+use quorate_model::view::ClusterView;
+use quorate_os as os;
+use quorate_postgres::backup;
+use quorate_wire as wire;
+use quorate_wire::certificates::{self, Recipient};
+use quorate_wire::feed::{EventStream, Feed};
+use quorate_wire::proto::console_server::{Console, ConsoleServer};
+use quorate_wire::proto::peer_server::{Peer, PeerServer};
+use quorate_wire::proto::{Envelope, WatchRequest};
+use quorate_wire::refusals::Refusals;
+use quorate_wire::{access_rules, tls};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status};
@@ -14,24 +32,6 @@ use super::reload::Reloader;
 use super::unlogged::sending;
 use super::vitals::Application;
 use super::{Request as Inward, Shown, StartError, maintenance};
-use crate::access::reload;
-use crate::agent::adapter::backup;
-use crate::config::allowlist::Permission;
-use crate::config::rbac::Privilege;
-use crate::config::{AgentConfig, Allowlist};
-use crate::engine::status::without_plane;
-use crate::model::NotDone;
-use crate::model::view::ClusterView;
-use crate::os;
-use crate::wire::access_rules;
-use crate::wire::certificates::{self, Recipient};
-use crate::wire::feed::{EventStream, Feed};
-use crate::wire::message::{CallReply, CallRequest, PeerMessage};
-use crate::wire::proto::console_server::{Console, ConsoleServer};
-use crate::wire::proto::peer_server::{Peer, PeerServer};
-use crate::wire::proto::{Envelope, WatchRequest};
-use crate::wire::refusals::Refusals;
-use crate::wire::{self, tls};
 
 /// The maximum size of an incoming message.
 pub(super) const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -70,7 +70,7 @@ impl Service {
         if let Some(why) = self.leaderless.borrow().clone() {
             without_plane::explain(&mut view, why);
         }
-        crate::health::assess(&mut view, Default::default());
+        quorate_health::assess(&mut view, Default::default());
         view
     }
 
@@ -173,11 +173,11 @@ pub(super) fn start(
 }
 
 impl Shown {
-    fn reports(&self, now: crate::model::Timestamp) -> Vec<without_plane::Heard> {
+    fn reports(&self, now: quorate_model::Timestamp) -> Vec<without_plane::Heard> {
         let own = self
             .report
             .iter()
-            .map(|r| without_plane::Heard { report: r.clone(), age: crate::model::Span::ZERO });
+            .map(|r| without_plane::Heard { report: r.clone(), age: quorate_model::Span::ZERO });
         let peers = self
             .peers
             .values()
@@ -283,8 +283,7 @@ impl Console for Service {
         if request.get_ref().kind == wire::server_authorities::KIND {
             self.allow(&request, is_node)?;
             let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
-            let read =
-                move || runtime.block_on(crate::agent::encryption::authorities::own(&config));
+            let read = move || runtime.block_on(quorate_routing::authorities::own(&config));
             let reply = tokio::task::spawn_blocking(read).await.unwrap_or_default();
             return Ok(Response::new(wire::seal(wire::server_authorities::KIND, &reply)));
         }
@@ -434,8 +433,7 @@ impl Console for Service {
     }
 }
 
-async fn installed_version(config: Arc<crate::config::AgentConfig>) -> Option<String> {
-    let find =
-        move || crate::agent::adapter::postgres::Programs::of(config.postgres.as_ref()?).ok();
+async fn installed_version(config: Arc<quorate_config::AgentConfig>) -> Option<String> {
+    let find = move || quorate_pgdata::programs::Programs::of(config.postgres.as_ref()?).ok();
     tokio::task::spawn_blocking(find).await.ok()??.installed().await
 }

@@ -1,33 +1,27 @@
 //! Keeps the agent's block in `pg_hba.conf` up to date, on a thread of its own.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bstr::BString;
+use quorate_adapter as adapter;
+use quorate_config::agent::PostgresConfig;
+use quorate_config::{AgentConfig, hba, hba_edits};
+use quorate_fencing::managed_server::has_ever_run;
+use quorate_model::inspection::Intervened;
+use quorate_model::topology::Node;
+use quorate_os as os;
+use quorate_pgclient::remedies;
+use quorate_pgclient::session::Session;
+use quorate_pgdata::conf::{hba_file, is_on_at_start, value_at_start};
+use quorate_wire::tls::Credentials;
 use tokio::sync::watch;
 
 use super::hba_edits::Watcher;
-use crate::agent::adapter::postgres::files::{is_on_at_start, value_at_start};
-use crate::agent::adapter::postgres::remedies;
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::encryption;
-use crate::agent::fencing::managed_server::has_ever_run;
-use crate::config::agent::PostgresConfig;
-use crate::config::{AgentConfig, hba, hba_edits};
-use crate::model::inspection::Intervened;
-use crate::model::topology::Node;
-use crate::os;
-use crate::setup::files;
-use crate::wire::tls::Credentials;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
-
-pub(crate) fn file(postgres: &PostgresConfig) -> PathBuf {
-    postgres.data_dir.join(value_at_start(postgres, "hba_file").unwrap_or("pg_hba.conf".into()))
-}
 
 /// Refuses a new rule that could admit no client on this host.
 pub(super) fn check(running: &AgentConfig, new: &AgentConfig) -> Result<(), String> {
@@ -63,7 +57,7 @@ pub(super) fn start(
         // An earlier agent may have written a block that the server could not load.
         let mut needs_load = postgres.manage_pg_hba;
         let mut peers =
-            Watcher::new(&running.borrow(), &credentials, crate::wire::access_rules::KIND);
+            Watcher::new(&running.borrow(), &credentials, quorate_wire::access_rules::KIND);
         let mut refused = None;
         loop {
             let config = Arc::clone(&running.borrow_and_update());
@@ -99,7 +93,7 @@ async fn load(postgres: &PostgresConfig, needs_load: &mut bool) -> Result<(), St
         if let Some(line) = lines.first().map(|row| row.get::<_, i32>(0)) {
             return Err(format!(
                 "{}:{line} is invalid, so the server keeps its old rules",
-                file(postgres).display()
+                hba_file(postgres).display()
             ));
         }
         *needs_load = false;
@@ -132,7 +126,7 @@ async fn repeat_edits(
         return Ok(());
     }
     let now = peers.ask().await;
-    let path = file(postgres);
+    let path = hba_file(postgres);
     let about = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let old = std::fs::read(&path).map_err(|error| about(&error))?;
     let own = hba::owners_part(&old).map_err(|why| about(&why))?;
@@ -146,10 +140,10 @@ async fn repeat_edits(
             (Some(why), _) => Some(why),
             (None, Some(map)) => Some(format!("pg_ident.conf may lack its {map}")),
             (None, None) => {
-                files::replace(&path, &new).map_err(|error| error.to_string())?;
+                quorate_os::files::replace(&path, &new).map_err(|error| error.to_string())?;
                 let why = load_and_log_in(postgres, &session).await.err();
                 if why.is_some() {
-                    files::replace(&path, &old).map_err(|error| error.to_string())?;
+                    quorate_os::files::replace(&path, &old).map_err(|error| error.to_string())?;
                     session.execute("SELECT pg_reload_conf()").await.map_err(|why| about(&why))?;
                 }
                 why
@@ -178,13 +172,13 @@ async fn update(
     let mut addresses = BTreeMap::new();
     let mut result = Ok(());
     for node in &config.cluster.nodes {
-        let found = crate::wire::resolver::system().resolve(&node.agent_address, LOOKUP_MAX).await;
+        let found = quorate_wire::resolver::system().resolve(&node.agent_address, LOOKUP_MAX).await;
         let found = found.inspect_err(|error| result = Err(error.to_string())).unwrap_or_default();
         let mut found = Vec::from_iter(found.iter().map(std::net::SocketAddr::ip));
         found.sort_unstable();
         addresses.insert(&node.node_id, found);
     }
-    let path = file(postgres);
+    let path = hba_file(postgres);
     // A rewind or a clone may be replacing the directory.
     if path.starts_with(&postgres.data_dir) && os::postmaster(&postgres.data_dir).is_none() {
         return result;
@@ -193,7 +187,7 @@ async fn update(
     let old = std::fs::read(&path).map_err(|error| about(&error))?;
     // A server offers TLS only from its adoption on.
     let requires_tls =
-        encryption::postgres::is_required(postgres) && has_ever_run(&config.state_dir);
+        adapter::tls::postgres_requires_tls(postgres) && has_ever_run(&config.state_dir);
     let addresses = |node: &Node| addresses[&node.node_id].clone();
     let lines = hba::lines(
         &config.cluster,
@@ -203,11 +197,11 @@ async fn update(
     );
     let new = hba::with_blocks(&old, &lines).map_err(|why| about(&why))?;
     if new != old {
-        let original = path.with_added_extension(files::ASIDE);
+        let original = path.with_added_extension(quorate_os::files::ASIDE);
         if !original.exists() {
             std::fs::copy(&path, original).map_err(|error| about(&error))?;
         }
-        files::replace(&path, &new).map_err(|error| error.to_string())?;
+        quorate_os::files::replace(&path, &new).map_err(|error| error.to_string())?;
         *needs_load = true;
         tracing::info!("updated quorate's block in {}", path.display());
     }

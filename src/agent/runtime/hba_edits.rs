@@ -9,15 +9,14 @@ use std::time::UNIX_EPOCH;
 
 use bstr::BString;
 use futures_util::future::join_all;
-
-use crate::agent::adapter::postgres::session::Session;
-use crate::config::agent::PostgresConfig;
-use crate::config::{AgentConfig, hba, hba_edits};
-use crate::model::plan::digest_of;
-use crate::model::{Digest, NodeId, Span, Timestamp};
-use crate::os;
-use crate::wire::Client;
-use crate::wire::tls::Credentials;
+use quorate_config::agent::PostgresConfig;
+use quorate_config::{AgentConfig, hba, hba_edits};
+use quorate_model::plan::digest_of;
+use quorate_model::{Digest, NodeId, Span, Timestamp};
+use quorate_os as os;
+use quorate_pgclient::session::Session;
+use quorate_wire::Client;
+use quorate_wire::tls::Credentials;
 
 /// A former primary's edits are repeated for this long. Later ones may be those of a new installation.
 const PRIMARY_FOR: Span = Span::secs(30);
@@ -40,7 +39,10 @@ impl Watcher {
     pub(super) fn new(config: &AgentConfig, credentials: &Credentials, kind: &'static str) -> Self {
         let others = config.cluster.data_nodes().map(|node| &node.node_id);
         let peers = others.filter(|node| **node != config.node.node_id).filter_map(|node| {
-            Some((node.clone(), super::revisions::client(config, credentials, node.as_str())?))
+            Some((
+                node.clone(),
+                quorate_wire::channel::client_for(config, credentials, node.as_str())?,
+            ))
         });
         let file = config.state_dir.join(format!("peer-{kind}.json"));
         // Without the file, the rules that the peers have now are the starting point.
@@ -108,7 +110,7 @@ impl Watcher {
 /// The owner's rules, unless they are the `known` ones. Only what the server has loaded counts, because an
 /// editor may have saved half of a change.
 pub(super) async fn loaded_rules(postgres: &PostgresConfig, known: &Digest) -> Option<Vec<String>> {
-    let path = super::hba::file(postgres);
+    let path = quorate_pgdata::conf::hba_file(postgres);
     let rules = hba_edits::rules(&hba::owners_part(std::fs::read(&path).ok()?).ok()?);
     if digest_of(&Some(&rules)) == *known {
         return None;

@@ -5,15 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_fencing::copies;
+use quorate_fencing::managed_server::ManagedServer;
+use quorate_model::observation::Room;
+use quorate_os as os;
+use quorate_os::FolderId;
+use quorate_wire::tls::Credentials;
 use tokio::sync::watch;
-
-use crate::agent::fencing::copies;
-use crate::agent::fencing::managed_server::ManagedServer;
-use crate::config::AgentConfig;
-use crate::model::observation::Room;
-use crate::os;
-use crate::os::FolderId;
-use crate::wire::tls::Credentials;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// How often to search for copies.
@@ -99,7 +98,7 @@ impl Rooms {
 
 /// Disk space for the state directory, the data directory, and any WAL or tablespace directory on
 /// another device.
-pub(crate) fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
+pub fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
     let mut found = vec![disk_usage("state", state_dir)];
     let Some(data_dir) = data_dir else { return found };
     found.push(disk_usage("data", data_dir));

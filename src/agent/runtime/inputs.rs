@@ -1,24 +1,26 @@
 //! Passes input from peers, the plane and the adapter to the machine, and builds the agent's
 //! report.
 
+use quorate_access as access;
+use quorate_adapter::acceptance::Acceptance;
+use quorate_adapter::{Seen, Word};
+use quorate_messages::{PeerMessage, PeerReply};
+use quorate_model::Timestamp;
+use quorate_model::command::{CommandReply, Order};
+use quorate_model::database::Companion;
+use quorate_model::observation::{NodeReport, Pids, VoteFacts};
+use quorate_os as os;
+
 use super::peers::Answered;
 use super::shutdown::Leaving;
 use super::{Agent, Request};
-use crate::agent::adapter::combined::Acceptance;
-use crate::agent::adapter::unmanaged::UnmanagedServer;
-use crate::agent::adapter::{Seen, Word};
-use crate::model::Timestamp;
-use crate::model::command::{CommandReply, Order};
-use crate::model::database::Companion;
-use crate::model::observation::{NodeReport, Pids, VoteFacts};
-use crate::wire::message::{PeerMessage, PeerReply};
-use crate::{access, os};
+use crate::unmanaged::UnmanagedServer;
 
 /// Asks the main loop to restart the server, and returns whether it agreed.
 pub(super) async fn restart_standby(requests: &tokio::sync::mpsc::Sender<Request>) -> bool {
     let (answer, reply) = tokio::sync::oneshot::channel();
     let command =
-        crate::model::command::Command { id: "maintenance".into(), order: Order::Restart };
+        quorate_model::command::Command { id: "maintenance".into(), order: Order::Restart };
     let _ = requests.send(Request::Order(command, answer)).await;
     reply.await.is_ok_and(|reply| reply.outcome.is_ok())
 }
@@ -252,7 +254,7 @@ impl Agent {
             copies: self.rooms.copies(),
             stale: self.rooms.stale(),
             workflows: self.config.allowlist.workflow_digest().to_owned(),
-            resolver: crate::wire::resolver::system().problem(),
+            resolver: quorate_wire::resolver::system().problem(),
             certificates: {
                 let mut all = self.credentials.certificates(os::wall());
                 let serving = self.facts.serving.as_ref();

@@ -8,24 +8,27 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_messages::CallReply;
+use quorate_model::NotDone;
+use quorate_model::inspection::{
+    CHARS_MAX, Inquiry, Inspection, Intervened, LINES_MAX, LogSource, LogTail, Remedy,
+};
+use quorate_model::permission::Privilege;
+use quorate_model::text::{TEXT_MAX, has_words, shortened, visible};
+use quorate_os as os;
+use quorate_pgclient::activity;
+use quorate_pgclient::secrets::without_secrets;
+use quorate_postgres::monitor::server_log;
+use quorate_redis::clients;
+use quorate_routing::pgbouncer;
+use quorate_wire as wire;
+use quorate_wire::proto::Envelope;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::vitals::Application;
-use crate::agent::adapter::postgres::{activity, without_secrets};
-use crate::agent::adapter::redis::clients;
-use crate::agent::routing::pgbouncer;
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::config::rbac::Privilege;
-use crate::model::NotDone;
-use crate::model::inspection::{
-    CHARS_MAX, Inquiry, Inspection, Intervened, LINES_MAX, LogSource, LogTail, Remedy,
-};
-use crate::model::text::{TEXT_MAX, has_words, shortened, visible};
-use crate::os;
-use crate::wire::proto::Envelope;
-use crate::wire::{self, CallReply};
 
 const WORK_MAX: Duration = Duration::from_secs(3);
 /// How much of the end of a log file is searched.
@@ -49,7 +52,7 @@ async fn apart<T: Send + 'static>(
         let turn = turns.acquire().await.ok()?;
         let work = move || {
             let _turn = turn;
-            let runtime = crate::os::threads::local_runtime().ok()?;
+            let runtime = quorate_os::threads::local_runtime().ok()?;
             runtime.block_on(async { timeout(WORK_MAX, work()).await.ok() })
         };
         tokio::task::spawn_blocking(work).await.ok()?
@@ -140,7 +143,7 @@ async fn inspect(
             Inspection::Log(rotated(origin.as_ref(), &filter).map_err(|e| e.to_string())?)
         }
         Inquiry::Log(LogSource::Agent, filter) => {
-            let (numbers, lines) = crate::os::recent_log::lines();
+            let (numbers, lines) = quorate_os::recent_log::lines();
             let numbered = numbers.clone().rev().zip(lines.iter().rev().map(Vec::as_slice));
             Inspection::Log(select(
                 format!("agent, pid {}", std::process::id()),
@@ -152,7 +155,7 @@ async fn inspect(
         Inquiry::Log(source, filter) => {
             let path = match (source, postgres(config)) {
                 (LogSource::Server, Ok(postgres)) => {
-                    activity::log_file(postgres, &config.state_dir)
+                    server_log::log_file(postgres, &config.state_dir)
                 }
                 (LogSource::Server, _) if redis.is_err() => {
                     return Err("this node has no server".into());

@@ -4,20 +4,21 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_adapter::last_wal::{Fetched, LastWal};
+use quorate_config::AgentConfig;
+use quorate_machine::LastWalSource;
+use quorate_model::Position;
+use quorate_model::protection::SENDS_LAST_WAL;
+use quorate_os as os;
+use quorate_postgres::replication::last_wal;
+use quorate_wire::Client;
+use quorate_wire::proto::Envelope;
+use quorate_wire::unlogged::{self, Request};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::Agent;
-use crate::agent::adapter::postgres::replication::last_wal::{self, Fetched, LastWal};
-use crate::agent::machine::LastWalSource;
-use crate::config::AgentConfig;
-use crate::model::Position;
-use crate::model::protection::SENDS_LAST_WAL;
-use crate::os;
-use crate::wire::Client;
-use crate::wire::proto::Envelope;
-use crate::wire::unlogged::{self, Request};
 
 /// The longest that a promotion waits for it.
 const FETCH_MAX: Duration = Duration::from_secs(1);

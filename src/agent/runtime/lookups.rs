@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_fencing::managed_server::has_ever_run;
+use quorate_model::Timestamp;
+use quorate_model::link::sql::literal;
+use quorate_model::words::joined;
+use quorate_os as os;
+use quorate_pgclient::lookups;
+use quorate_pgclient::session::Session;
+use quorate_pgclient::sql::LookError;
+use quorate_pgdata::directory::STANDBY_SIGNAL;
 use tokio::sync::watch;
-
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::sql::LookError;
-use crate::agent::adapter::postgres::{STANDBY_SIGNAL, lookups};
-use crate::agent::fencing::managed_server::has_ever_run;
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::model::Timestamp;
-use crate::model::link::sql::literal;
-use crate::model::words::joined;
-use crate::os;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How many new databases are entered in one round. Of the others, it is the one checked longest ago.

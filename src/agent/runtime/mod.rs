@@ -14,8 +14,7 @@ mod endpoints;
 pub(crate) mod grpc;
 pub(crate) mod hba;
 mod hba_edits;
-pub(super) mod heartbeat;
-pub(crate) mod host_checks;
+pub mod host_checks;
 mod inputs;
 mod inspection;
 mod last_wal;
@@ -42,47 +41,45 @@ pub(crate) mod voter_store;
 mod warming;
 mod workload;
 
-pub(crate) use super::start_error::StartError;
+pub use crate::start_error::StartError;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_adapter as adapter;
+use quorate_adapter::database::Database;
+use quorate_config::AgentConfig;
+use quorate_fencing::guard_supervisor::{Keeper, Kept};
+use quorate_fencing::self_fence::Fence;
+use quorate_lease::VoterRecord;
+use quorate_machine::heartbeat::HeartbeatSchedule;
+use quorate_machine::{Effect, Found, Founding, Goal, LeaseState, Machine, Manner, Output, Setup};
+use quorate_messages::{PeerMessage, PeerReply};
+use quorate_model::command::{Command, CommandReply};
+use quorate_model::message::Message;
+use quorate_model::observation::{Checkpoint, NodeReport, ResourceFacts};
+use quorate_model::restore::RestoreStage;
+use quorate_model::{DataMark, NodeId, Timestamp};
+use quorate_os as os;
+use quorate_postgres::backup::{Backups, switch};
+use quorate_routing::facts::RouterFacts;
+use quorate_routing::{Routing, health_checks as http};
+use quorate_wire::resolver;
+use quorate_wire::tls::Credentials;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::endpoints::{Endpoint, bind};
-use self::start::{adopt, fence_unrecorded, setup};
-use super::adapter;
-use super::adapter::backup::{Backups, switch};
-use super::adapter::database::{self, Database};
-use super::adapter::unmanaged::{
-    BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer, was_adopted_alone,
-};
-use super::encryption;
-use super::fencing::guard_supervisor::{Keeper, Kept};
-use super::fencing::self_fence::Fence;
-use super::http::{self, RouterFacts};
-use super::machine::{Effect, Found, Founding, Goal, LeaseState, Machine, Manner, Output, Setup};
-use super::routing::Routing;
-use super::start_error::other;
-use crate::config::AgentConfig;
-use crate::lease::VoterRecord;
-use crate::model::command::{Command, CommandReply};
-use crate::model::message::Message;
-use crate::model::observation::{Checkpoint, NodeReport, ResourceFacts};
-use crate::model::restore::RestoreStage;
-use crate::model::{DataMark, NodeId, Timestamp};
-use crate::os;
-use crate::wire::message::{PeerMessage, PeerReply};
-use crate::wire::resolver;
-use crate::wire::tls::Credentials;
-use heartbeat::HeartbeatSchedule;
+use crate::start_error::other;
+use crate::unmanaged::{BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer, was_adopted_alone};
+use crate::{databases, encryption};
+use endpoints::{Endpoint, bind};
 use host_checks::Rooms;
 use peers::Peers;
 use reload::Reloader;
 use shutdown::Leaving;
+use start::{adopt, fence_unrecorded, setup};
 use voter_store::Record;
 
 /// An agent that can no longer control its database must not keep reporting on it.
@@ -107,9 +104,9 @@ pub(crate) enum Request {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shown {
     /// This agent's newest report; `None` before the first.
-    pub report: Option<NodeReport>,
+    pub(crate) report: Option<NodeReport>,
     /// Each peer's newest report, and when it arrived.
-    pub peers: BTreeMap<NodeId, (NodeReport, Timestamp)>,
+    pub(crate) peers: BTreeMap<NodeId, (NodeReport, Timestamp)>,
 }
 
 struct Agent {
@@ -147,7 +144,7 @@ struct Agent {
     secret_problems: watch::Receiver<Vec<Message>>,
     hba_problem: watch::Receiver<Option<String>>,
     broken_lookups: watch::Receiver<BTreeMap<String, String>>,
-    encryption: watch::Receiver<Option<crate::model::encryption::Encryption>>,
+    encryption: watch::Receiver<Option<quorate_model::encryption::Encryption>>,
     maintainer: maintenance::Maintainer,
     logical: logical::Logical,
     restoring: restore::Restoring,
@@ -161,7 +158,7 @@ struct Agent {
     /// A server that is not adopted yet.
     beside: Option<UnmanagedServer>,
     /// A disk failure, which makes the process exit.
-    broken: Option<crate::store::StoreError>,
+    broken: Option<quorate_store::StoreError>,
     /// Set while the host is shutting down.
     leaving: Option<Leaving>,
     /// The task that restarts this standby's server at an operator's request.
@@ -173,12 +170,13 @@ struct Agent {
 ///
 /// # Errors
 /// [`StartError`], if the agent cannot start or cannot continue.
-pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
-    database::check_startable(&config)?;
-    let mut database = database::of(&config);
+pub async fn run(config: AgentConfig) -> Result<(), StartError> {
+    databases::check_startable(&config)?;
+    let mut database = databases::of(&config);
     // Deal with an unguarded server before anything else that may fail the startup.
     let restored = switch::finish(&config).map_err(StartError::Other);
-    let (restored, fenced) = match restored.and_then(|marker| Ok((marker, database.open(&config)?)))
+    let (restored, fenced) = match restored
+        .and_then(|marker| Ok((marker, database.open(&config).map_err(StartError::Other)?)))
     {
         Ok(records) => records,
         Err(error) => {
@@ -199,7 +197,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
     }
     config.passwords.iter().for_each(|password| os::child::note_source(&password.source));
     passwords::prepare(&config, os::secrets::NEEDED_MAX).await.map_err(StartError::Other)?;
-    database.prepare(&config)?;
+    database.prepare(&config).map_err(StartError::Other)?;
     encryption::prepare(&config).map_err(StartError::Other)?;
     resolver::system().persist(config.state_dir.join("addresses.json"));
     let listener = bind(&config.listen).await?;
@@ -211,7 +209,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
         record.keep(VoterRecord { taken: marker.floor, ..record.saved().clone() })?;
     }
     let saved = record.saved();
-    let never_managed = saved.voters.is_none() && saved.epoch == crate::model::Epoch(0);
+    let never_managed = saved.voters.is_none() && saved.epoch == quorate_model::Epoch(0);
     let beside = match database.foreign_redis() {
         foreign if never_managed => UnmanagedServer::find(&config, foreign.is_some()),
         // The agent has restarted between the bootstrap and the stop of this replica.
@@ -253,7 +251,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
     let (mut machine, output) =
         Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
     // A service has no data that a second start could hide.
-    if config.plane.is_some() && config.cluster.engine != crate::model::DatabaseKind::Service {
+    if config.plane.is_some() && config.cluster.engine != quorate_model::DatabaseKind::Service {
         machine.set_founding(Founding::Unconfirmed);
     }
     machine.note_boot(os::processes::boot_id());
@@ -295,7 +293,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
         let config = config.clone();
         let shown = shown_out.clone();
         endpoint.serve(routers.subscribe(), move |listener, facts| {
-            super::sentinel::start(&config, &section, listener, facts, shown)
+            crate::sentinel::start(&config, &section, listener, facts, shown)
         })?;
     }
     let maintainer = maintenance::Maintainer::start(
@@ -323,7 +321,7 @@ pub(crate) async fn run(config: AgentConfig) -> Result<(), StartError> {
         .map_err(|e| other("cannot start the agent's threads", e))?;
     redis_users::start(reloader.running(), credentials.clone())
         .map_err(|e| other("cannot start the agent's threads", e))?;
-    let beats = HeartbeatSchedule::of(&config);
+    let beats = HeartbeatSchedule::new(config.heartbeat, config.cluster.lease);
     let frozen_after = config.frozen_volume().map_err(|e| StartError::Other(e.to_string()))?;
     let volumes = volumes::Volumes::new(frozen_after);
     let mut agent = Agent {
@@ -551,7 +549,7 @@ impl Agent {
         self.record.is_saved() || !rests
     }
 
-    fn note_broken(&mut self, kept: Result<(), crate::store::StoreError>) {
+    fn note_broken(&mut self, kept: Result<(), quorate_store::StoreError>) {
         if let Err(error) = kept {
             tracing::error!("{error}");
             self.broken = Some(error);
@@ -771,7 +769,7 @@ pub const ATTACH_RETRY: Duration = Duration::from_millis(500);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{LogPrint, Lsn, Position};
+    use quorate_model::{LogPrint, Lsn, Position};
 
     /// The adapter must compare data with the current mark, not the one from the agent's start.
     #[test]

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_model::observation::ResourceState;
+use quorate_os as os;
 use tokio::sync::watch;
 
 use super::Agent;
-use crate::config::AgentConfig;
-use crate::model::observation::ResourceState;
-use crate::os;
 
 /// The least time between two restarts, which follow the order of `cluster.yaml`.
 const STAGGER: Duration = Duration::from_secs(2);
@@ -40,12 +40,11 @@ fn would_start_alike(running: &AgentConfig) -> bool {
     let Ok(new) = AgentConfig::read(running.sources.path("agent.yaml")) else { return false };
     let [before, after] = [running, &new].map(|config| config.sources.texts().get("agent.yaml"));
     let ports = |config: &AgentConfig| (config.node.postgres_port, config.node.redis_port);
-    crate::config::sources::is_same("agent.yaml", before, after)
+    quorate_config::sources::is_same("agent.yaml", before, after)
         && ports(running) == ports(&new)
-        && crate::wire::tls::Credentials::of_service(&new.tls, &new.state_dir).is_ok()
+        && quorate_wire::tls::Credentials::of_service(&new.tls, &new.state_dir).is_ok()
         && new.postgres.iter().all(|own| {
-            !new.resource.has_postgres()
-                || crate::agent::adapter::postgres::Programs::of(own).is_ok()
+            !new.resource.has_postgres() || quorate_pgdata::programs::Programs::of(own).is_ok()
         })
 }
 

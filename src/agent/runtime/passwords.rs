@@ -5,21 +5,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_config::AgentConfig;
+use quorate_config::passwords::Password;
+use quorate_config::redis::RedisConfig;
+use quorate_config::secret::Secret;
+use quorate_model::message::{Message, message};
+use quorate_os::secrets::{self, CHECK_MAX};
+use quorate_wire::redis::{Connection, Login};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::sync::watch;
-
-use crate::config::AgentConfig;
-use crate::config::passwords::Password;
-use crate::config::redis::RedisConfig;
-use crate::config::secret::Secret;
-use crate::model::message::{Message, message};
-use crate::os::secrets::{self, CHECK_MAX};
-use crate::wire::redis::{Connection, Login};
 
 fn save(copy: &Path, value: &str) -> std::io::Result<()> {
     let directory = copy.parent().unwrap_or(copy);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    crate::os::write_prepared(copy, value.as_bytes(), 0o600, |_| Ok(()))
+    quorate_os::write_prepared(copy, value.as_bytes(), 0o600, |_| Ok(()))
 }
 
 fn saved(password: &Password) -> Option<String> {

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_config::AgentConfig;
+use quorate_machine::heartbeat::HeartbeatSchedule;
+use quorate_messages::{PeerMessage, PeerReply};
+use quorate_model::observation::PeerProbe;
+use quorate_model::{NodeId, Span, Timestamp};
+use quorate_os as os;
+use quorate_wire::channel::{ping_after, unasked_max};
+use quorate_wire::refusals::Refusals;
+use quorate_wire::tls::Credentials;
+use quorate_wire::{Client, Refused};
 use tokio::sync::mpsc;
-
-use super::heartbeat::HeartbeatSchedule;
-use crate::config::AgentConfig;
-use crate::model::observation::PeerProbe;
-use crate::model::{NodeId, Span, Timestamp};
-use crate::os;
-use crate::wire::message::{PeerMessage, PeerReply};
-use crate::wire::refusals::Refusals;
-use crate::wire::tls::Credentials;
-use crate::wire::{Client, Refused};
 
 /// The maximum number of queued messages per peer.
 const WAITING_MAX: usize = 32;
@@ -29,11 +29,11 @@ const FIRST_ANSWER_MAX: Span = Span::secs(1);
 #[derive(Debug)]
 pub(crate) struct Answered {
     /// The peer that replied.
-    pub from: NodeId,
+    pub(crate) from: NodeId,
     /// The reply's contents.
-    pub reply: PeerReply,
+    pub(crate) reply: PeerReply,
     /// The round-trip time.
-    pub took: Span,
+    pub(crate) took: Span,
 }
 
 /// The connections to all peers.
@@ -82,17 +82,6 @@ impl ProbeSchedule {
     }
 }
 
-/// The longest time without a hello. It is short enough to detect a failed primary well within its
-/// lease, and to keep peers' reports fresh.
-fn unasked_max(lease: Span) -> Span {
-    Span(lease.0 * 2 / 5).min(Span::secs(2))
-}
-
-/// A connection is pinged after this much silence, which is longer than the idle probe interval.
-pub(crate) fn ping_after(lease: Span) -> std::time::Duration {
-    Span(unasked_max(lease).0 * 5 / 4).max(Span::secs(1)).std()
-}
-
 impl Peers {
     /// Starts one task per peer. Replies go to `answers`.
     ///
@@ -116,7 +105,7 @@ impl Peers {
                 Peer { queue: sender, closed: shut, answer: None, resource_runs: None, asking };
             all.insert(node.clone(), peer);
         }
-        let heartbeat = HeartbeatSchedule::of(config).every;
+        let heartbeat = HeartbeatSchedule::new(config.heartbeat, config.cluster.lease).every;
         Ok(Self {
             all,
             started: os::now(),

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_model::inspection::Inquiry;
+use quorate_model::reads::Reads;
+use quorate_os as os;
+use quorate_wire as wire;
+use quorate_wire::proto::Envelope;
 use tokio::sync::{mpsc, watch};
-
-use crate::model::inspection::Inquiry;
-use crate::model::reads::Reads;
-use crate::wire::proto::Envelope;
-use crate::{os, wire};
 
 const FILE: &str = "reads.json";
 /// The logs of a host with a full or hung disk must stay readable. The read is then kept in memory.
@@ -24,7 +24,7 @@ pub(super) struct ReadLog {
 impl ReadLog {
     pub(super) fn open(state_dir: &Path) -> Self {
         let file = state_dir.join(FILE);
-        let saved = crate::config::read_state(&file).unwrap_or_else(|problem| {
+        let saved = quorate_config::read_state(&file).unwrap_or_else(|problem| {
             tracing::error!("{problem}; it is kept as {FILE}.damaged");
             let _ = std::fs::rename(&file, file.with_extension("json.damaged"));
             None

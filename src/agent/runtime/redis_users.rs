@@ -4,20 +4,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_config::redis::RedisConfig;
+use quorate_config::redis_user_edits::Edits;
+use quorate_fencing::managed_server::has_ever_run;
+use quorate_model::Digest;
+use quorate_model::plan::digest_of;
+use quorate_os as os;
+use quorate_redis::login;
+use quorate_wire::access_rules::REDIS_KIND;
+use quorate_wire::redis::Connection;
+use quorate_wire::tls::Credentials;
 use tokio::sync::watch;
 
 use super::hba_edits::Watcher;
-use crate::agent::adapter::redis::login;
-use crate::agent::fencing::managed_server::has_ever_run;
-use crate::config::AgentConfig;
-use crate::config::redis::RedisConfig;
-use crate::config::redis_user_edits::Edits;
-use crate::model::Digest;
-use crate::model::plan::digest_of;
-use crate::os;
-use crate::wire::access_rules::REDIS_KIND;
-use crate::wire::redis::Connection;
-use crate::wire::tls::Credentials;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);

@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::reload::{Files, check_unused, decide, invalid, review_revisions};
+use quorate_access::revision::{Receiver, Source};
+use quorate_config::AgentConfig;
+use quorate_config::revisions::Archive;
+use quorate_model::NotDone;
+use quorate_model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
+use quorate_model::revision::{Revision, RevisionState};
+use quorate_model::text::visible;
+use quorate_os as os;
+use quorate_wire::tls::Credentials;
 use tokio::sync::{Mutex, watch};
 
 use super::Agent;
-use crate::access::reload::{Files, check_unused, decide, invalid, review_revisions};
-use crate::access::revision::{Receiver, Source};
-use crate::config::AgentConfig;
-use crate::config::revisions::Archive;
-use crate::model::NotDone;
-use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
-use crate::model::revision::{Revision, RevisionState};
-use crate::model::text::visible;
-use crate::os;
-use crate::wire::tls::Credentials;
 
 /// How many reloads are kept for a plane that was unreachable.
 const REMEMBERED_MAX: usize = 16;
@@ -194,7 +194,7 @@ impl Reloader {
             request
                 .revisions
                 .last()
-                .map_or(Ok(()), |new| archive.check_space(new))
+                .map_or(Ok(()), |new| quorate_store::revisions::check_space(&archive, new))
                 .map_err(invalid)?;
             return Ok(change);
         };
@@ -202,7 +202,8 @@ impl Reloader {
             &applied,
             self.0.applied.borrow().iter().flat_map(|earlier| &earlier.sign_off),
         )?;
-        archive.keep(&request.revisions, &new.sources).map_err(invalid)?;
+        quorate_store::revisions::keep(&archive, &request.revisions, &new.sources)
+            .map_err(invalid)?;
         let cluster = if change.applies_cluster() { new.cluster } else { running.cluster.clone() };
         tracing::info!("reloaded {}", visible(&applied.to_string()));
         self.0.credentials.repin(new.allowlist.pins());

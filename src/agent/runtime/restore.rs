@@ -5,16 +5,17 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model::command::Order;
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::{Plan, PlanKind};
+use quorate_model::restore::{RestoreStage, RestoreStep};
+use quorate_model::{Epoch, NodeId};
+use quorate_os as os;
+use quorate_postgres::backup::marker::Marker;
+use quorate_postgres::backup::{Backups, switch};
+
 use super::Agent;
 use super::shutdown::Leaving;
-use crate::agent::adapter::backup::marker::Marker;
-use crate::agent::adapter::backup::{Backups, switch};
-use crate::model::command::Order;
-use crate::model::observation::NodeReport;
-use crate::model::plan::{Plan, PlanKind};
-use crate::model::restore::{RestoreStage, RestoreStep};
-use crate::model::{Epoch, NodeId};
-use crate::os;
 
 pub(super) struct Restoring {
     pub(super) backups: Backups,

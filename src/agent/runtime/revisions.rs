@@ -7,39 +7,24 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use quorate_access::revision::Source;
+use quorate_config::AgentConfig;
+use quorate_config::revisions::Archive;
+use quorate_model::NotDone;
+use quorate_model::revision::{Revision, RevisionQuery};
+use quorate_wire as wire;
+use quorate_wire::Client;
+use quorate_wire::channel::client_for;
+use quorate_wire::proto::Envelope;
+use quorate_wire::tls::Credentials;
 use tokio::sync::{mpsc, watch};
 
-use super::peers::ping_after;
 use super::reload::Reloader;
-use crate::access::revision::Source;
-use crate::config::AgentConfig;
-use crate::config::revisions::Archive;
-use crate::model::NotDone;
-use crate::model::revision::{Revision, RevisionQuery};
-use crate::wire::proto::Envelope;
-use crate::wire::tls::Credentials;
-use crate::wire::{self, Client};
 
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Its presence in the state directory says that no revision from before 0.7.0 is left to fetch.
 const SIGN_OFF_REQUIRED: &str = "sign-off-required";
-
-/// A client for calls to another of the cluster's processes.
-pub(in crate::agent) fn client(
-    config: &AgentConfig,
-    credentials: &Credentials,
-    name: &str,
-) -> Option<Client> {
-    let peer = config.routes.get(&name.into()).map(|route| &route.agent);
-    let client = Client::with(
-        peer.or(config.plane.as_ref())?,
-        name,
-        credentials,
-        ping_after(config.cluster.lease),
-    );
-    Some(client.ok()?.about(Some(&config.cluster.cluster_id)))
-}
 
 /// `offered` is a newer revision, and the process that has it.
 pub(super) async fn catch_up(
@@ -94,7 +79,7 @@ pub(super) async fn end_old_exception(
     let marker = config.state_dir.join(SIGN_OFF_REQUIRED);
     let write = tokio::task::spawn_blocking(move || {
         if !marker.exists()
-            && let Err(error) = crate::os::write_durably(&marker, "")
+            && let Err(error) = quorate_os::write_durably(&marker, "")
         {
             tracing::warn!("cannot write {}: {error}", marker.display());
         }
@@ -112,7 +97,7 @@ pub(super) async fn catch_up_on_revocations(
     let mut logged = None;
     while longer.changed().await.is_ok() {
         let from = longer.borrow_and_update().clone();
-        let Some(peer) = client(&reloader.config(), &credentials, &from) else { continue };
+        let Some(peer) = client_for(&reloader.config(), &credentials, &from) else { continue };
         let problem = peer.fetch_revocations(&credentials).await.err();
         if let Some(why) = problem.as_ref().filter(|_| problem != logged) {
             tracing::warn!("cannot take the revocation list of {from}: {why}");
@@ -135,7 +120,7 @@ async fn fetch(
     let peers = config.routes.keys().map(|node| node.as_str()).chain(["plane"]);
     let others = peers.filter(|name| ![from, config.node.node_id.as_str()].contains(name));
     let names = [from].into_iter().chain(others);
-    let hosts = Vec::from_iter(names.filter_map(|name| client(&config, credentials, name)));
+    let hosts = Vec::from_iter(names.filter_map(|name| client_for(&config, credentials, name)));
     let mut sources = hosts.iter().peekable();
     for number in (own.saturating_add(1)..=newest).take(wire::REVISIONS_MAX) {
         chain.push(loop {
@@ -151,7 +136,7 @@ async fn fetch(
     // A plane may be on an agent's host, so it vouches only where there are too few agents.
     let agents = config.routes.keys().filter(|node| **node != config.node.node_id);
     let agents =
-        Vec::from_iter(agents.filter_map(|node| client(&config, credentials, node.as_str())));
+        Vec::from_iter(agents.filter_map(|node| client_for(&config, credentials, node.as_str())));
     let hosts = if agents.len() < 2 { hosts } else { agents };
     // The later ones may fit only the cluster.yaml of an earlier one, which needs a restart.
     let mut refusal = None;
@@ -188,7 +173,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_exception_for_old_revisions_ends_once_every_voter_is_current() {
-        let directory = crate::setup::tests::written(&crate::setup::tests::orders());
+        let directory = quorate_setup::testing::written(&quorate_setup::testing::orders());
         let mut config = AgentConfig::read(&directory.path().join("nodes/db1/agent.yaml")).unwrap();
         config.state_dir = directory.path().into();
         let config = Arc::new(config);

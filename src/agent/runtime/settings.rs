@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::{AgentConfig, drift};
+use quorate_messages::FromAgent;
+use quorate_model::drift::Settings;
+use quorate_wire as wire;
+use quorate_wire::proto::Envelope;
 use tokio::sync::{mpsc, watch};
 
-use crate::agent::adapter::database;
-use crate::config::{AgentConfig, drift};
-use crate::model::drift::Settings;
-use crate::wire;
-use crate::wire::message::FromAgent;
-use crate::wire::proto::Envelope;
+use crate::databases;
 
 /// How often the server's settings are read for the plane.
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 pub(super) async fn read(config: &AgentConfig) -> Settings {
     let mut found = drift::settings(config.sources.texts());
-    database::of(config).add_settings(&mut found).await;
+    databases::of(config).add_settings(&mut found).await;
     found
 }
 

@@ -4,8 +4,8 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::model::{Span, Timestamp};
-use crate::os;
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
 
 /// The time limit for the checkpoint, the clean stop and the release. The unit's `TimeoutStopSec`
 /// is longer.

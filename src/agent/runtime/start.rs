@@ -1,14 +1,14 @@
 //! Agent startup: adopts an existing guard, and sets up the state machine.
 
-use crate::agent::adapter::database::Database;
-use crate::agent::fencing::guard::Guard;
-use crate::agent::fencing::managed_server::ManagedServer;
-use crate::agent::machine::{Found, Setup};
-use crate::config::AgentConfig;
-use crate::lease::{Terms, VoterRecord};
-use crate::model::topology::Role;
-use crate::model::{Span, Timestamp};
-use crate::os;
+use quorate_adapter::database::Database;
+use quorate_config::AgentConfig;
+use quorate_fencing::guard::Guard;
+use quorate_fencing::managed_server::ManagedServer;
+use quorate_lease::{Terms, VoterRecord};
+use quorate_machine::{Found, Setup};
+use quorate_model::topology::Role;
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
 
 /// Makes sure that no unguarded server in a data directory accepts writes, when the start fails before
 /// the servers' records are known.

@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::os;
+use quorate_os as os;
 
 /// How long the caller waits for a write that has just begun.
 const WAIT_MAX: Duration = Duration::from_secs(2);

@@ -4,17 +4,16 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_machine::upgrade::{Job, Worked};
+use quorate_model::backoff::{Attempts, Backoff};
+use quorate_model::upgrade::{Survey, UpgradeState};
+use quorate_model::{Digest, Span};
+use quorate_os as os;
+use quorate_postgres::upgrade::{check, perform};
 use tokio::sync::{mpsc, watch};
 
 use super::Agent;
-use crate::agent::adapter::postgres::upgrade::{check, perform};
-use crate::agent::machine::upgrade::{Job, Worked};
-use crate::config::AgentConfig;
-use crate::model::Digest;
-use crate::model::Span;
-use crate::model::backoff::{Attempts, Backoff};
-use crate::model::upgrade::{Survey, UpgradeState};
-use crate::os;
 
 const BACKOFF: Backoff = Backoff::gentle(Span::secs(2), Span::secs(32));
 const CHECK_MAX: Duration = Duration::from_secs(1_800);

@@ -3,20 +3,25 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_config::AgentConfig;
+use quorate_model::client_errors::Repeats;
+use quorate_model::event::ServerEvent;
+use quorate_model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
+use quorate_model::vitals::{INTERVAL, Vital, Vitals};
+use quorate_os as os;
+use quorate_os::{FolderId, load};
+use quorate_pgclient as pgclient;
+use quorate_postgres as postgres;
+use quorate_postgres::client_errors::Stretch;
+use quorate_postgres::monitor;
+use quorate_redis as redis;
+use quorate_routing::pgbouncer;
+use quorate_wire as wire;
+use quorate_wire::proto::Envelope;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use super::Shown;
-use crate::agent::adapter::postgres::client_errors::Stretch;
-use crate::agent::adapter::{postgres, redis};
-use crate::agent::routing::pgbouncer;
-use crate::config::AgentConfig;
-use crate::model::client_errors::Repeats;
-use crate::model::event::ServerEvent;
-use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
-use crate::model::vitals::{INTERVAL, Vital, Vitals};
-use crate::os::{self, FolderId, load};
-use crate::wire::{self, proto::Envelope};
 
 #[derive(Clone, Debug, Default)]
 struct Collected {
@@ -29,7 +34,7 @@ struct Collected {
 /// What the collector has measured of the application. Its texts never go to the plane.
 #[derive(Clone, Default)]
 pub(super) struct Application {
-    pub(super) postgres: postgres::statements::Shared,
+    pub(super) postgres: pgclient::statements::Shared,
     pub(super) redis: redis::commands::Commands,
     /// Its commits and rollbacks a second, in the last interval.
     pub(super) transaction_rate: watch::Sender<Option<u64>>,
@@ -45,7 +50,7 @@ impl Collector {
         application: Application,
     ) -> std::io::Result<Self> {
         // The first report must not offer a damaged standby as a sound one.
-        let corruption = postgres::corruption::known(&running.borrow().state_dir, None);
+        let corruption = pgclient::corruption::known(&running.borrow().state_dir, None);
         let (out, collected) = watch::channel(Collected { corruption, ..Collected::default() });
         os::on_own_thread("vitals", move || collect(running, shown, application, out))?;
         Ok(Self(collected))
@@ -82,8 +87,8 @@ async fn collect(
     out: watch::Sender<Collected>,
 ) {
     let _ = shown.wait_for(|shown| shown.report.is_some()).await;
-    let sampler = postgres::statements::Sampler::of(application.postgres);
-    let mut reader = postgres::vitals::Reader::with(sampler);
+    let sampler = pgclient::statements::Sampler::of(application.postgres);
+    let mut reader = pgclient::vitals::Reader::with(sampler);
     let mut log = postgres::client_errors::ErrorLog::default();
     let mut errors = ClientErrors::default();
     let mut ticks = tokio::time::interval(INTERVAL.std());
@@ -101,7 +106,7 @@ async fn collect(
             // The connections that are reserved for superusers are for the health checks.
             let is_full = matches!(server.blocked, Some(Blocked::Full { .. }));
             damage = reader.read(own, serves && !is_full, &mut vitals).await;
-            logged = log.read(postgres::activity::log_file(own, &config.state_dir));
+            logged = log.read(monitor::server_log::log_file(own, &config.state_dir));
             let is_primary = vitals.get(Vital::ReplayLeft).is_none();
             let errors = logged.as_ref().map(Stretch::errors);
             let read = reader.read_application(own, (is_primary, errors), &mut vitals);
@@ -127,7 +132,7 @@ async fn collect(
             add_pools(&config, &report, &mut vitals).await;
         };
         let _ = timeout(INTERVAL.std() / 2, others).await;
-        let corruption = postgres::corruption::known(&config.state_dir, damage);
+        let corruption = pgclient::corruption::known(&config.state_dir, damage);
         let client_error = errors.lasting(logged, server, &vitals);
         let events = reader.catalog.events.clone();
         out.send_replace(Collected { vitals: Some(vitals), corruption, client_error, events });

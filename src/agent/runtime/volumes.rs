@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::Thread;
 
-use crate::model::observation::Room;
-use crate::model::strain::{VolumeFault, VolumeState};
-use crate::model::{Span, Timestamp};
-use crate::os;
+use quorate_model::observation::Room;
+use quorate_model::strain::{VolumeFault, VolumeState};
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
 
 const PROBE_INTERVAL: Span = Span::secs(5);
 /// A probe that has taken this long is reported.

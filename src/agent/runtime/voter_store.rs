@@ -10,14 +10,15 @@
 
 use std::path::PathBuf;
 
+use quorate_config::AgentConfig;
+use quorate_lease::VoterRecord;
+use quorate_model::{Incarnation, Member, NodeId};
+use quorate_os as os;
+use quorate_os::FolderId;
+use quorate_store::{Batch, Sqlite, Store, StoreError};
+
 use super::StartError;
 use super::store_writer::Writer;
-use crate::config::AgentConfig;
-use crate::lease::VoterRecord;
-use crate::model::{Incarnation, Member, NodeId};
-use crate::os;
-use crate::os::FolderId;
-use crate::store::{Batch, Sqlite, Store, StoreError};
 
 const RECORD: &str = "voter";
 const FILE: &str = "agent.sqlite";

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_model::cost::{Workload, WorkloadReply, WorkloadRequest};
+use quorate_os as os;
+use quorate_pgclient::{activity, workload};
+use quorate_wire as wire;
+use quorate_wire::proto::Envelope;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
-
-use crate::agent::adapter::postgres::{activity, workload};
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::model::cost::{Workload, WorkloadReply, WorkloadRequest};
-use crate::os;
-use crate::wire::{self, proto::Envelope};
 
 /// The limit for each part of a reading.
 const PART_MAX: Duration = Duration::from_secs(2);

@@ -13,20 +13,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_config::redis::SentinelConfig;
+use quorate_config::secret::Secret;
+use quorate_model::observation::NodeReport;
+use quorate_model::{NodeId, freshness};
+use quorate_os as os;
+use quorate_routing::facts::RouterFacts;
+use quorate_wire::tls::Credentials;
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use super::http::RouterFacts;
-use super::runtime::Shown;
-use crate::config::AgentConfig;
-use crate::config::redis::SentinelConfig;
-use crate::config::secret::Secret;
-use crate::model::NodeId;
-use crate::model::freshness;
-use crate::model::observation::NodeReport;
-use crate::os;
-use crate::wire::tls::Credentials;
+use crate::runtime::Shown;
 use commands::{Address, Session, Topology};
 
 /// Further connections are closed at once.
@@ -169,7 +168,7 @@ pub(super) fn start(
     shown: watch::Receiver<Shown>,
 ) -> Result<(), String> {
     let read =
-        |file: &std::path::PathBuf| crate::os::secrets::read_local(&Secret::File(file.clone()));
+        |file: &std::path::PathBuf| quorate_os::secrets::read_local(&Secret::File(file.clone()));
     let tls = config.tls.as_ref().map(Credentials::read).transpose().map_err(|e| e.to_string())?;
     let servers = agent
         .cluster

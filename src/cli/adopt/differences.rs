@@ -3,19 +3,19 @@
 
 use std::path::Path;
 
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::sql::LookError;
-use crate::agent::adapter::postgres::unlogged::Survey;
-use crate::agent::adapter::postgres::{
-    Programs, ServerEnvironment, settings, users_value, without_secrets,
-};
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::config::real;
-use crate::model::avoidable_loss::{AvoidableLoss, LossKind, UnloggedPolicy};
-use crate::model::conf::standbys_waited_for;
-use crate::os;
-use crate::os::processes;
+use quorate_config::agent::PostgresConfig;
+use quorate_config::{AgentConfig, real};
+use quorate_model::avoidable_loss::{AvoidableLoss, LossKind, UnloggedPolicy};
+use quorate_model::conf::standbys_waited_for;
+use quorate_os as os;
+use quorate_os::processes;
+use quorate_pgclient::secrets::without_secrets;
+use quorate_pgclient::session::Session;
+use quorate_pgclient::sql::LookError;
+use quorate_pgdata::conf::users_value;
+use quorate_pgdata::environment::ServerEnvironment;
+use quorate_pgdata::programs::Programs;
+use quorate_postgres::unlogged::Survey;
 
 const SYNC_SETTING: &str = "SHOW synchronous_standby_names";
 
@@ -55,8 +55,11 @@ pub(super) async fn given_at_its_start(
     for row in Session::connect(postgres).await?.query(asked, &[]).await? {
         let (name, value, shown): (String, String, String) = (row.get(0), row.get(1), row.get(2));
         let Ok(files) = users_value(&programs, postgres, &name).await else { continue };
-        let held = settings::known(programs.major).find(|setting| setting.name == name);
-        let held = held.filter(|s| s.kind != settings::Kind::Guarded && name != "restore_command");
+        let held =
+            quorate_pgdata::settings::known(programs.major).find(|setting| setting.name == name);
+        let held = held.filter(|s| {
+            s.kind != quorate_pgdata::settings::Kind::Guarded && name != "restore_command"
+        });
         let same = match held {
             Some(setting) => setting.value(postgres, &value) == setting.value(postgres, &files),
             None if row.get(3) => real(Path::new(&value)) == real(Path::new(&files)),
@@ -128,7 +131,7 @@ fn lacking(had: &[String], given: &[String]) -> Vec<String> {
 
 /// What the adoption of a primary would lose without anyone having accepted it, each with its fix. Adds to
 /// `beware` what only a later role change would lose.
-pub(in crate::cli) async fn losses(
+pub(crate) async fn losses(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     accepted: &[LossKind],

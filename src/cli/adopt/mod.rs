@@ -16,25 +16,27 @@ use std::time::Duration;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_agent::unmanaged::{ALONE, BEGUN};
+use quorate_config::AgentConfig;
+use quorate_messages::{PeerMessage, PeerReply};
+use quorate_model::avoidable_loss::LossKind;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::topology::Role;
+use quorate_model::{NodeId, Span, Timestamp};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_pgclient::session::Session;
+use quorate_pgdata::programs::Programs;
+use quorate_postgres::lifecycle::release::query_peer;
+use quorate_redis::unmanaged::PlainRedis;
+use quorate_wire::Client;
+use quorate_wire::renewed::Renewable as _;
 use serde::Serialize;
 
-use crate::agent::adapter::postgres::Programs;
-use crate::agent::adapter::postgres::lifecycle::release::query_peer;
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::redis::unmanaged::PlainRedis;
-use crate::agent::adapter::unmanaged::{ALONE, BEGUN};
-use crate::cli::doctor::replication_tls::{STANDBYS_CONNINFO, weakened, weakened_here};
-use crate::cli::doctor::{Finding, Verdict};
-use crate::cli::output::{Format, say};
-use crate::cli::{Outcome, doctor, output};
-use crate::config::AgentConfig;
-use crate::model::avoidable_loss::LossKind;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::topology::Role;
-use crate::model::{NodeId, Span, Timestamp};
-use crate::os;
-use crate::wire::Client;
-use crate::wire::message::{PeerMessage, PeerReply};
+use crate::Outcome;
+use crate::doctor::replication_tls::{STANDBYS_CONNINFO, weakened, weakened_here};
+use crate::doctor::{self, Finding, Verdict};
+use crate::output::{self, Format, say};
 
 /// How long to wait for writes to resume before reporting the outcome as unknown.
 const BEGIN_MAX: Span = Span::secs(120);
@@ -45,7 +47,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    agent: super::host::AgentFile,
+    agent: crate::host::AgentFile,
     /// Confirm with this node's name and start the adoption.
     ///
     /// Run this on the primary's host. The server is stopped cleanly once.
@@ -55,7 +57,7 @@ pub(super) struct Arguments {
     #[arg(long, requires = "begin")]
     at_next_stop: bool,
     #[command(flatten)]
-    losses: super::submission::AcceptLoss,
+    losses: crate::submission::AcceptLoss,
     /// After the adoption: drop the slots that Patroni kept for its members, on every node.
     #[arg(long, conflicts_with = "begin")]
     drop_slots: bool,
@@ -100,7 +102,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
         );
         return Ok(Outcome::Usage);
     }
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         if arguments.drop_slots {
             return slots::drop_leftovers(&config).await;
         }

@@ -4,19 +4,23 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use color_eyre::Result;
+use quorate_agent::unmanaged::UnmanagedServer;
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_model::avoidable_loss::LossKind;
+use quorate_model::topology::Role;
+use quorate_model::{NodeId, Span};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_pgclient::session::Session;
+use quorate_pgclient::sql;
+use quorate_pgdata::directory;
+use quorate_pgdata::programs::Programs;
+use quorate_pgdata::wal::unarchived;
+use quorate_postgres::lifecycle::stop::{waits_for_its_archiver, waits_for_receivers};
+use quorate_postgres::replication::upstream::try_login;
 
 use super::{Preflight, differences};
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::{
-    Programs, files, sql, try_login, unarchived, waits_for_its_archiver, waits_for_receivers,
-};
-use crate::agent::adapter::unmanaged::UnmanagedServer;
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::model::avoidable_loss::LossKind;
-use crate::model::topology::Role;
-use crate::model::{NodeId, Span};
-use crate::os;
 
 /// Timeout of the test commit. A slower commit is waiting for a standby that is not streaming.
 const WRITE_MAX: Duration = Duration::from_secs(2);
@@ -43,7 +47,7 @@ pub(super) async fn inspect(
     };
     let bootstrap_node = config.node.role == Role::Primary;
     match (server, bootstrap_node) {
-        ("", false) if !files::has_data(&postgres.data_dir) => {
+        ("", false) if !directory::has_data(&postgres.data_dir) => {
             return beware.push("this node has no data, and is cloned after the adoption".into());
         }
         ("", _) if UnmanagedServer::is_awaited(config) => {

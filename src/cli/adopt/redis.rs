@@ -1,9 +1,10 @@
 //! The checks of a Redis that is to be adopted.
 
+use quorate_config::AgentConfig;
+use quorate_model::topology::Role;
+use quorate_redis::unmanaged::PlainRedis;
+
 use super::Preflight;
-use crate::agent::adapter::redis::unmanaged::PlainRedis;
-use crate::config::AgentConfig;
-use crate::model::topology::Role;
 
 pub(super) async fn inspect(config: &AgentConfig, redis: &PlainRedis, found: &mut Preflight) {
     let status = match redis.status().await {

@@ -2,17 +2,17 @@
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::AgentConfig;
+use quorate_model::NotDone;
+use quorate_model::supervised::patroni_slot;
+use quorate_model::words::joined;
+use quorate_pgclient::session::Session;
+use quorate_postgres::lifecycle::release::query_peer;
 
 use super::hello;
-use crate::agent::adapter::postgres::lifecycle::release::query_peer;
-use crate::agent::adapter::postgres::session::Session;
-use crate::cli::Outcome;
-use crate::cli::identity::refused;
-use crate::cli::output::{self, say};
-use crate::config::AgentConfig;
-use crate::model::NotDone;
-use crate::model::supervised::patroni_slot;
-use crate::model::words::joined;
+use crate::Outcome;
+use crate::identity::refused;
+use crate::output::{self, say};
 
 const DROP: &str = "SELECT 'dropped ' || slot_name || pg_drop_replication_slot(slot_name)::text \
     FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active \

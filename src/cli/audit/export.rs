@@ -4,13 +4,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_evidence as evidence;
+use quorate_evidence::Progress;
+use quorate_model::seal::{ExportFormat, ExportPage, Filter};
+use quorate_os::errln;
+use quorate_wire::Client;
 
-use crate::cli::output::say;
-use crate::cli::period::Period;
-use crate::cli::{Outcome, report};
-use crate::evidence::{self, Progress};
-use crate::model::seal::{ExportFormat, ExportPage, Filter};
-use crate::wire::Client;
+use crate::output::say;
+use crate::period::Period;
+use crate::{Outcome, report};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Format {
@@ -66,15 +68,15 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<Outcom
 }
 
 /// Exports the whole log.
-pub(in crate::cli) async fn whole(client: &Client, file: PathBuf) -> Result<Outcome> {
+pub(crate) async fn whole(client: &Client, file: PathBuf) -> Result<Outcome> {
     let period = Period::default();
     run(client, &Arguments { file, format: None, period, actor: None, kind: None }).await
 }
 
 /// Reports an export of a log that the plane considers broken.
-pub(in crate::cli) fn outcome(last: &ExportPage) -> Outcome {
+pub(crate) fn outcome(last: &ExportPage) -> Outcome {
     let Some(why) = &last.broken else { return Outcome::Done };
-    errln!("quorate: the seal records that {}", crate::cli::output::text(why));
+    errln!("quorate: the seal records that {}", crate::output::text(why));
     Outcome::NotDone
 }
 

@@ -8,14 +8,14 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_audit::fields;
+use quorate_evidence::{Progress, Refusal, verify};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::record::{ChainVerdict, ChainedRecord};
 
-use super::Outcome;
-use super::identity::{IdentityArguments, refused};
-use super::output::{self, Format, say};
-use crate::audit::fields;
-use crate::evidence::{Progress, Refusal, verify};
-use crate::model::record::{ChainVerdict, ChainedRecord};
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say};
 
 /// The number of records fetched in one request.
 const PAGE: usize = 1_000;
@@ -96,7 +96,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return verified(verify::file(file, ca.as_deref(), &mut lines), &lines);
     }
     let identity = arguments.person.identity()?;
-    let ended = super::runtime()?.block_on(async {
+    let ended = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let page = async |first, limit| {
             IdentityArguments::call(&client, CallRequest::Audit { first, limit }).await
@@ -211,7 +211,7 @@ async fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::audit::sample_chain;
+    use quorate_audit::sample_chain;
 
     fn plane(log: &[ChainedRecord]) -> impl AsyncFn(u64, usize) -> Result<CallReply> + Copy {
         async move |first: u64, limit: usize| {
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn reading_continues_across_pages() {
-        let (log, runtime) = (sample_chain(2_500), crate::cli::runtime().unwrap());
+        let (log, runtime) = (sample_chain(2_500), crate::runtime().unwrap());
         let numbers = |first, limit| {
             let mut numbers = vec![];
             let each = |r: &ChainedRecord| {

@@ -2,12 +2,14 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
+use quorate_config::AgentConfig;
+use quorate_model::WallTime;
+use quorate_model::keys::KeyAge;
+use quorate_os as os;
+use quorate_wire::renewed::Renewable as _;
+use quorate_wire::tls::Credentials;
+
 use super::{Finding, Verdict};
-use crate::config::AgentConfig;
-use crate::model::WallTime;
-use crate::model::keys::KeyAge;
-use crate::os;
-use crate::wire::tls::Credentials;
 
 pub(super) fn of(config: &AgentConfig) -> Vec<Finding> {
     let tls = config.tls.in_use(&config.state_dir);

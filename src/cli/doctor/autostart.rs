@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_pgdata::conf as files;
+
 use super::{Finding, Verdict};
-use crate::agent::adapter::postgres::files;
 
 /// Finds services that start the server at boot, which would leave it writable without a lease
 /// until the agent stops it. `etc` is the host's `/etc`. Returns each `start.conf` or unit, with a hint.
-pub(in crate::cli) fn starters(etc: &Path, data_dir: &Path) -> Vec<(String, &'static str)> {
+pub(crate) fn starters(etc: &Path, data_dir: &Path) -> Vec<(String, &'static str)> {
     let same = |directory: &str| {
-        crate::config::real(Path::new(directory)) == crate::config::real(data_dir)
+        quorate_config::real(Path::new(directory)) == quorate_config::real(data_dir)
     };
     let mut found = vec![];
     // Debian: each cluster in /etc/postgresql/VERSION/NAME.
@@ -73,7 +74,7 @@ fn unit_text(system: &Path, name: &str, link: &Path) -> String {
     );
     drop_ins.sort_by(|a, b| a.file_name().cmp(&b.file_name()));
     let main = Some(system.join(name)).filter(|own| own.exists()).unwrap_or(link.into());
-    let texts = Vec::from_iter([main].into_iter().chain(drop_ins).flat_map(crate::os::read_text));
+    let texts = Vec::from_iter([main].into_iter().chain(drop_ins).flat_map(quorate_os::read_text));
     texts
         .join("\n")
         .replace("\\\n", " ")
@@ -90,7 +91,7 @@ fn started_directories(name: &str, unit: &str) -> Vec<String> {
         match (key.trim(), value.trim()) {
             ("Environment", value) => assignments.extend(split(value)),
             ("EnvironmentFile", file) => {
-                let text = crate::os::read_text(file.trim_start_matches('-')).unwrap_or_default();
+                let text = quorate_os::read_text(file.trim_start_matches('-')).unwrap_or_default();
                 assignments.extend(text.lines().flat_map(split));
             }
             ("ExecStart", "") => words.clear(),

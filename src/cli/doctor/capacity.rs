@@ -1,12 +1,13 @@
 //! Whether the server has the disk space and the replication slots that quorate's settings need.
 
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_os as os;
+use quorate_pgclient::session::Session;
+use quorate_pgclient::sql::LookError;
+use quorate_postgres::replication::slots;
+
 use super::{Finding, Verdict};
-use crate::agent::adapter::postgres::replication::slots;
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::sql::LookError;
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::os;
 
 pub(super) async fn check(
     client: &Session,

@@ -18,35 +18,39 @@ use std::path::Path;
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_agent::runtime::host_checks;
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_engine::evidence::certificates::is_ending;
+use quorate_engine::evidence::disk_space::{SEGMENT_BYTES, is_low_on_space};
+use quorate_fencing::managed_server;
+use quorate_health::NEARLY_FULL;
+use quorate_model::Span;
+use quorate_model::observation::Room;
+use quorate_model::readiness::Slot;
+use quorate_model::reason::Chore;
+use quorate_model::vitals::percent;
+use quorate_os as os;
+use quorate_pgclient::secrets::without_secrets;
+use quorate_pgclient::session::{Row, Session};
+use quorate_pgclient::{overrides, sql};
+use quorate_pgdata::conf::users_value;
+use quorate_pgdata::programs::Programs;
+use quorate_pgdata::settings::Kind;
+use quorate_postgres::archive::Archive;
+use quorate_postgres::rebuild::unreadable_files;
+use quorate_postgres::replication::slots;
+use quorate_wire::renewed::Renewable as _;
+use quorate_wire::tls::{Credentials, TlsError};
 use serde::Serialize;
 
-use super::Outcome;
-use super::output::{self, Format, say};
-use crate::agent::adapter::postgres::archive::Archive;
-use crate::agent::adapter::postgres::rebuild::unreadable_files;
-use crate::agent::adapter::postgres::replication::slots;
-use crate::agent::adapter::postgres::session::{Row, Session};
-use crate::agent::adapter::postgres::settings::{self, Kind, overrides};
-use crate::agent::adapter::postgres::{Programs, sql, users_value, without_secrets};
-use crate::agent::fencing::managed_server;
-use crate::agent::runtime::host_checks;
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::engine::evidence::certificates::is_ending;
-use crate::engine::evidence::disk_space::{SEGMENT_BYTES, is_low_on_space};
-use crate::health::NEARLY_FULL;
-use crate::model::Span;
-use crate::model::observation::Room;
-use crate::model::readiness::Slot;
-use crate::model::reason::Chore;
-use crate::model::vitals::percent;
-use crate::os;
-use crate::wire::tls::{Credentials, TlsError};
+use crate::Outcome;
+use crate::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    agent: super::host::AgentFile,
+    agent: crate::host::AgentFile,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -116,7 +120,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
-    let runtime = super::runtime()?;
+    let runtime = crate::runtime()?;
     let mut findings = runtime.block_on(inspect(&config));
     let mut planes = runtime.block_on(planes::check(&config));
     // Until this host's agent has run, the planes need not be installed either.
@@ -124,7 +128,7 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
         planes.verdict = Verdict::Unknown;
     }
     findings.push(planes);
-    let shortages = crate::access::operators::shortages(&config.allowlist);
+    let shortages = quorate_access::operators::shortages(&config.allowlist);
     findings.extend(shortages.iter().map(|shortage| {
         let why = format!("{shortage}; hint: add a user with `quorate pki issue --kind operator`");
         Finding::new("access", "operators", "too few").but(Verdict::Mind, why)
@@ -165,8 +169,8 @@ pub(super) async fn inspect(config: &AgentConfig) -> Vec<Finding> {
 }
 
 /// Whether the agent could start its Redis.
-fn redis(config: &crate::config::redis::RedisConfig) -> Finding {
-    use crate::agent::adapter::redis::{find_program, login};
+fn redis(config: &quorate_config::redis::RedisConfig) -> Finding {
+    use quorate_redis::{find_program, login};
     match login(config).and_then(|_| find_program(config.program.as_deref())) {
         Ok(program) => Finding::new("redis", "server", program.display().to_string()),
         Err(why) => Finding::new("redis", "server", "cannot be started").but(Verdict::Wrong, why),
@@ -283,7 +287,7 @@ async fn database(config: &AgentConfig, postgres: &PostgresConfig, findings: &mu
             }
         }
         Err(error) => {
-            for setting in settings::known(major) {
+            for setting in quorate_pgdata::settings::known(major) {
                 findings.push(Finding {
                     kind: setting.kind.word(),
                     wanted: setting.wanted(postgres),
@@ -342,9 +346,10 @@ async fn running(
     let wished: BTreeMap<String, (String, String)> =
         rows.iter().map(|r| (text(r, "name"), (text(r, "setting"), place(r)))).collect();
     // Guarded settings of roles, databases and subscriptions are checked below.
-    let of_server =
-        |s: &&settings::Setting| s.kind != Kind::Guarded || s.name == settings::READ_ONLY;
-    for setting in settings::known(major).filter(of_server) {
+    let of_server = |s: &&quorate_pgdata::settings::Setting| {
+        s.kind != Kind::Guarded || s.name == quorate_pgdata::settings::READ_ONLY
+    };
+    for setting in quorate_pgdata::settings::known(major).filter(of_server) {
         let (found, source) = force.get(setting.name).cloned().unwrap_or_default();
         let mut finding = Finding {
             kind: setting.kind.word(),
@@ -387,7 +392,11 @@ async fn running(
         let finding = Finding {
             kind: Kind::Guarded.word(),
             wanted: "off".into(),
-            ..Finding::new("settings", format!("{}, {whose}", settings::READ_ONLY), "on".to_owned())
+            ..Finding::new(
+                "settings",
+                format!("{}, {whose}", quorate_pgdata::settings::READ_ONLY),
+                "on".to_owned(),
+            )
         };
         let advice = "client writes are rejected; hint: run ALTER DATABASE … RESET or ALTER ROLE \
                       ALL RESET";
@@ -484,7 +493,8 @@ async fn check_commit_overrides(
 ) -> Result<(), sql::LookError> {
     let listed = &config.policy.unsynchronised;
     let waits = config.cluster.synchronous_standbys > 0;
-    let fine = if waits { settings::WAITING } else { settings::FLUSHING };
+    let fine =
+        if waits { quorate_pgdata::settings::WAITING } else { quorate_pgdata::settings::FLUSHING };
     let wanted = fine.join(" or ");
     let own = overrides::own_settings(client).await?;
     if own.is_empty() {

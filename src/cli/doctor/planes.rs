@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_config::AgentConfig;
+use quorate_messages::CallRequest;
+use quorate_wire as wire;
+use quorate_wire::Client;
+use quorate_wire::leader::NotLeading;
+use quorate_wire::proto::console_client::ConsoleClient;
+use quorate_wire::renewed::Renewable as _;
 use tonic::Code;
 
 use super::{Finding, Verdict};
-use crate::config::AgentConfig;
-use crate::wire::leader::NotLeading;
-use crate::wire::proto::console_client::ConsoleClient;
-use crate::wire::{self, CallRequest, Client};
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, Verdict};
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::sql::LookError;
-use crate::agent::encryption::postgres::peer_options;
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_pgclient::session::Session;
+use quorate_pgclient::sql::LookError;
+use quorate_postgres::tls::peer_options;
 
-pub(in crate::cli) const STANDBYS_CONNINFO: &str =
+use super::{Finding, Verdict};
+
+pub(crate) const STANDBYS_CONNINFO: &str =
     "SELECT current_setting('primary_conninfo') WHERE pg_is_in_recovery()";
 
 pub(super) async fn check(
@@ -30,7 +31,7 @@ pub(super) async fn check(
 }
 
 /// Why adopting a standby with this `primary_conninfo` would weaken its connection.
-pub(in crate::cli) fn weakened(present: &str, config: &AgentConfig) -> Option<String> {
+pub(crate) fn weakened(present: &str, config: &AgentConfig) -> Option<String> {
     let postgres = config.postgres.as_ref()?;
     let owners = postgres.replication_options.as_deref().unwrap_or_default();
     let has_own_tls =
@@ -46,7 +47,7 @@ pub(in crate::cli) fn weakened(present: &str, config: &AgentConfig) -> Option<St
 }
 
 /// The same for the server on this host, if it is a running standby.
-pub(in crate::cli) async fn weakened_here(config: &AgentConfig) -> Option<String> {
+pub(crate) async fn weakened_here(config: &AgentConfig) -> Option<String> {
     let session = Session::connect(config.postgres.as_ref()?).await.ok()?;
     let why = weakened(&session.values(STANDBYS_CONNINFO).await.ok()?.concat(), config)?;
     Some(format!("this standby {why}"))

@@ -2,16 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_access::ApprovalKey;
+use quorate_client::node_changes::GOOD_FOR_MS;
+use quorate_config::Identity;
+use quorate_engine::evacuation::{self, FleetPlan, FleetRun, Move};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::request::PersonOrder;
+use quorate_model::{ClusterId, Digest, WallTime};
+use quorate_os as os;
+use quorate_os::errln;
+
 use super::PlaneConnection;
-use crate::access::ApprovalKey;
-use crate::cli::submission::PATIENCE;
-use crate::config::Identity;
-use crate::engine::PersonOrder;
-use crate::engine::evacuation::{self, FleetPlan, FleetRun, Move};
-use crate::model::{ClusterId, Digest, WallTime};
-use crate::os;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::GOOD_FOR_MS;
+use crate::submission::PATIENCE;
 
 /// Executes the waves in order. If this process exits, running role changes continue and no new
 /// ones start.
@@ -32,11 +34,7 @@ pub(super) async fn carry_out(
             match begin(door, &m, identity, key, reason).await {
                 Ok(digest) => running.push((m.cluster.clone(), digest, Instant::now())),
                 Err(why) => {
-                    errln!(
-                        "quorate: {}: {}",
-                        m.cluster,
-                        crate::cli::output::text(&why.to_string())
-                    );
+                    errln!("quorate: {}: {}", m.cluster, crate::output::text(&why.to_string()));
                     run.failed(&m.cluster, why);
                 }
             }

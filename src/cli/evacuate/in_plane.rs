@@ -5,21 +5,22 @@ use std::time::{Duration, Instant};
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::evacuation::{Failure, Unapproved};
+use quorate_config::Identity;
+use quorate_engine::evacuation::{self, FleetPlan, FleetRun};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::evacuation::EvacuationPart;
+use quorate_model::message::message;
+use quorate_model::text::counted;
+use quorate_os::errln;
+use quorate_presentation::region;
+use quorate_wire::Client;
 
 use super::{Arguments, PlaneConnection, confirm, print_result};
-use crate::cli::Outcome;
-use crate::cli::identity::{approval_key, refused};
-use crate::cli::output::{self, Format, say};
-use crate::cli::submission::PATIENCE;
-use crate::config::Identity;
-use crate::engine::evacuation::{self, FleetPlan, FleetRun};
-use crate::model::evacuation::EvacuationPart;
-use crate::model::message::message;
-use crate::model::text::counted;
-use crate::presentation::region;
-use crate::wire::Client;
-use crate::wire::evacuation::{Failure, Unapproved};
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::{approval_key, refused};
+use crate::output::{self, Format, say};
+use crate::submission::PATIENCE;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -114,7 +115,7 @@ pub(super) async fn manage(
     let client = &connections.first().filter(|_| !parts.is_empty());
     let client = &client.ok_or_else(|| eyre!("the plane has no evacuation of {leave}"))?.client;
     if arguments.stop {
-        if let Err(failure) = client.stop_evacuation(parts, reason).await {
+        if let Err(failure) = quorate_client::evacuation::stop(client, parts, reason).await {
             return failed(failure);
         }
         say!("No further role change begins. Those that are running continue.");
@@ -135,9 +136,13 @@ pub(super) async fn manage(
     if !confirm(arguments)? {
         return Ok(Outcome::Usage);
     }
-    match client
-        .approve_evacuation(&plans, (&approval_key(identity)?, &identity.name), reason)
-        .await
+    match quorate_client::evacuation::approve(
+        client,
+        &plans,
+        (&approval_key(identity)?, &identity.name),
+        reason,
+    )
+    .await
     {
         Ok(()) => say!("approved {}", counted(plans.len(), "plan")),
         Err(failure) => return failed(failure),

@@ -9,18 +9,20 @@ use std::path::PathBuf;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::{WrapErr as _, eyre};
+use quorate_config as config;
+use quorate_config::Identity;
+use quorate_engine::evacuation::{self, FleetKind, FleetPlan, FleetRun, Standing, Terms};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Span};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_sim::{Conditions, WarmCluster, fleet, whatif};
+use quorate_wire::Client;
 
-use super::identity::{IdentityArguments, approval_key};
-use super::output::{self, Format, say};
-use super::{Outcome, simulate};
-use crate::config::{self, Identity};
-use crate::engine::evacuation::{self, FleetKind, FleetPlan, FleetRun, Standing, Terms};
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Span};
-use crate::os;
-use crate::sim::{Conditions, WarmCluster, fleet, whatif};
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::identity::{IdentityArguments, approval_key};
+use crate::output::{self, Format, say};
+use crate::{Outcome, simulate};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -34,7 +36,7 @@ pub(super) struct Arguments {
     #[arg(long)]
     warm_standby: bool,
     /// Number of clusters to move at a time.
-    #[arg(long, default_value_t = crate::engine::regions::WAVE, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1000))]
+    #[arg(long, default_value_t = quorate_engine::regions::WAVE, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1000))]
     concurrency: usize,
     /// Stop after this many role changes have failed or were not verified.
     #[arg(long, default_value_t = 1, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1000))]
@@ -110,7 +112,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         least_confidence: arguments.least_confidence,
     };
     if arguments.clusters.is_empty() {
-        super::runtime()?.block_on(on_planes(arguments, &terms))
+        crate::runtime()?.block_on(on_planes(arguments, &terms))
     } else {
         from_files(arguments, &terms)
     }
@@ -208,7 +210,7 @@ async fn connect(
     for plane in if arguments.planes.is_empty() { &own[..] } else { &arguments.planes } {
         let identity = Identity { plane: plane.clone(), cluster: None, ..identity.clone() };
         let client = Client::of(&identity)?;
-        match super::clusters::list(&identity).await {
+        match crate::clusters::list(&identity).await {
             Ok(mut listed) => {
                 let unknown = listed.extract_if(.., |one| one.phase.is_none());
                 unmanaged.extend(unknown.map(|one| (one.cluster, one.why)));
@@ -251,7 +253,7 @@ async fn on_planes(arguments: &Arguments, terms: &Terms) -> Result<Outcome> {
             let why = format!(
                 "an evacuation of {leave} is in progress. Hint: pass --resume, --status or --stop"
             );
-            return Ok(super::identity::refused(&crate::model::NotDone::new("evacuation", why)));
+            return Ok(crate::identity::refused(&quorate_model::NotDone::new("evacuation", why)));
         }
         let ended = in_plane::follow(&connections[0].client, parts).await;
         return Ok(ended
@@ -290,10 +292,10 @@ async fn execute(
     let key = approval_key(identity)?;
     let client = &connections[0].client;
     if arguments.planes.len() < 2 {
-        if let Err(failure) = client.check_evacuation(&plan).await {
+        if let Err(failure) = quorate_client::evacuation::check(client, &plan).await {
             return in_plane::failed(failure);
         }
-        if let Err(failure) = client.start_evacuation(&plan, &key).await {
+        if let Err(failure) = quorate_client::evacuation::start(client, &plan, &key).await {
             return in_plane::failed(failure);
         }
         errln!("quorate: the plane is carrying out the evacuation; Ctrl-C does not stop it");

@@ -5,17 +5,18 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use color_eyre::Result;
-
-use crate::agent::adapter::postgres::backup::carried;
-use crate::agent::adapter::postgres::backup::source::{self, Found};
-use crate::config::agent::with_version;
-use crate::model::WallTime;
-use crate::model::text::visible;
-use crate::os::account::Account;
-use crate::setup::deployment::POSTGRES_PORT;
-use crate::setup::server::ServerPaths;
-use crate::setup::{Deployment, FileSet, SetupError, bundle, needs};
-use crate::{config, os};
+use quorate_config as config;
+use quorate_config::agent::with_version;
+use quorate_model::WallTime;
+use quorate_model::text::visible;
+use quorate_os as os;
+use quorate_os::account::Account;
+use quorate_pgdata::needs;
+use quorate_pgdata::paths::ServerPaths;
+use quorate_postgres::backup::carried;
+use quorate_postgres::backup::source::{self, Found};
+use quorate_setup::deployment::POSTGRES_PORT;
+use quorate_setup::{Deployment, FileSet, SetupError, bundle};
 
 const HEADING: &str = "From a backup";
 /// The directory for the old cluster's shared files.
@@ -59,7 +60,7 @@ impl FromBackupArguments {
             let mut file = tempfile::NamedTempFile::new()?;
             file.write_all(text.as_bytes())?;
             let found = source::find(file.path(), self.stanza.as_deref(), self.to_time);
-            let found = crate::cli::runtime()?.block_on(Box::pin(found));
+            let found = crate::runtime()?.block_on(Box::pin(found));
             let failed = |why| {
                 SetupError::Invalid(format!("cannot restore from {}: {why}", source.display()))
             };

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
-
-use crate::config;
-use crate::model::DatabaseKind;
-use crate::model::supervised::{Supervisor, Tool};
-use crate::setup::Deployment;
-use crate::setup::layout::RedisServer;
-use crate::supervised::{Client, Import};
+use quorate_config as config;
+use quorate_model::DatabaseKind;
+use quorate_model::supervised::{Supervisor, Tool};
+use quorate_setup::Deployment;
+use quorate_setup::layout::RedisServer;
+use quorate_supervised::{Client, Import};
 
 #[derive(Debug, Args)]
 pub(super) struct LayoutArguments {
@@ -106,7 +105,7 @@ impl LayoutArguments {
                 .import()
                 .await
         };
-        let found = crate::cli::runtime()?.block_on(read).map_err(|why| eyre!(why))?;
+        let found = crate::runtime()?.block_on(read).map_err(|why| eyre!(why))?;
         Ok(found.accepting_loss(self.accept_loss))
     }
 

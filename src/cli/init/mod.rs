@@ -12,19 +12,21 @@ use std::str::FromStr;
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_config as config;
+use quorate_model::DatabaseKind;
+use quorate_os::{err, errln};
+use quorate_pgdata::conf as postgres_files;
+use quorate_pgdata::paths::ServerPaths;
+use quorate_setup::deployment::{Member, POSTGRES_PORT};
+use quorate_setup::installation::Installation;
+use quorate_setup::pki::Kind;
+use quorate_setup::{Deployment, SetupError};
+use quorate_supervised::Import;
+use quorate_wire::address::Address;
 
-use self::from_backup::FromBackup;
-use super::Outcome;
-use super::output::say;
-use crate::agent::adapter::postgres::files as postgres_files;
-use crate::config;
-use crate::model::DatabaseKind;
-use crate::setup::deployment::{Address, Member, POSTGRES_PORT};
-use crate::setup::installation::Installation;
-use crate::setup::pki::Kind;
-use crate::setup::server::ServerPaths;
-use crate::setup::{Deployment, SetupError, files};
-use crate::supervised::Import;
+use crate::Outcome;
+use crate::output::say;
+use from_backup::FromBackup;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -194,7 +196,7 @@ impl Arguments {
             let name = "synchronous_standby_names";
             let setting = postgres_files::auto_value(&paths.data_dir, name)
                 .or_else(|| postgres_files::configured_value(&main, name))?;
-            Some(crate::model::conf::standbys_waited_for(&setting))
+            Some(quorate_model::conf::standbys_waited_for(&setting))
         });
         if let Some(count) = own.filter(|count| (2..servers).contains(count)) {
             layout.synchronous_standbys.get_or_insert(count);
@@ -242,7 +244,7 @@ impl Arguments {
 }
 
 pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
-    super::pki::outcome(write(arguments))
+    crate::pki::outcome(write(arguments))
 }
 
 fn write(mut arguments: Arguments) -> Result<()> {
@@ -265,7 +267,7 @@ fn write(mut arguments: Arguments) -> Result<()> {
     } else if let Some(first) =
         servers.first().and_then(|own| config::AgentConfig::read(&own.join("agent.yaml")).ok())
     {
-        super::install::needs::record(&first, &servers)?;
+        crate::install::needs::record(&first, &servers)?;
     }
     // An agent runs as the owner of its data directory, and never as root.
     let owner = next_steps::data_dir(&deployment, &deployment.nodes[0])
@@ -274,7 +276,7 @@ fn write(mut arguments: Arguments) -> Result<()> {
     let owner = owner.map(|data_dir| (data_dir.uid(), data_dir.gid()));
     if let Some(owner) = owner {
         for node in &deployment.nodes {
-            files::give(&out.join("nodes").join(&node.name), owner)?;
+            quorate_os::files::give(&out.join("nodes").join(&node.name), owner)?;
         }
     }
     let steps =
@@ -285,11 +287,11 @@ fn write(mut arguments: Arguments) -> Result<()> {
     }
     let plane = String::from_iter(deployment.planes().take(1).map(|(directory, ..)| directory));
     let (result, warnings) = config::Problem::warnings_of(|| {
-        super::resilience::warn(&out.join(plane).join("plane.yaml"))
+        crate::resilience::warn(&out.join(plane).join("plane.yaml"))
     });
     result?;
     let users = config::Allowlist::read(&out.join("shared/allowlist.yaml"))?;
-    for shortage in crate::access::operators::shortages(&users) {
+    for shortage in quorate_access::operators::shortages(&users) {
         errln!("quorate: warning: {shortage}. Hint: repeat --user");
     }
     warnings.iter().for_each(|warning| errln!("quorate: warning: {}", warning.what));

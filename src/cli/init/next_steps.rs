@@ -3,14 +3,15 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::cli::output;
-use crate::model::words::joined;
-use crate::setup::Deployment;
-use crate::setup::deployment::Member;
-use crate::setup::installation::Installation;
+use quorate_model::words::joined;
+use quorate_setup::Deployment;
+use quorate_setup::deployment::Member;
+use quorate_setup::installation::Installation;
+
+use crate::output;
 
 /// A path as one word for a shell.
-pub(in crate::cli) fn word(path: &Path) -> String {
+pub(crate) fn word(path: &Path) -> String {
     let text = path.to_string_lossy();
     match text.chars().all(|c| c.is_alphanumeric() || "/._-@".contains(c)) {
         true => text.into_owned(),
@@ -212,9 +213,9 @@ impl NextSteps<'_> {
 }
 
 /// The commands that take these directories to a host, and install them there.
-pub(in crate::cli) fn install_commands(host: &str, directories: &[PathBuf]) -> String {
+pub(crate) fn install_commands(host: &str, directories: &[PathBuf]) -> String {
     let paths = joined(directories.iter().map(|path| word(path)), " ");
-    if crate::cli::host::has_address(host) {
+    if crate::host::has_address(host) {
         return format!("  quorate install {paths}    # on this host\n");
     }
     let names =

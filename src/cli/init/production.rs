@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use chrono::NaiveTime;
 use clap::{ArgGroup, Args, value_parser};
 use color_eyre::Result;
-
-use crate::config;
-use crate::setup::SetupError;
-use crate::setup::production::{Backups, Production};
+use quorate_config as config;
+use quorate_setup::SetupError;
+use quorate_setup::production::{Backups, Production};
 
 const HEADING: &str = "Routes and backups";
 
@@ -71,7 +70,7 @@ fn interface_for(address: Ipv4Addr, routes: &str) -> Option<String> {
 impl ProductionArguments {
     pub(super) fn production(&self) -> Result<Production> {
         let with_interface = |address: Ipv4Addr| {
-            let found = || interface_for(address, &crate::os::read_text("/proc/net/route").ok()?);
+            let found = || interface_for(address, &quorate_os::read_text("/proc/net/route").ok()?);
             let why =
                 format!("this host is not in the network of {address}, so --interface is required");
             let interface = self.interface.clone().or_else(found);

@@ -2,16 +2,17 @@
 
 use std::path::Path;
 
+use quorate_model::backup::BackupSettings;
+use quorate_setup::production::{BACKUP_CONFIG, Backups};
+
 use super::node::{Node, Stage};
 use super::plan::Plan;
-use crate::model::backup::BackupSettings;
-use crate::setup::production::{BACKUP_CONFIG, Backups};
 
 /// The configuration from `quorate init`, if this run installs it.
 fn new_config(node: &Node, backup: &BackupSettings) -> Option<String> {
     let installed = backup.config.as_ref().filter(|file| file.ends_with(BACKUP_CONFIG))?;
     let source = node.source_of(installed);
-    crate::os::read_text(&source).ok().filter(|_| source != *installed)
+    quorate_os::read_text(&source).ok().filter(|_| source != *installed)
 }
 
 /// Checks a repository that is a directory.
@@ -21,10 +22,10 @@ pub(super) fn check_repository(node: &Node, backup: &BackupSettings, plan: &mut 
     let is_remote = text.contains("repo1-type") || text.contains("repo1-host");
     let Some(directory) = value("repo1-path=").filter(|_| !is_remote) else { return };
     let user = &node.user.name;
-    let real = crate::config::real(directory.as_ref());
-    let volume = crate::os::mounts::of(&real);
+    let real = quorate_config::real(directory.as_ref());
+    let volume = quorate_os::mounts::of(&real);
     let data_volume =
-        node.config.postgres.as_ref().and_then(|own| crate::os::mounts::of(&own.data_dir));
+        node.config.postgres.as_ref().and_then(|own| quorate_os::mounts::of(&own.data_dir));
     let is_local = volume.as_deref() == Some(Path::new("/")) || volume == data_volume;
     // With the owner's own configuration, the retention is the owner's too.
     let days = value("repo1-retention-full=").and_then(|days| days.parse().ok());

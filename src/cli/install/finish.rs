@@ -6,21 +6,23 @@ use std::time::Duration;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_agent::unmanaged::BEGUN;
+use quorate_config::AgentConfig;
+use quorate_config::plane::PlaneFiles;
+use quorate_model::Span;
+use quorate_model::avoidable_loss::LossKind;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::topology::Role;
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_wire::renewed::Renewable as _;
 
 use super::node::{AGENT_UNIT, Node, Stage, reports, unit_of};
 use super::plan::systemctl;
 use super::services::{ETCD_UNIT, PLANE_UNIT};
-use crate::agent::adapter::unmanaged::BEGUN;
-use crate::cli::doctor::{self, Verdict};
-use crate::cli::output::{self, say};
-use crate::cli::{Outcome, adopt, host};
-use crate::config::AgentConfig;
-use crate::config::plane::PlaneFiles;
-use crate::model::Span;
-use crate::model::avoidable_loss::LossKind;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::topology::Role;
-use crate::os;
+use crate::doctor::{self, Verdict};
+use crate::output::{self, say};
+use crate::{Outcome, adopt, host};
 
 /// How long a server, a service or another host may take.
 pub(super) const PATIENCE: Span = Span::secs(60);
@@ -49,9 +51,9 @@ fn not_started(unit: &str, why: impl std::fmt::Display) -> color_eyre::Report {
 pub(super) fn plane(file: &Path) -> Result<()> {
     let PlaneFiles { listen, tls, store, state_dir, .. } = PlaneFiles::read(file)?;
     let tls = tls.in_use(&state_dir);
-    crate::cli::runtime()?.block_on(async {
-        let plane = crate::wire::Client::new(&listen.replace("[::]", "[::1]"), "plane", &tls)?;
-        let answers = async || match plane.call(&crate::wire::CallRequest::View).await {
+    crate::runtime()?.block_on(async {
+        let plane = quorate_wire::Client::new(&listen.replace("[::]", "[::1]"), "plane", &tls)?;
+        let answers = async || match plane.call(&quorate_messages::CallRequest::View).await {
             Err(why) if why.unreachable || why.outcome_unknown => Err(not_started(PLANE_UNIT, why)),
             _ => Ok(()),
         };
@@ -63,7 +65,7 @@ pub(super) fn plane(file: &Path) -> Result<()> {
         let address = etcd.endpoints[0].trim_start_matches("https://");
         let listens =
             until(SETTLES_WITHIN, async || tokio::net::TcpStream::connect(address).await.map(drop));
-        match crate::cli::runtime()?.block_on(listens) {
+        match crate::runtime()?.block_on(listens) {
             Ok(()) => say!("Its etcd member is running."),
             Err(_) => say!(
                 "Its etcd member has not started, and may be waiting for another host.\nHint: journalctl -u {ETCD_UNIT}"
@@ -139,7 +141,7 @@ async fn as_agent(node: &Node, config: &AgentConfig) -> Result<Outcome> {
 /// The tool that still runs this node's server.
 async fn other_manager(config: &AgentConfig) -> Option<&'static str> {
     let postgres = config.postgres.as_ref().and_then(|own| os::managers::of(&own.data_dir));
-    let is_monitored = match crate::agent::adapter::redis::unmanaged::PlainRedis::of(config) {
+    let is_monitored = match quorate_redis::unmanaged::PlainRedis::of(config) {
         Some(redis) => redis.status().await.is_ok_and(|status| status.is_monitored),
         None => false,
     };
@@ -194,7 +196,7 @@ async fn adopt(config: &AgentConfig, accepted: &[LossKind]) -> Result<Outcome> {
 /// What a node is doing, and whether that is progress; `None` once it is ready.
 fn progress(config: &AgentConfig, report: &NodeReport) -> Option<(String, bool)> {
     let server = &report.resource;
-    let is_protected = |stage: &crate::model::SyncStage| {
+    let is_protected = |stage: &quorate_model::SyncStage| {
         stage.sets.iter().all(|set| set.k >= config.cluster.synchronous_standbys)
     };
     if let Some(problem) = &report.hba_problem {

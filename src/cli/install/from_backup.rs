@@ -5,20 +5,23 @@ use std::path::{Path, PathBuf};
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_config::agent::PostgresConfig;
+use quorate_config::hba::{PEER_USER, POOLER_USER, ROUTE_USER};
+use quorate_os as os;
+use quorate_os::files;
+use quorate_pgdata::control::system_identifier;
+use quorate_pgdata::paths::ServerPaths;
+use quorate_pgdata::programs::Programs;
+use quorate_postgres::backup::first_primary::FirstPrimary;
+use quorate_postgres::backup::source::Origin;
+use quorate_setup::bundle::{self, PEER_PASSFILE, POOLER_PASSWORD, ROUTE_PASSWORD};
 use serde::{Deserialize, Serialize};
 
 use super::node::Node;
 use super::plan::{self, Access, Plan};
 use super::{needs, postgres, roles, routes};
-use crate::agent::adapter::postgres::backup::first_primary::FirstPrimary;
-use crate::agent::adapter::postgres::backup::source::Origin;
-use crate::agent::adapter::postgres::{Programs, system_identifier};
-use crate::cli::output::say;
-use crate::config::agent::PostgresConfig;
-use crate::config::hba::{PEER_USER, POOLER_USER, ROUTE_USER};
-use crate::setup::bundle::{self, PEER_PASSFILE, POOLER_PASSWORD, ROUTE_PASSWORD};
-use crate::setup::server::ServerPaths;
-use crate::{config, os};
+use crate::output::say;
 
 /// These two are in the agent's state directory.
 const PROGRESS: &str = "from-backup.json";
@@ -122,7 +125,7 @@ fn restore(
     let text = bundle::read(&node.directory.join(bundle::ORIGIN_CONFIG))?;
     plan.change("", &source, move |file| {
         let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
-        crate::setup::files::write_as(file, &text, owner, 0o600)
+        quorate_os::files::write_as(file, &text, owner, 0o600)
     });
     let read = |name: PathBuf| Ok((name.clone(), bundle::read(&copies.join(name))?));
     let end = origin.to_time.map_or("the end of its archive".into(), |time| time.seconds());
@@ -135,7 +138,7 @@ fn restore(
         state_dir: state_dir.clone(),
         needs,
         accepts_gap,
-        files: bundle::files_below(&copies).into_iter().map(read).collect::<Result<_>>()?,
+        files: files::files_below(&copies).into_iter().map(read).collect::<Result<_>>()?,
         passwords: passwords(node),
     };
     let user = node.user.clone();
@@ -162,7 +165,7 @@ fn recover(first: &FirstPrimary) -> Result<()> {
     say!("Restoring. The recovery's log is {}.", first.state_dir.join("recovery.log").display());
     let began = os::now();
     let recovered =
-        crate::cli::runtime()?.block_on(Box::pin(first.recover())).map_err(|why| eyre!(why))?;
+        crate::runtime()?.block_on(Box::pin(first.recover())).map_err(|why| eyre!(why))?;
     say!("Recovered in {}: {}.", os::now().since(began), recovered.reached);
     progress.remaining = Some(recovered.remaining);
     progress.write(&first.state_dir)?;
@@ -181,7 +184,7 @@ fn start(server: &PostgresConfig, usual_log: PathBuf) -> Result<()> {
             .arg(&server.data_dir);
         pg_ctl.arg("--log").arg(&log).args(server.config_file.iter().map(option));
     });
-    let started = crate::cli::runtime()?.block_on(started);
+    let started = crate::runtime()?.block_on(started);
     started
         .map(drop)
         .map_err(|_| eyre!("the restored server does not start; see {}", log.display()))

@@ -26,12 +26,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_os::{err, errln};
 
-use self::node::Node;
-use self::plan::{Consent, Plan};
-use super::output::{self, say};
-use super::{Outcome, host};
-use crate::config;
+use crate::output::{self, say};
+use crate::{Outcome, host};
+use node::Node;
+use plan::{Consent, Plan};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -59,7 +60,7 @@ pub(super) struct Arguments {
     #[arg(long)]
     to_gap: bool,
     #[command(flatten)]
-    losses: super::submission::AcceptLoss,
+    losses: crate::submission::AcceptLoss,
 }
 
 /// The directories on the command line, by what they contain.
@@ -152,9 +153,9 @@ fn lock_host() -> Result<Result<std::fs::File, &'static str>> {
 fn create_roles() -> Result<Outcome> {
     let config = config::AgentConfig::read(Path::new(host::AGENT))?;
     if let Some(postgres) = &config.postgres {
-        let has_peer = postgres.peer_user() == crate::config::hba::PEER_USER;
+        let has_peer = postgres.peer_user() == quorate_config::hba::PEER_USER;
         let roles = roles::Roles { cluster: &config.cluster, postgres, has_peer };
-        super::runtime()?.block_on(roles.create())?;
+        crate::runtime()?.block_on(roles.create())?;
     }
     Ok(Outcome::Done)
 }

@@ -4,24 +4,26 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use color_eyre::Result;
+use quorate_config as config;
+use quorate_config::AgentConfig;
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_pgdata::needs::{FILE, Needs};
+use quorate_postgres::host_needs::{output_of, survey};
+use quorate_setup::FileSet;
 
 use super::node::Node;
 use super::plan::Plan;
-use crate::agent::adapter::postgres::host_needs::{output_of, survey};
-use crate::cli::{host, output};
-use crate::config::{self, AgentConfig};
-use crate::os;
-use crate::setup::FileSet;
-use crate::setup::needs::{FILE, Needs};
+use crate::{host, output};
 
 fn warn(text: &str) {
     errln!("quorate: warning: {}", output::text(text));
 }
 
 /// Writes the needs of this host's server to these nodes' directories.
-pub(in crate::cli) fn record(local: &AgentConfig, directories: &[PathBuf]) -> Result<()> {
+pub(crate) fn record(local: &AgentConfig, directories: &[PathBuf]) -> Result<()> {
     let Some(postgres) = &local.postgres else { return Ok(()) };
-    let ask = || crate::cli::runtime()?.block_on(survey(postgres, warn));
+    let ask = || crate::runtime()?.block_on(survey(postgres, warn));
     let as_owner = || host::agent_user(local)?.act(ask)?;
     let found = match os::postmaster(&postgres.data_dir) {
         // Only the caller may be able to read the password.

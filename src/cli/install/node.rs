@@ -5,21 +5,22 @@ use std::path::{Path, PathBuf};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use futures_util::future::join_all;
+use quorate_agent::unmanaged::{BEGUN, WAITS};
+use quorate_config as config;
+use quorate_config::AgentConfig;
+use quorate_config::agent::RELEASED;
+use quorate_fencing::managed_server;
+use quorate_model::NodeId;
+use quorate_model::avoidable_loss::LossKind;
+use quorate_model::observation::NodeReport;
+use quorate_model::topology::{Cluster, Role};
+use quorate_os as os;
+use quorate_os::account::Account;
 use rustix::process::Signal;
 
 use super::Given;
 use super::plan::{Access, Plan, systemctl};
-use crate::agent::adapter::postgres::lifecycle::release::RELEASED;
-use crate::agent::adapter::unmanaged::{BEGUN, WAITS};
-use crate::agent::fencing::managed_server;
-use crate::cli::host::{self, AGENT, ETC};
-use crate::config::{self, AgentConfig};
-use crate::model::NodeId;
-use crate::model::avoidable_loss::LossKind;
-use crate::model::observation::NodeReport;
-use crate::model::topology::{Cluster, Role};
-use crate::os::{self, account::Account};
-use crate::setup::files;
+use crate::host::{self, AGENT, ETC};
 
 pub(super) const AGENT_UNIT: &str = "quorate-agent.service";
 
@@ -55,7 +56,7 @@ pub(super) async fn reports(config: &AgentConfig) -> Vec<(NodeId, Result<NodeRep
     let asked = config.cluster.nodes.iter().map(async |node| {
         let address =
             config.routes.get(&node.node_id).map_or(&node.agent_address, |route| &route.agent);
-        (node.node_id.clone(), crate::cli::adopt::hello(config, &node.node_id, address).await)
+        (node.node_id.clone(), crate::adopt::hello(config, &node.node_id, address).await)
     });
     join_all(asked).await
 }
@@ -83,9 +84,7 @@ pub(super) fn stop_server(server: os::Process) -> Result<()> {
     let stopped = super::finish::until(super::finish::PATIENCE, async || {
         (!server.still_runs()).then_some(()).ok_or(())
     });
-    crate::cli::runtime()?
-        .block_on(stopped)
-        .map_err(|()| eyre!("process {} does not stop", server.pid))
+    crate::runtime()?.block_on(stopped).map_err(|()| eyre!("process {} does not stop", server.pid))
 }
 
 impl Node {
@@ -98,7 +97,7 @@ impl Node {
         let installed = Path::new(AGENT);
         let present = AgentConfig::read(installed).or_else(|_| AgentConfig::read(&file))?;
         let (me, state) = (&present.node.node_id, &present.state_dir);
-        let mut found = crate::cli::runtime()?.block_on(reports(&present));
+        let mut found = crate::runtime()?.block_on(reports(&present));
         let own = found.extract_if(.., |(node, _)| node == me).next();
         let report = own.and_then(|(_, report)| report.ok()).filter(|_| installed.exists());
         let is_member = |report: &NodeReport| report.vote.voters > 0;
@@ -183,7 +182,7 @@ impl Node {
 
     /// Does asynchronous work as the agent's user.
     pub(super) fn act<T: Send>(&self, work: impl AsyncFnOnce() -> T + Send) -> Result<T> {
-        self.user.act(|| Ok(crate::cli::runtime()?.block_on(work())))?
+        self.user.act(|| Ok(crate::runtime()?.block_on(work())))?
     }
 
     /// Stops a server that is in the way of a clone, and renames its directory.
@@ -195,7 +194,7 @@ impl Node {
         plan: &mut Plan,
     ) {
         let data_dir = config::real(data_dir);
-        let aside = files::aside(&data_dir);
+        let aside = quorate_os::files::aside(&data_dir);
         let shown = data_dir.display();
         if os::sys::is_mount_root(&data_dir) == Some(true) {
             return plan.obstacles.push(format!("{shown} has {what}, and is a mount point. Hint: stop the server, and move its files away"));

@@ -4,17 +4,17 @@ use std::path::Path;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_model::link::sql::{identifier, literal};
+use quorate_pgclient::session::Session;
+use quorate_pgdata::passfile;
+use quorate_postgres::lifecycle::release::query_peer;
 
 use super::plan::{self, Plan};
 use super::roles::hashed;
-use crate::agent::adapter::postgres::lifecycle::release::query_peer;
-use crate::agent::adapter::postgres::passfile;
-use crate::agent::adapter::postgres::session::Session;
-use crate::cli::{host, runtime};
-use crate::config::agent::PostgresConfig;
-use crate::config::{self, AgentConfig};
-use crate::model::link::sql::{identifier, literal};
-use crate::setup::files;
+use crate::{host, runtime};
 
 pub(super) fn read(file: &Path) -> Result<String> {
     Ok(config::read_text(if file == "-" { "/dev/stdin".as_ref() } else { file })?)
@@ -101,7 +101,7 @@ pub(super) fn plan(text: String) -> Result<Plan> {
     }
     if plan::read(&file)?.as_ref() != Some(&text) {
         plan.change(&format!("replace {}", file.display()), &file, move |file| {
-            files::replace(file, &text).map_err(std::io::Error::other)
+            quorate_os::files::replace(file, &text).map_err(std::io::Error::other)
         });
     }
     Ok(plan)

@@ -3,23 +3,22 @@
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use bstr::{BString, ByteSlice as _};
 use color_eyre::Result;
+use quorate_model::link::sql::identifier;
+use quorate_model::pooler_access::Gap;
+use quorate_model::route::{AccessRules, Login, Pooler, Route};
+use quorate_model::words::joined;
+use quorate_os as os;
+use quorate_pgclient::lookups::LOOKUP;
+use quorate_routing::pooler_files::{self, CLIENTS_MAX, Features};
+use quorate_routing::session_reset;
 use rustix::process::{Resource, Rlimit};
 use secrecy::ExposeSecret as _;
-
-use bstr::{BString, ByteSlice as _};
 
 use super::node::Node;
 use super::plan::{self, Access, Plan, systemctl};
 use super::routes::{agents_file, require};
-use crate::agent::adapter::postgres::lookups::LOOKUP;
-use crate::agent::routing::pooler_files::{self, CLIENTS_MAX, Features};
-use crate::agent::routing::session_reset;
-use crate::model::link::sql::identifier;
-use crate::model::pooler_access::Gap;
-use crate::model::route::{AccessRules, Login, Pooler, Route};
-use crate::model::words::joined;
-use crate::os;
 
 pub(super) const PGBOUNCER_INI: &str = "/etc/pgbouncer/pgbouncer.ini";
 const DROP_IN: &str = "/etc/systemd/system/pgbouncer.service.d/quorate.conf";
@@ -387,7 +386,7 @@ pub(super) fn plan(
     {
         plan.obstacles.push(format!(
             "{name} in {PGBOUNCER_INI} {}",
-            crate::model::route::CONNECT_QUERY_IS_RESET
+            quorate_model::route::CONNECT_QUERY_IS_RESET
         ));
     }
     lacking.extend(ini.lacking_for_reset(pooler));
@@ -448,7 +447,7 @@ fn route_password(node: &Node, login: &Login) -> Option<String> {
         password_file: Some(node.source_of(login.password_file.as_ref()?)),
         ..login.clone()
     };
-    let read = || crate::wire::outbound::password(&source).ok().flatten();
+    let read = || quorate_wire::outbound::password(&source).ok().flatten();
     let password = if source == *login { node.user.act(read).ok()? } else { read() };
     Some(password?.expose_secret().to_owned())
 }
@@ -476,7 +475,7 @@ mod tests {
     fn only_a_pgbouncer_that_serves_nothing_of_its_owners_is_set_up_fully() {
         let text = "{cluster_id: c, name: C, regions: [r], nodes: [{node_id: a, hostname: a, role: primary, \
             region: r}], routes: [{name: p, nodes: [a], client: {address: 'h:1'}, pgbouncer: {file: /q.ini, databases: {shop: ''}}}]}";
-        let cluster = crate::config::cluster::parse("cluster.yaml".as_ref(), text).unwrap();
+        let cluster = quorate_config::cluster::parse("cluster.yaml".as_ref(), text).unwrap();
         let own = Some("\"quorate_route\" \"a\"");
         let former = format!("listen_addr = *\nauth_query = {FORMER_LOOKUP}");
         for (lines, users, expected) in [

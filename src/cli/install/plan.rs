@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use color_eyre::Result;
 use color_eyre::eyre::{WrapErr as _, eyre};
+use quorate_config as config;
+use quorate_model::text::decoded;
+use quorate_os::account::Account;
+use quorate_os::files::as_owner_of;
 
 use super::{confirms, list, refuse};
-use crate::cli::Outcome;
-use crate::cli::output::say;
-use crate::config;
-use crate::model::text::decoded;
-use crate::os::account::Account;
-use crate::setup::files::{self, as_owner_of};
+use crate::Outcome;
+use crate::output::say;
 
 /// The user and group of a new file or directory, and its mode.
 #[derive(Clone, Copy)]
@@ -84,7 +84,7 @@ fn write(path: &Path, contents: &[u8], Access(owner, mode): Access) -> io::Resul
     let path = &config::real(path);
     let Ok(old) = path.metadata() else {
         std::fs::create_dir_all(path.parent().unwrap_or(path))?;
-        return files::write_as(path, contents, owner, mode);
+        return quorate_os::files::write_as(path, contents, owner, mode);
     };
     let owner = (old.uid(), old.gid());
     let before = std::fs::read(path)?;
@@ -92,8 +92,8 @@ fn write(path: &Path, contents: &[u8], Access(owner, mode): Access) -> io::Resul
         if ![0, old.uid()].contains(&rustix::process::geteuid().as_raw()) {
             return Err(io::Error::other("it has to have the same owner as its directory"));
         }
-        files::write_as(&files::aside(path), &before, owner, old.mode())?;
-        files::write_as(path, contents, owner, old.mode())?;
+        quorate_os::files::write_as(&quorate_os::files::aside(path), &before, owner, old.mode())?;
+        quorate_os::files::write_as(path, contents, owner, old.mode())?;
     }
     Ok(())
 }

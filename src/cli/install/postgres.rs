@@ -3,29 +3,30 @@
 use std::path::Path;
 
 use color_eyre::Result;
+use quorate_config::agent::PostgresConfig;
+use quorate_config::hba::{self, PEER_USER};
+use quorate_config::owners_rules::{self, Rule};
+use quorate_model::link::sql::literal;
+use quorate_model::route::Method;
+use quorate_model::text::{counted, visible};
+use quorate_model::topology::Role;
+use quorate_model::words::joined;
+use quorate_os as os;
+use quorate_pgclient::session::Session;
+use quorate_pgdata::directory::{self, STANDBY_SIGNAL};
+use quorate_pgdata::programs::Programs;
+use quorate_pgdata::{conf as files, passfile};
+use quorate_postgres as postgres;
+use quorate_routing::pooler_files;
+use quorate_setup::bundle::{self, PEER_PASSFILE};
 
 use super::backups;
 use super::node::{Node, Stage};
 use super::plan::{Access, Plan};
 use super::roles::Roles;
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::{Programs, STANDBY_SIGNAL, files, passfile};
-use crate::agent::encryption;
-use crate::agent::routing::pooler_files;
-use crate::cli::adopt::differences;
-use crate::cli::doctor::replication_tls::weakened_here;
-use crate::cli::{doctor, host};
-use crate::config::agent::PostgresConfig;
-use crate::config::hba;
-use crate::config::hba::PEER_USER;
-use crate::config::owners_rules::{self, Rule};
-use crate::model::link::sql::literal;
-use crate::model::route::Method;
-use crate::model::text::{counted, visible};
-use crate::model::topology::Role;
-use crate::model::words::joined;
-use crate::os;
-use crate::setup::bundle::{self, PEER_PASSFILE};
+use crate::adopt::differences;
+use crate::doctor::replication_tls::weakened_here;
+use crate::{doctor, host};
 
 pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     let Some(postgres) = &node.config.postgres else { return Ok(()) };
@@ -93,7 +94,7 @@ pub(super) fn disable_units(node: &Node, postgres: &PostgresConfig, plan: &mut P
 pub(super) fn make_room(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) {
     let (data_dir, shown) = (&postgres.data_dir, postgres.data_dir.display());
     let inside = |name: &str| data_dir.join(name).read_dir().into_iter().flatten().flatten();
-    if !files::has_data(data_dir) {
+    if !directory::has_data(data_dir) {
         plan.directory(data_dir, Access::of(&node.user, 0o700));
     } else if let Some(manager) = os::managers::of(data_dir) {
         plan.obstacles.push(format!(
@@ -106,7 +107,7 @@ pub(super) fn make_room(node: &Node, postgres: &PostgresConfig, plan: &mut Plan)
     } else {
         let databases =
             inside("base").filter(|entry| entry.path().join("PG_VERSION").exists()).count();
-        let sizes = bundle::files_below(data_dir)
+        let sizes = quorate_os::files::files_below(data_dir)
             .into_iter()
             .filter_map(|name| data_dir.join(name).metadata().ok());
         let size = sizes.map(|file| file.len()).sum::<u64>() >> 20;
@@ -135,7 +136,7 @@ pub(super) fn copy_configuration(
         return Ok(());
     }
     let text = format!("copy the primary's settings and access rules to {}", directory.display());
-    for name in bundle::files_below(copies) {
+    for name in quorate_os::files::files_below(copies) {
         plan.write(
             &text,
             &directory.join(&name),
@@ -227,7 +228,7 @@ fn settings(
         [(postgres.data_dir.join("postgresql.auto.conf"), altered), (postgres.main_file(), plain)]
     {
         let lines = Vec::from_iter(settings.iter().map(|(name, value)| {
-            format!("{name} = '{}'", crate::agent::adapter::postgres::settings::quoted(value))
+            format!("{name} = '{}'", quorate_pgdata::settings::quoted(value))
         }));
         if !lines.is_empty() {
             plan.append(&file, lines.join("\n"));
@@ -257,7 +258,7 @@ pub(super) fn roles<'a>(node: &'a Node, postgres: &'a PostgresConfig) -> Roles<'
 
 /// Says which of the owner's rules will admit other clients than before, and refuses one that asks for no password.
 fn announce_access(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<()> {
-    let file = crate::agent::runtime::hba::file(postgres);
+    let file = quorate_pgdata::conf::hba_file(postgres);
     let text = hba::owners_part(super::plan::read(&file)?.unwrap_or_default())
         .unwrap_or_default()
         .to_string();
@@ -268,7 +269,7 @@ fn announce_access(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> R
         (!lines.is_empty()).then(|| format!("{heading}:\n{lines}"))
     };
     if node.declared.replication_tls == Some(true) && !files::is_on_at_start(postgres, "ssl") {
-        plan.obstacles.extend(encryption::postgres::overriding(postgres).map(String::from));
+        plan.obstacles.extend(postgres::tls::overriding(postgres).map(String::from));
         let main = postgres.main_file();
         plan.announced.push(format!(
             "offer TLS with the node's certificate, by a line in {}",
@@ -313,7 +314,7 @@ fn announce(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) -> Result<(
         *file = copy.path().into();
     }
     let given = postgres.replication_passfile.as_ref().filter(|_| node.is_founder());
-    if let Some(text) = given.and_then(|file| crate::os::read_text(node.source_of(file)).ok()) {
+    if let Some(text) = given.and_then(|file| quorate_os::read_text(node.source_of(file)).ok()) {
         let problem = passfile::for_all_servers(&text, &node.declared, &postgres).err();
         plan.obstacles.extend(problem.map(|why| format!("the password file {why}")));
     }

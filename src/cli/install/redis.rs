@@ -3,17 +3,19 @@
 use std::path::Path;
 
 use color_eyre::Result;
+use quorate_config::redis::RedisConfig;
+use quorate_model::text::counted;
+use quorate_model::topology::Role;
+use quorate_os as os;
+use quorate_os::account::Account;
+use quorate_os::{files, processes};
+use quorate_redis::unmanaged::PlainRedis;
+use quorate_redis::{find_program, login};
+use quorate_setup::bundle;
+use quorate_wire::redis::Connection;
 
 use super::node::{Node, Stage, unit_of};
 use super::plan::{self, Access, Plan, systemctl};
-use crate::agent::adapter::redis::unmanaged::PlainRedis;
-use crate::agent::adapter::redis::{find_program, login};
-use crate::config::redis::RedisConfig;
-use crate::model::text::counted;
-use crate::model::topology::Role;
-use crate::os::{self, account::Account, processes};
-use crate::setup::bundle;
-use crate::wire::redis::Connection;
 
 const EVERY_ADDRESS: &str = "* -::*";
 const NEEDS_PASSWORD: &str = "Redis has to listen on the network, so it needs a password. Hint: set requirepass, \
@@ -52,7 +54,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
         let drop_in = format!("/etc/systemd/system/{unit}.d/quorate.conf");
         plan.write(&text, drop_in.as_ref(), "[Service]\nRestart=no\n", Access::PUBLIC)?;
     }
-    let status = crate::cli::runtime()?.block_on(plain.status());
+    let status = crate::runtime()?.block_on(plain.status());
     match status {
         _ if node.is_founder() && server.is_none() && node.config.postgres.is_some() => {
             listen(redis, None, plan)?
@@ -72,7 +74,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
             );
         }
         _ => {
-            let saved = bundle::files_below(data_dir).len();
+            let saved = files::files_below(data_dir).len();
             if server.is_some() || saved > 0 {
                 node.move_aside(
                     data_dir,
@@ -81,7 +83,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
                     plan,
                 );
             }
-            let is_first = !plan.moved.is_empty() || !Path::new(crate::cli::host::AGENT).exists();
+            let is_first = !plan.moved.is_empty() || !Path::new(crate::host::AGENT).exists();
             let copy = bundle::read(&node.directory.join(bundle::REDIS)).ok().filter(|_| is_first);
             if let Some((file, text)) = redis.config_file.as_ref().zip(copy.as_ref()) {
                 plan.write(
@@ -97,7 +99,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     if node.config.cluster.replication_tls == Some(true) && redis.tls.is_none() {
         plan.announced.push(format!(
             "have Redis replicate with TLS, at port {} unless it has a tls-port; the other nodes must reach it",
-            crate::agent::encryption::redis::port_of(&node.config.node, None)
+            quorate_redis::tls::port_of(&node.config.node, None)
         ));
     }
     plan.directory(data_dir, Access::of(&node.user, 0o700));
@@ -121,7 +123,7 @@ fn listen_now(redis: &RedisConfig, plan: &mut Plan) -> Result<()> {
     let login = login(redis).map_err(color_eyre::Report::msg)?;
     let address = format!("127.0.0.1:{}", redis.port);
     let call = move |words: &[&str]| -> Result<()> {
-        Ok(crate::cli::runtime()?
+        Ok(crate::runtime()?
             .block_on(async { Connection::tcp(&address, &login).await?.call::<()>(words).await })?)
     };
     if redis.password_file.is_none() {

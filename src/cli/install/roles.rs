@@ -5,18 +5,19 @@ use std::path::Path;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::agent::PostgresConfig;
+use quorate_config::hba::{PEER_USER, POOLER_USER, ROUTE_USER, looked_up_databases};
+use quorate_model::link::sql::literal;
+use quorate_model::route::Login;
+use quorate_model::topology::Cluster;
+use quorate_pgclient::lookups;
+use quorate_pgclient::session::Session;
+use quorate_pgdata::passfile;
+use quorate_setup::bundle::POOLER_PASSWORD;
 use secrecy::ExposeSecret as _;
 
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::{lookups, passfile};
-use crate::cli::host::ETC;
-use crate::cli::output::say;
-use crate::config::agent::PostgresConfig;
-use crate::config::hba::{PEER_USER, POOLER_USER, ROUTE_USER, looked_up_databases};
-use crate::model::link::sql::literal;
-use crate::model::route::Login;
-use crate::model::topology::Cluster;
-use crate::setup::bundle::POOLER_PASSWORD;
+use crate::host::ETC;
+use crate::output::say;
 
 /// Something that the primary lacks.
 pub(super) enum Missing {
@@ -144,7 +145,7 @@ impl Roles<'_> {
             ));
         }
         let login = self.login(role).ok_or_else(no_password)?;
-        let password = crate::wire::outbound::password(&login).map_err(|why| eyre!(why))?;
+        let password = quorate_wire::outbound::password(&login).map_err(|why| eyre!(why))?;
         let hash = hashed(password.ok_or_else(no_password)?.expose_secret());
         Ok(format!("CREATE ROLE {role} LOGIN PASSWORD {hash}"))
     }

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use color_eyre::Result;
+use quorate_config::hba::looked_up_databases;
+use quorate_model::route::{Backend, Method, VirtualIp};
+use quorate_model::topology::Role;
+use quorate_model::words::joined;
+use quorate_routing::virtual_ip;
 
 use super::node::Node;
 use super::plan::{Access, Plan};
 use super::roles;
-use crate::agent::routing::virtual_ip;
-use crate::config::hba::looked_up_databases;
-use crate::model::route::{Backend, Method, VirtualIp};
-use crate::model::topology::Role;
-use crate::model::words::joined;
 
 /// The only directories that root creates for a route. A revision may have named the path, and owning
 /// another one, such as a unit's drop-in directory, could make the agent's user root.
@@ -55,7 +55,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
                 secrets.push(&name.key_file);
             }
             Method::Command(command) => {
-                let checked = node.user.act(|| crate::os::program::check(&command[0]))?;
+                let checked = node.user.act(|| quorate_os::program::check(&command[0]))?;
                 plan.remaining
                     .extend(checked.err().map(|why| format!("route {}: {why}", route.name)));
             }
@@ -127,7 +127,7 @@ fn sudoers(node: &Node, ip: &VirtualIp, plan: &mut Plan) -> Result<()> {
     let address = ip.address;
     let is_listed =
         |line: &str| line.split(':').next().is_some_and(|name| name.trim() == ip.interface);
-    if !crate::os::read_text("/proc/net/dev")?.lines().any(is_listed) {
+    if !quorate_os::read_text("/proc/net/dev")?.lines().any(is_listed) {
         plan.obstacles.push(format!("this host has no interface {} for {address}", ip.interface));
     }
     let commands = virtual_ip::commands(ip).into_iter().map(|(program, arguments)| {

@@ -4,21 +4,23 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use color_eyre::Result;
+use quorate_config as config;
+use quorate_config::hba::PEER_USER;
+use quorate_config::revisions::Allowed;
+use quorate_config::sources;
+use quorate_model::revision::{FILES, Revision};
+use quorate_os::account::Account;
+use quorate_os::files;
+use quorate_setup::bundle::{self, PEER_PASSFILE};
+use quorate_setup::edit::{edited, push};
+use quorate_setup::planes;
+use quorate_wire::credentials::{certificate_in, certificates};
 use serde_json::Value;
 
 use super::Given;
 use super::node::{AGENT_UNIT, Node, Stage, replaces};
 use super::plan::{self, Access, Plan, systemctl};
-use crate::cli::host::{AGENT, ETC};
-use crate::config::hba::PEER_USER;
-use crate::config::revisions::Allowed;
-use crate::config::{self, sources};
-use crate::model::revision::{FILES, Revision};
-use crate::os::account::Account;
-use crate::setup::bundle::{self, PEER_PASSFILE};
-use crate::setup::edit::{edited, push};
-use crate::setup::planes;
-use crate::wire::credentials::{certificate_in, certificates};
+use crate::host::{AGENT, ETC};
 
 pub(super) const PLANE_UNIT: &str = "quorate-plane.service";
 pub(super) const ETCD_UNIT: &str = "quorate-etcd.service";
@@ -28,7 +30,7 @@ pub(super) const INSTALLED_FROM: &str = "installed-from";
 pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Result<()> {
     let mut units = vec![];
     if let Some(directory) = &given.plane {
-        if let Err(problem) = crate::setup::check::check(&directory.join("plane.yaml")) {
+        if let Err(problem) = quorate_setup::check::check(&directory.join("plane.yaml")) {
             plan.obstacles.push(problem.to_string());
         }
         // Only its node shows that no cluster has been formed.
@@ -40,7 +42,7 @@ pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Resul
             revision.map_or(Ok(()), |revision| use_revision(revision, ETC.as_ref(), plan))?;
         }
         if directory.join(config::member::FILE).exists() {
-            plan.obstacles.extend(crate::cli::member::check_program().err());
+            plan.obstacles.extend(crate::member::check_program().err());
             units.push((ETCD_UNIT, restarts));
         }
         units.push((PLANE_UNIT, restarts));
@@ -67,7 +69,7 @@ pub(super) fn plan(given: &Given, node: Option<&Node>, plan: &mut Plan) -> Resul
         }
         let source = format!("{}\n", node.directory.display());
         plan.change("", &Path::new(ETC).join(INSTALLED_FROM), move |file| {
-            let noted = crate::os::read_text(file).unwrap_or_default();
+            let noted = quorate_os::read_text(file).unwrap_or_default();
             let is_noted = noted.split_inclusive('\n').any(|line| line == source);
             if is_noted { Ok(()) } else { std::fs::write(file, noted + &source) }
         });
@@ -109,7 +111,7 @@ fn use_revision(revision: &Revision, etc: &Path, plan: &mut Plan) -> Result<()> 
 /// Whether two directories have the certificates of different names or authorities.
 fn have_other_identities(given: &Path, installed: &Path) -> bool {
     let read = |directory: &Path| {
-        let name = crate::wire::tls::common_name(
+        let name = quorate_wire::tls::common_name(
             certificates(&directory.join("cert.pem")).ok()?.first()?,
         )?;
         Some((name, certificates(&directory.join("ca.pem")).ok()?))
@@ -123,7 +125,8 @@ fn have_other_identities(given: &Path, installed: &Path) -> bool {
 /// does, because the installed one may have a newer revocation list.
 fn is_renewed(given: &Path, installed: &Path) -> bool {
     let issued = |file: &Path| {
-        let found = certificate_in(&file.with_file_name("cert.pem"), "", crate::os::wall()).ok()?;
+        let found =
+            certificate_in(&file.with_file_name("cert.pem"), "", quorate_os::wall()).ok()?;
         Some(found.until.0.saturating_sub_unsigned(found.lifetime.as_millis()))
     };
     ["cert.pem", "key.pem", "etcd/ca.pem"].iter().any(|name| given.ends_with(name))
@@ -164,7 +167,7 @@ fn copy(
         let is_others = has_both && of_plane.contains(name) != (service == "plane");
         !name.starts_with(bundle::SERVER) && *name != "agent.yaml" && !is_others
     };
-    for name in bundle::files_below(directory).iter().filter(is_own) {
+    for name in files::files_below(directory).iter().filter(is_own) {
         let (source, target) = (directory.join(name), etc.join(name));
         let is_shared = FILES.iter().any(|shared| name == *shared);
         if !replaces(&source, &target, is_in_use) && !is_renewed(&source, &target) {
@@ -239,7 +242,7 @@ fn agent_yaml(node: &Node, plan: &mut Plan) -> Result<bool> {
             keys.iter().for_each(|(key, value)| section[key] = value.clone());
         })?;
         if keys.iter().any(|(key, _)| *key == "manage_pg_hba") {
-            let file = crate::agent::runtime::hba::file(postgres);
+            let file = quorate_pgdata::conf::hba_file(postgres);
             let text = format!(
                 "have the agent keep the other nodes' lines at the top of {}",
                 file.display()
@@ -253,7 +256,7 @@ fn agent_yaml(node: &Node, plan: &mut Plan) -> Result<bool> {
             let allowed = config::parse::<Allowed>(source, &section.to_string())
                 .unwrap_or_default()
                 .resolve(path);
-            for (key, entry) in crate::access::revision::lacking_opt_ins(
+            for (key, entry) in quorate_access::revision::lacking_opt_ins(
                 &node.declared,
                 &config.node.node_id,
                 &allowed,

@@ -7,19 +7,20 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use color_eyre::Result;
+use quorate_client::links::{Refusal, Side, describe, differences, pairs};
+use quorate_config::Identity;
+use quorate_model::link::schema::End;
+use quorate_model::link::{Divert, LinkState, LinkStatus};
+use quorate_model::plan::Proposal;
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, NotDone};
+use quorate_os::errln;
+use quorate_presentation::{links, number};
 
-use super::Outcome;
-use super::identity::{IdentityArguments, refused};
-use super::output::{self, Format, say};
-use super::submission::{AcceptLoss, Submission, submit};
-use crate::config::Identity;
-use crate::model::link::schema::End;
-use crate::model::link::{Divert, LinkState, LinkStatus};
-use crate::model::plan::Proposal;
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, NotDone};
-use crate::presentation::{links, number};
-use crate::wire::links::{Refusal, Side, describe, differences, pairs};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say};
+use crate::submission::{AcceptLoss, Submission, submit};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -104,7 +105,7 @@ struct Named {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let runtime = super::runtime()?;
+    let runtime = crate::runtime()?;
     let result = match &arguments.command {
         Command::Create { link, dry_run, no_copy } => {
             runtime.block_on(setup::create(link, *dry_run, *no_copy))

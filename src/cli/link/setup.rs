@@ -3,16 +3,17 @@
 use std::time::{Duration, Instant};
 
 use color_eyre::Result;
+use quorate_model::ClusterId;
+use quorate_model::link::schema::End;
+use quorate_model::link::{Action, LinkState, sql};
+use quorate_os::errln;
 
 use super::{
     Named, Refusal, Side, describe, differences, directions, print_table, refuse_any, warn,
 };
-use crate::cli::Outcome;
-use crate::cli::identity::IdentityArguments;
-use crate::cli::output::say;
-use crate::model::ClusterId;
-use crate::model::link::schema::End;
-use crate::model::link::{Action, LinkState, sql};
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::say;
 
 /// How long `create` waits for the link to stream.
 const START_MAX: Duration = Duration::from_secs(30);

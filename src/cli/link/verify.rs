@@ -1,11 +1,11 @@
 //! `quorate link verify`.
 
 use color_eyre::Result;
+use quorate_client::links::comparison::{Comparison, are_equal, compare, obstacles};
 
 use super::{Named, describe, refuse_any, warn};
-use crate::cli::Outcome;
-use crate::cli::output::{self, Format, say};
-use crate::wire::links::comparison::{Comparison, are_equal, compare, obstacles};
+use crate::Outcome;
+use crate::output::{self, Format, say};
 
 pub(super) async fn run(
     link: &Named,

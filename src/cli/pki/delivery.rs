@@ -6,33 +6,37 @@ use std::time::Duration;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_access::certificates::{CertificateChange, Exclusion};
+use quorate_access::reload::missing_for;
+use quorate_client::node_changes;
+use quorate_config as config;
+use quorate_config::{Allowlist, Identity};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::reload::SignOff;
+use quorate_model::seal::Seal;
+use quorate_model::view::ClusterView;
+use quorate_model::words::joined;
+use quorate_model::{Digest, NotDone, WallTime};
+use quorate_os as os;
+use quorate_os::errln;
+use quorate_setup::authority::Usage;
+use quorate_setup::pki::{Entry, Pki};
+use quorate_wire::Client;
+use quorate_wire::certificates::{Description, LeaderRequest, Request, refusal};
+use quorate_wire::tls::Credentials;
 use serde_json::json;
 
 use super::hosts::{Service, ask, within};
-use crate::access::certificates::{CertificateChange, Exclusion};
-use crate::access::reload::missing_for;
-use crate::cli::Outcome;
-use crate::cli::identity::{IdentityArguments, refused};
-use crate::cli::output::{self, Format, say};
-use crate::cli::revisions::{Delivery, Hosts};
-use crate::config::{self, Allowlist, Identity};
-use crate::model::reload::SignOff;
-use crate::model::seal::Seal;
-use crate::model::view::ClusterView;
-use crate::model::words::joined;
-use crate::model::{Digest, NotDone, WallTime};
-use crate::os;
-use crate::setup::authority::Usage;
-use crate::setup::pki::{Entry, Pki};
-use crate::wire::certificates::{Description, LeaderRequest, Request, refusal};
-use crate::wire::tls::Credentials;
-use crate::wire::{CallReply, CallRequest, Client, node_changes};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say};
+use crate::revisions::{Delivery, Hosts};
 
 /// How long the planes get to elect a leader after their etcd members have restarted.
 const ELECTION_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
-pub(in crate::cli) enum Task<'a> {
+pub(crate) enum Task<'a> {
     /// For this many days.
     Renew(u32),
     /// A name or a serial number.
@@ -327,10 +331,10 @@ fn print_effects(change: &CertificateChange, leader: &Description, print: fn(&st
         .for_each(|effect| print(&format!("  {}", output::text(effect))));
 }
 
-pub(in crate::cli) fn run(dir: &Path, task: Task<'_>, delivery: &Delivery) -> Result<Outcome> {
+pub(crate) fn run(dir: &Path, task: Task<'_>, delivery: &Delivery) -> Result<Outcome> {
     let mut pki = Pki::open(dir)?;
     let identity = delivery.person.identity()?;
-    let done = crate::cli::runtime()?.block_on(deliver(&mut pki, &identity, task, delivery))?;
+    let done = crate::runtime()?.block_on(deliver(&mut pki, &identity, task, delivery))?;
     Ok(done.unwrap_or_else(|why| refused(&why)))
 }
 
@@ -368,8 +372,8 @@ async fn survey(
         (serial, entry.map_or("an unknown name".into(), |entry| entry.name.clone()))
     }));
     issued.retain(is_own);
-    let trusted = crate::wire::credentials::certificates(&identity.tls.ca)?;
-    if crate::wire::credentials::certificates(&pki.ca_file())?
+    let trusted = quorate_wire::credentials::certificates(&identity.tls.ca)?;
+    if quorate_wire::credentials::certificates(&pki.ca_file())?
         .iter()
         .all(|own| !trusted.contains(own))
     {
@@ -531,10 +535,7 @@ async fn deliver(
 }
 
 /// Shows a change that waits for its sign-off. Returns its digest, and until when to sign it.
-pub(in crate::cli) async fn show_proposed(
-    identity: &Identity,
-    start: &str,
-) -> Option<(Digest, WallTime)> {
+pub(crate) async fn show_proposed(identity: &Identity, start: &str) -> Option<(Digest, WallTime)> {
     let plane = Client::of(identity).ok()?;
     plane.call(&CallRequest::View).await.ok()?;
     let found: Option<CertificateChange> =
@@ -566,7 +567,7 @@ mod tests {
 
     /// A service that uses this certificate, or cannot be asked.
     fn service(label: &str, serial: Option<&str>) -> Service {
-        let directory = crate::setup::tests::written(&crate::setup::tests::orders());
+        let directory = quorate_setup::testing::written(&quorate_setup::testing::orders());
         let files =
             config::AgentConfig::read(&directory.path().join("nodes/db1/agent.yaml")).unwrap().tls;
         let described = |serial: &str| {

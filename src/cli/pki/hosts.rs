@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 
 use color_eyre::Result;
 use futures_util::future::join_all;
+use quorate_config::Identity;
+use quorate_model::seal::Seal;
+use quorate_model::topology::Cluster;
+use quorate_model::view::ClusterView;
+use quorate_setup::pki::{Entry, Pki};
+use quorate_wire::Client;
+use quorate_wire::certificates::{Description, Purpose, Request};
 use serde::de::DeserializeOwned;
-
-use crate::config::Identity;
-use crate::model::seal::Seal;
-use crate::model::topology::Cluster;
-use crate::model::view::ClusterView;
-use crate::setup::pki::{Entry, Pki};
-use crate::wire::Client;
-use crate::wire::certificates::{Description, Purpose, Request};
 
 /// How long a service gets to load what it has stored.
 const LOAD_MAX: Duration = Duration::from_secs(10);

@@ -8,16 +8,18 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, value_parser};
 use color_eyre::Result;
+use quorate_os::errln;
 
-pub(super) use self::delivery::{Task, run as deliver, show_proposed};
-use super::Outcome;
-use super::identity::refused;
-use super::output::{self, Format, say};
-use super::revisions::Delivery;
-use crate::access::certificates::key_stays_valid;
-use crate::config::{Allowlist, member};
-use crate::setup::SetupError;
-use crate::setup::pki::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Entry, Kind, Pki};
+pub(super) use delivery::{Task, run as deliver, show_proposed};
+use quorate_access::certificates::key_stays_valid;
+use quorate_config::{Allowlist, member};
+use quorate_setup::SetupError;
+use quorate_setup::pki::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Entry, Kind, Pki};
+
+use crate::Outcome;
+use crate::identity::refused;
+use crate::output::{self, Format, say};
+use crate::revisions::Delivery;
 
 const DRY_RUN: &str =
     "Check every host, and show the sign-off that is needed, without changing anything";
@@ -170,7 +172,7 @@ fn execute(command: &Command, dir: &Path) -> Result<Outcome> {
             if users.is_ok_and(|users| users.approval_key(name_or_serial).is_some()) {
                 return Ok(refused(&key_stays_valid(name_or_serial)));
             }
-            let before = crate::setup::files::aside(&ca_file);
+            let before = quorate_os::files::aside(&ca_file);
             std::fs::copy(&ca_file, &before)?;
             table(pki.revoke(name_or_serial)?);
             say!(
@@ -193,7 +195,7 @@ fn execute(command: &Command, dir: &Path) -> Result<Outcome> {
 /// A host whose plane has moved must get no new keys for it.
 fn check_has_plane(root: &Path, directory: &Path) -> Result<(), SetupError> {
     let name = member::MemberFlags::read(&directory.join(member::FILE))?.name;
-    match crate::config::cluster::read(&root.join("shared/cluster.yaml")) {
+    match quorate_config::cluster::read(&root.join("shared/cluster.yaml")) {
         Ok(cluster) if cluster.plane_nodes().all(|(node, _)| node.node_id.as_str() != name) => {
             Err(SetupError::Invalid(format!(
                 "{name} no longer has a plane_port. Hint: delete plane, plane.yaml and etcd.yaml in {}",

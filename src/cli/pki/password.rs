@@ -4,14 +4,13 @@ use std::path::Path;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_config::hba::PEER_USER;
+use quorate_setup::bundle::{self, PEER_PASSFILE};
 
-use crate::cli::host;
-use crate::cli::init::next_steps::word;
-use crate::cli::output::say;
-use crate::config;
-use crate::config::hba::PEER_USER;
-use crate::setup::bundle::{self, PEER_PASSFILE};
-use crate::setup::files;
+use crate::host;
+use crate::init::next_steps::word;
+use crate::output::say;
 
 pub(super) fn renew(root: &Path) -> Result<()> {
     let cluster = config::cluster::read(&root.join("shared/cluster.yaml"))?;
@@ -26,7 +25,7 @@ pub(super) fn renew(root: &Path) -> Result<()> {
         ));
     }
     let text = bundle::new_passfile()?;
-    nodes.iter().try_for_each(|(_, file)| files::replace(file, &text))?;
+    nodes.iter().try_for_each(|(_, file)| quorate_os::files::replace(file, &text))?;
     say!("Wrote a new password for {PEER_USER}. No server has it yet.");
     say!("Next, as root, and for the primary's host first:");
     for (node, file) in nodes {

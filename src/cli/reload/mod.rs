@@ -9,20 +9,21 @@ use std::path::PathBuf;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NotDone;
+use quorate_model::fleet::ClustersChange;
+use quorate_model::plan::Approval;
+use quorate_model::reload::ReloadRequest;
+use quorate_model::text::counted;
+use quorate_os::errln;
+use quorate_wire::Client;
 use serde_json::json;
 
-use crate::cli::identity::{IdentityArguments, refused};
-use crate::cli::output::{Format, say};
-use crate::cli::{Outcome, clusters, output};
-use crate::config;
-use crate::config::Identity;
-use crate::model::NotDone;
-use crate::model::fleet::ClustersChange;
-use crate::model::plan::Approval;
-use crate::model::reload::ReloadRequest;
-use crate::model::text::counted;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say};
+use crate::{Outcome, clusters};
 use report::{Report, ask};
 
 #[derive(Debug, Args)]
@@ -72,7 +73,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         signatures,
         ..ReloadRequest::default()
     };
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let view = Client::of(&identity)?.call(&CallRequest::View).await;
         let named = identity.cluster.is_some();
         // A directory may have only one cluster so far.

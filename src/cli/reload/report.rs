@@ -4,20 +4,22 @@ use std::path::Path;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_access::reload::missing_for;
+use quorate_client::history;
+use quorate_config::Identity;
+use quorate_config::problem::nearest;
+use quorate_engine::journal;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::reload::{Change, FileChange, ReloadRequest};
+use quorate_model::text::{TEXT_MAX, counted};
+use quorate_model::topology::Policy;
+use quorate_os::errln;
+use quorate_wire::Client;
 use serde_json::json;
 
 use super::{Arguments, processes};
-use crate::access::reload::missing_for;
-use crate::cli::output::say;
-use crate::cli::{Outcome, output, replay};
-use crate::config::Identity;
-use crate::config::problem::nearest;
-use crate::engine::journal;
-use crate::model::reload::{Change, FileChange, ReloadRequest};
-use crate::model::text::{TEXT_MAX, counted};
-use crate::model::topology::Policy;
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::output::{self, say};
+use crate::{Outcome, replay};
 
 /// Simulation runs for each kind of failure and each policy.
 const RUNS: u64 = 20;
@@ -76,10 +78,10 @@ async fn back_test(plane: &Client, policy: &Policy) -> Result<Vec<String>> {
     }
     for incident in view.incidents.recent.iter().take(INCIDENTS_MAX) {
         let id = &incident.id;
-        let text = plane.journal(&incident.id).await.unwrap_or_default();
+        let text = history::journal(plane, &incident.id).await.unwrap_or_default();
         let entries = journal::parse(Path::new(id), &text).unwrap_or_default();
         let [old, new] = [&running.policy, policy]
-            .map(|p| journal::replay(&entries, crate::wire::program(), Some(p)));
+            .map(|p| journal::replay(&entries, quorate_wire::program(), Some(p)));
         let differing =
             journal::compare(&old, &new).iter().filter(|d| d.recorded != d.other).count();
         lines.push(match differing {
@@ -279,7 +281,7 @@ impl Report {
             say!("Back-test:\n  {}\n", self.back_test.join("\n  "));
         }
         if let Some((_, change)) = self.changes().find(|(_, change)| !change.applies_cluster()) {
-            if is_revision && crate::model::topology::are_node_keys(&change.restart_keys) {
+            if is_revision && quorate_model::topology::are_node_keys(&change.restart_keys) {
                 return say!(
                     "The plane and the agents restart themselves for the new list of nodes. No server restarts.\n"
                 );

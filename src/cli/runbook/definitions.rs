@@ -4,18 +4,19 @@ use std::path::{Path, PathBuf};
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::Problem;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::Span;
+use quorate_model::runbook::StepType;
+use quorate_os::errln;
+use quorate_runbook::{Expression, Library, Runbook, Step, StepBody, Template};
 use serde::Serialize;
 use serde_json::json;
 
-use super::super::Outcome;
-use super::super::output::{self, Format, say, text};
 use super::Common;
-use crate::cli::identity::{IdentityArguments, refused};
-use crate::config::Problem;
-use crate::model::Span;
-use crate::model::runbook::StepType;
-use crate::runbook::{Expression, Library, Runbook, Step, StepBody, Template};
-use crate::wire::message::{CallReply, CallRequest};
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say, text};
 
 /// The plane's reply; `None` with `--dir`, or if it cannot be asked, which is then reported.
 fn ask_plane(dir: Option<&Path>, common: &Common, request: CallRequest) -> Option<CallReply> {
@@ -24,7 +25,7 @@ fn ask_plane(dir: Option<&Path>, common: &Common, request: CallRequest) -> Optio
         let call = async {
             IdentityArguments::call(&IdentityArguments::client(&identity)?, request).await
         };
-        super::super::runtime()?.block_on(call)
+        crate::runtime()?.block_on(call)
     };
     let offline = |why| errln!("quorate: using the built-in runbooks; your own need --dir ({why})");
     dir.is_none().then(ask)?.map_err(offline).ok()

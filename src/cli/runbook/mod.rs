@@ -13,17 +13,18 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
-
-use super::Outcome;
-use super::identity::{IdentityArguments, refused};
-use super::output::{self, Format};
-use crate::config::problem::nearest;
-use crate::model::NotDone;
-use crate::model::runbook::{
+use quorate_config::problem::nearest;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NotDone;
+use quorate_model::runbook::{
     Progress, RunbookRequest, RunbookRun, RunbooksView, StepInput, StepRef,
 };
-use crate::wire::Client;
-use crate::wire::message::{CallReply, CallRequest};
+use quorate_os::errln;
+use quorate_wire::Client;
+
+use crate::Outcome;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -295,7 +296,7 @@ fn send(
     make: impl FnOnce(&RunbooksView) -> Result<RunbookRequest, NotDone>,
 ) -> Result<Outcome> {
     let identity = common.person.identity()?;
-    super::runtime()?.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let request = match make(&fetch(&client).await?) {
             Ok(request) => request,

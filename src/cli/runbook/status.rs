@@ -1,21 +1,20 @@
 //! `quorate runbook status`: a run's steps, and the command that advances it.
 
 use color_eyre::Result;
+use quorate_model::cost::Warning;
+use quorate_model::runbook::{Awaits, Progress, RunbookRun};
+use quorate_os as os;
+use quorate_presentation::runbook::{details, mark, outcome, waiting_for};
+use quorate_wire::Client;
 
-use super::super::Outcome;
-use super::super::output::{self, Format, say, text};
 use super::{Common, fetch, find};
-use crate::cli::identity::{IdentityArguments, refused};
-use crate::cli::submission;
-use crate::model::cost::Warning;
-use crate::model::runbook::{Awaits, Progress, RunbookRun};
-use crate::os;
-use crate::presentation::runbook::{details, mark, outcome, waiting_for};
-use crate::wire::Client;
+use crate::identity::{IdentityArguments, refused};
+use crate::output::{self, Format, say, text};
+use crate::{Outcome, submission};
 
 pub(super) fn run(name: Option<&str>, common: &Common) -> Result<Outcome> {
     let identity = common.person.identity()?;
-    let runtime = super::super::runtime()?;
+    let runtime = crate::runtime()?;
     let client = runtime.block_on(async { IdentityArguments::client(&identity) })?;
     let all = runtime.block_on(fetch(&client))?;
     let print = |run| print(run, &runtime.block_on(warnings(&client, run)));
@@ -90,7 +89,7 @@ pub(super) fn print(run: &RunbookRun, warnings: &[Warning]) {
     say!("\nWaiting for {}.", waiting_for(current, os::wall()));
     let on = |verb: &str| format!("quorate runbook {verb} {} {}", run.runbook, step.id);
     let plan = current.plan.as_ref().map_or("", |plan| plan.short());
-    let is_run = step.kind == crate::model::runbook::StepType::Run;
+    let is_run = step.kind == quorate_model::runbook::StepType::Run;
     match current.awaits {
         Awaits::Approval if is_run => say!("Next, an approver: quorate approvals"),
         Awaits::Execution if is_run => say!("Next: {} --yes [--reason TEXT]", on("run")),
@@ -99,7 +98,7 @@ pub(super) fn print(run: &RunbookRun, warnings: &[Warning]) {
             let ids = (1..=current.options.len()).map(|number| {
                 current.option_ids.get(number - 1).cloned().flatten().unwrap_or(number.to_string())
             });
-            say!("Next: {} {}", on("answer"), crate::model::words::joined(ids, "|"))
+            say!("Next: {} {}", on("answer"), quorate_model::words::joined(ids, "|"))
         }
         Awaits::Request => say!("Next: {} [--reason TEXT]", on("request")),
         Awaits::Simulation => say!("To continue without it: {} --reason TEXT", on("waive")),

@@ -3,17 +3,18 @@
 use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config::AgentConfig;
+use quorate_model::NotDone;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_os::errln;
+use quorate_postgres::upgrade::copies::{self, GoingBack};
 
-use crate::agent::adapter::postgres::upgrade::copies::{self, GoingBack};
-use crate::cli::Outcome;
-use crate::cli::adopt::hello;
-use crate::cli::host::AgentFile;
-use crate::cli::identity::refused;
-use crate::cli::output::{self, say};
-use crate::cli::release::another_owner;
-use crate::config::AgentConfig;
-use crate::model::NotDone;
-use crate::model::observation::{NodeReport, ResourceState};
+use crate::Outcome;
+use crate::adopt::hello;
+use crate::host::AgentFile;
+use crate::identity::refused;
+use crate::output::{self, say};
+use crate::release::another_owner;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -57,10 +58,10 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
             let why = format!("run this command as the owner of the data directory (uid {owner})");
             return Ok(refused(&NotDone::new("user", why)));
         }
-        crate::cli::runtime()?.block_on(async {
+        crate::runtime()?.block_on(async {
             let report = hello(&config, node, &config.node.agent_address).await;
             let is_confirmed = host.confirm.is_some();
-            let has_server = config.data_dir().and_then(crate::os::postmaster).is_some();
+            let has_server = config.data_dir().and_then(quorate_os::postmaster).is_some();
             match command {
                 Command::Finish(_) => finish(&config, report, is_confirmed),
                 Command::Undo { .. } if is_confirmed && (report.is_ok() || has_server) => {
@@ -167,7 +168,7 @@ async fn undo(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{report, stepped_down};
+    use quorate_model::fixtures::{report, stepped_down};
 
     #[test]
     fn old_data_is_kept_unless_the_node_serves_sound_data() {

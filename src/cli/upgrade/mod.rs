@@ -6,20 +6,22 @@ use std::time::Duration;
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_client::inspection::Agents;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NodeId;
+use quorate_model::message::message;
+use quorate_model::plan::Proposal;
+use quorate_model::text::counted;
+use quorate_model::topology::Role;
+use quorate_model::upgrade::{Survey, Upgrade};
+use quorate_os::errln;
+use quorate_wire::Client;
 use serde_json::json;
 
-use super::Outcome;
-use super::identity::IdentityArguments;
-use super::output::{self, Format, say};
-use super::submission::{self, Submission};
-use crate::model::NodeId;
-use crate::model::message::message;
-use crate::model::plan::Proposal;
-use crate::model::text::counted;
-use crate::model::topology::Role;
-use crate::model::upgrade::{Survey, Upgrade};
-use crate::wire::inspection::Agents;
-use crate::wire::{CallReply, CallRequest, Client};
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::output::{self, Format, say};
+use crate::submission::{self, Submission};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -51,7 +53,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if let Some(command) = &arguments.on_host {
         return host::run(command);
     }
-    let (wanted, obstacles) = super::runtime()?.block_on(survey(arguments))?;
+    let (wanted, obstacles) = crate::runtime()?.block_on(survey(arguments))?;
     if obstacles.is_empty() && !arguments.check {
         let proposal = Proposal {
             upgrade: Some(Box::new(wanted)),
@@ -100,7 +102,7 @@ async fn survey(arguments: &Arguments) -> Result<(Upgrade, Vec<Obstacle>)> {
         ..Upgrade::default()
     };
     let request =
-        CallRequest::CheckUpgrade { wanted: Box::new(wanted.clone()), id: crate::os::now().0 };
+        CallRequest::CheckUpgrade { wanted: Box::new(wanted.clone()), id: quorate_os::now().0 };
     let mut obstacles =
         Vec::from_iter(ask(&plane, &request).await.obstacles.into_iter().map(|why| (None, why)));
     let agents = Agents::of(&identity).await?;

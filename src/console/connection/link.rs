@@ -4,23 +4,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Span};
+use quorate_os as os;
+use quorate_wire::Client;
+use quorate_wire::channel::{DOCUMENT_BYTES_MAX, NotConnected, not_connected};
+use quorate_wire::feed::{AUDITOR, MAY, PERMISSIONS, Picture};
+use quorate_wire::proto::WatchEvent;
+use quorate_wire::proto::console_client::ConsoleClient;
+use quorate_wire::proto::watch_event::Body;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 
-use crate::config::Identity;
-use crate::console::event::{Event, Link};
-use crate::console::model::Access;
-use crate::console::state::latency::Delay;
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Span};
-use crate::os;
-use crate::wire::Client;
-use crate::wire::channel::{DOCUMENT_BYTES_MAX, NotConnected, not_connected};
-use crate::wire::feed::{AUDITOR, MAY, PERMISSIONS, Picture};
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::proto::console_client::ConsoleClient;
-use crate::wire::proto::{WatchEvent, watch_event::Body};
+use crate::event::{Event, Link};
+use crate::model::Access;
+use crate::state::latency::Delay;
 
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(15);

@@ -3,14 +3,15 @@
 use std::path::Path;
 
 use color_eyre::Result;
+use quorate_client::history;
+use quorate_config::Identity;
+use quorate_evidence as evidence;
+use quorate_evidence::{Progress, pack, verify};
+use quorate_model::seal::ExportFormat;
+use quorate_model::text::counted;
+use quorate_wire::Client;
 
-use crate::config::Identity;
-use crate::console::event::{Proof, Proved};
-use crate::evidence;
-use crate::evidence::{Progress, pack, verify};
-use crate::model::seal::ExportFormat;
-use crate::model::text::counted;
-use crate::wire::Client;
+use crate::event::{Proof, Proved};
 
 /// It hashes and waits for the disk, so it must not run on the console's thread. `name` is that of a new file,
 /// without its extension.
@@ -61,7 +62,7 @@ async fn attempt(
             verify::file(Path::new(&name), Some(&identity.tls.ca), lines)
         }
         Proof::Incident(id) => {
-            let incident = client.incident(Some(&id)).await?;
+            let incident = history::incident(&client, Some(&id)).await?;
             let written =
                 evidence::incident::write(&client, &incident, Path::new(name), Progress::Hidden)
                     .await?;

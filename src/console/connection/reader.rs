@@ -6,20 +6,21 @@ use std::sync::Arc;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use futures_util::future::join_all;
+use quorate_client::history;
+use quorate_client::inspection::Agents;
+use quorate_config::Identity;
+use quorate_engine::journal;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::charts::Samples;
+use quorate_model::revision::RevisionQuery;
+use quorate_runbook::{Library, Runbook};
+use quorate_sim::recording::{self, Failure};
+use quorate_supervised::Servers;
+use quorate_wire::Client;
 use tokio::sync::Mutex;
 
-use crate::config::Identity;
-use crate::console::event::{Found, Reading};
-use crate::console::state::charts::Period;
-use crate::engine::journal;
-use crate::model::charts::Samples;
-use crate::model::revision::RevisionQuery;
-use crate::runbook::{Library, Runbook};
-use crate::sim::recording;
-use crate::sim::recording::Failure;
-use crate::supervised::Servers;
-use crate::wire::inspection::Agents;
-use crate::wire::{CallReply, CallRequest, Client};
+use crate::event::{Found, Reading};
+use crate::state::charts::Period;
 
 #[derive(Clone)]
 pub(crate) struct Reader {
@@ -45,9 +46,9 @@ impl Reader {
     pub(crate) async fn samples(&self, period: &Period) -> Result<Samples, String> {
         let plane = Client::of(&self.identity).map_err(|error| error.to_string())?;
         let lines = match period {
-            Period::Recent => plane.charts(None).await,
-            Period::Day => plane.day().await,
-            Period::Incident(id) => plane.charts(Some(id)).await,
+            Period::Recent => history::charts(&plane, None).await,
+            Period::Day => history::day(&plane).await,
+            Period::Incident(id) => history::charts(&plane, Some(id)).await,
         };
         Samples::parse(&lines.map_err(|error| error.to_string())?)
     }
@@ -62,7 +63,9 @@ impl Reader {
     async fn fetch(&self, reading: &Reading) -> Result<Found> {
         let plane = || Client::of(&self.identity);
         Ok(match reading {
-            Reading::Summary(from, to) => Found::Summary(plane()?.history(*from, *to).await?),
+            Reading::Summary(from, to) => {
+                Found::Summary(history::summary(&plane()?, *from, *to).await?)
+            }
             Reading::Incident(id) => incident(&plane()?, id.as_deref(), false).await?,
             Reading::Replay(id) => incident(&plane()?, id.as_deref(), true).await?,
             Reading::Node(node, inquiry) => {
@@ -114,16 +117,16 @@ pub(crate) async fn without_plane(
 }
 
 async fn incident(plane: &Client, id: Option<&str>, replays: bool) -> Result<Found> {
-    let incident = plane.incident(id).await?;
-    let records = plane.timeline(&incident).await?;
+    let incident = history::incident(plane, id).await?;
+    let records = history::timeline(plane, &incident).await?;
     if !replays {
         return Ok(Found::Incident(incident, records));
     }
-    let text = plane.journal(&incident.id).await?;
+    let text = history::journal(plane, &incident.id).await?;
     let replay = move || {
         let entries = journal::parse(Path::new(&incident.id), &text)?;
         let moments: Vec<_> = records.iter().map(|record| record.record.wall).collect();
-        let views = journal::views(&entries, crate::wire::program(), &moments);
+        let views = journal::views(&entries, quorate_wire::program(), &moments);
         Ok(Found::Replay(incident, records, views))
     };
     tokio::task::spawn_blocking(replay).await?
@@ -171,6 +174,6 @@ async fn revisions(plane: &Client, newest: u64) -> Result<Found> {
     }
     let diffs = chain
         .windows(2)
-        .map(|two| (two[0].clone(), crate::config::sources::diff(&two[1].files, &two[0].files)));
+        .map(|two| (two[0].clone(), quorate_config::sources::diff(&two[1].files, &two[0].files)));
     Ok(Found::Revisions(diffs.collect()))
 }

@@ -1,22 +1,23 @@
 //! Sends changes to the plane, each in its own task that reports the outcome. A read-only console
 //! has no `CommandExecutor`, and so cannot send a change.
 
+use quorate_access::ApprovalKey;
+use quorate_client::evacuation::{self, Failure};
+use quorate_client::node_changes::{self, Changed, GOOD_FOR_MS, NodeChange, Signer};
+use quorate_client::verify;
+use quorate_config::Identity;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::approval::ApprovalRequest;
+use quorate_model::message::message;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::{NodeId, NotDone, WallTime};
+use quorate_os as os;
+use quorate_wire::{Client, Refused};
 use tokio::sync::mpsc;
 
-use crate::access::ApprovalKey;
-use crate::config::Identity;
-use crate::console::event::{CallFailed, Change, EvacuationChange, Event};
-use crate::console::input::confirm::TypedProof;
-use crate::engine::PersonOrder;
-use crate::model::approval::ApprovalRequest;
-use crate::model::message::message;
-use crate::model::plan::Proposal;
-use crate::model::{NodeId, NotDone, WallTime};
-use crate::os;
-use crate::wire::evacuation::Failure;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::node_changes::{Changed, GOOD_FOR_MS, NodeChange, Signer};
-use crate::wire::{Client, Refused};
+use crate::event::{CallFailed, Change, EvacuationChange, Event};
+use crate::input::confirm::TypedProof;
 
 /// Sends one user's requests to one plane. Signed requests need an approval key.
 #[derive(Debug)]
@@ -59,8 +60,9 @@ impl CommandExecutor {
                 PersonOrder::Dismiss { plan, reason: "dismissed in the console".into() }
             }
             Change::Verify => {
-                return self
-                    .ask(|client| async move { client.prove("requested in the console").await });
+                return self.ask(|client| async move {
+                    verify::prove(&client, "requested in the console").await
+                });
             }
             Change::Node(change, node, reason) => return self.change_node(change, node, reason),
             Change::Evacuation(change) => return self.evacuate(change),
@@ -127,7 +129,9 @@ impl CommandExecutor {
             let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
             let signer = key.as_ref().map(|key| Signer { key, name: &name, expires });
             let ended = match client {
-                Ok(client) => client.change_node(change, &node, &reason, signer).await,
+                Ok(client) => {
+                    node_changes::change_node(&client, change, &node, &reason, signer).await
+                }
                 Err(refused) => Err(refused),
             };
             let ended = ended.unwrap_or_else(|refused| {
@@ -147,17 +151,18 @@ impl CommandExecutor {
                 let client = Client::of(&identity)?;
                 Ok(match (change, ApprovalKey::of(&identity)) {
                     (EvacuationChange::Stop(parts, reason), _) => {
-                        client.stop_evacuation(&parts, &reason).await?;
+                        evacuation::stop(&client, &parts, &reason).await?;
                         Changed::Done("no further role change begins".into())
                     }
                     (_, Err(why)) => Changed::NotAsked(why),
                     (EvacuationChange::Start(plan), Ok(key)) => {
-                        client.check_evacuation(&plan).await?;
-                        client.start_evacuation(&plan, &key).await?;
+                        evacuation::check(&client, &plan).await?;
+                        evacuation::start(&client, &plan, &key).await?;
                         Changed::Done("the plane is carrying out the evacuation".into())
                     }
                     (EvacuationChange::Approve(plans, reason), Ok(key)) => {
-                        client.approve_evacuation(&plans, (&key, &identity.name), &reason).await?;
+                        evacuation::approve(&client, &plans, (&key, &identity.name), &reason)
+                            .await?;
                         Changed::Done("the plans are approved".into())
                     }
                 })

@@ -1,12 +1,13 @@
 //! The command line of the user's own `psql` or `redis-cli`, for one node. It has no login of quorate's.
 
+use quorate_model::DatabaseKind;
+use quorate_model::topology::Role;
+use quorate_wire::redis::host_and_port;
+
 use super::command::Action;
-use crate::console::event::Client;
-use crate::console::model::Model;
-use crate::console::screen::node;
-use crate::model::DatabaseKind;
-use crate::model::topology::Role;
-use crate::wire::redis::host_and_port;
+use crate::event::Client;
+use crate::model::Model;
+use crate::screen::node;
 
 /// `argument` is an optional node, and then the program's own arguments.
 pub(crate) fn of(model: &Model, action: Action, argument: &str) -> Result<Client, String> {

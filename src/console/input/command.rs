@@ -1,28 +1,29 @@
 //! The list of console commands, shared by the keymap, key bar, help, menus and prompt. A command that
 //! changes production has no key, and a keymap that binds one is rejected.
 
-use crate::console::event::Link;
-use crate::console::model::{Access, Model, Screen};
-use crate::wire::node_changes::NodeChange;
+use quorate_client::node_changes::NodeChange;
+
+use crate::event::Link;
+use crate::model::{Access, Model, Screen};
 
 macro_rules! actions {
     ($($name:ident $text:literal $short:literal $doc:literal;)*) => {
         /// One named command.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Action { $($name),* }
+        pub enum Action { $($name),* }
         impl Action {
             /// All commands, in display order.
-            pub(crate) const ALL: &[Action] = &[$(Action::$name),*];
+            pub const ALL: &[Action] = &[$(Action::$name),*];
             /// The name used in keymaps and at the prompt.
-            pub(crate) fn name(self) -> &'static str {
+            pub fn name(self) -> &'static str {
                 match self { $(Action::$name => $text),* }
             }
             /// A short label for the key bar.
-            pub(crate) fn short(self) -> &'static str {
+            pub fn short(self) -> &'static str {
                 match self { $(Action::$name => $short),* }
             }
             /// The description shown in the help and at the prompt.
-            pub(crate) fn doc(self) -> &'static str {
+            pub fn doc(self) -> &'static str {
                 match self { $(Action::$name => $doc),* }
             }
         }
@@ -247,7 +248,7 @@ impl Action {
             return Ok((action, rest.trim()));
         }
         let names = Action::ALL.iter().copied().map(Action::name);
-        let hint = crate::config::problem::nearest(word, names)
+        let hint = quorate_config::problem::nearest(word, names)
             .map_or(String::new(), |n| format!("; did you mean {n}?"));
         Err(format!("unknown command {word:?}{hint}"))
     }

@@ -3,11 +3,11 @@
 //! cursor. If any of them changes, or the view becomes stale, the dialog stops taking input and
 //! says why.
 
-use crate::model::approval::break_glass_digest;
-use crate::model::plan::Plan;
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Digest, Epoch, NodeId, Span, Timestamp};
-use crate::presentation::number;
+use quorate_model::approval::break_glass_digest;
+use quorate_model::plan::Plan;
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Digest, Epoch, NodeId, Span, Timestamp};
+use quorate_presentation::number;
 
 /// A view older than this is stale, and no change can be made from it.
 pub(crate) const STALE: Span = Span::secs(3);
@@ -66,28 +66,28 @@ pub(crate) struct Confirm {
     demoted: NodeId,
     opened: Timestamp,
     /// The plan being confirmed.
-    pub plan: Plan,
+    pub(crate) plan: Plan,
     /// The executor's reason; empty until it has been typed.
-    pub reason: String,
+    pub(crate) reason: String,
     /// The executor bypasses the approvers.
-    pub break_glass: bool,
+    pub(crate) break_glass: bool,
     /// The active field.
-    pub field: Field,
+    pub(crate) field: Field,
     /// The text typed in the active field.
-    pub typed: String,
+    pub(crate) typed: String,
     /// Why the last key was rejected; empty if it was not.
-    pub hint: String,
+    pub(crate) hint: String,
     /// Set once the dialog is no longer valid. It then takes no more input.
-    pub broken: Option<Broken>,
+    pub(crate) broken: Option<Broken>,
 }
 
 /// The change that invalidated a confirmation dialog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Broken {
     /// `cluster`, `epoch`, `plan` or `picture`.
-    pub part: &'static str,
+    pub(crate) part: &'static str,
     /// A description of the change, such as `epoch 41 → 42`.
-    pub why: String,
+    pub(crate) why: String,
 }
 
 /// The result of pressing Enter.
@@ -139,7 +139,7 @@ impl Confirm {
         };
         // Another tool's switchover is not known to lose anything; it only offers no proof.
         let unknown = self.plan.supervised.is_none()
-            && matches!(loss, crate::model::loss::LossAccount::Unknown { .. });
+            && matches!(loss, quorate_model::loss::LossAccount::Unknown { .. });
         self.field = match () {
             () if self.reason.is_empty() => Field::Reason,
             () if unknown => Field::Loss,

@@ -1,23 +1,24 @@
 //! The confirmation before a voter is removed. It shows how many failures the remaining voters
 //! tolerate, and asks for the node's name.
 
+use quorate_model::view::ClusterView;
+use quorate_model::{NodeId, Timestamp};
+
 use super::confirm::{READ_FIRST, READ_FOR};
-use crate::model::view::ClusterView;
-use crate::model::{NodeId, Timestamp};
 
 /// The state of an open removal dialog.
 #[derive(Clone, Debug)]
 pub(crate) struct Sure {
     /// The node to remove.
-    pub node: NodeId,
+    pub(crate) node: NodeId,
     /// The operator's reason.
-    pub reason: String,
+    pub(crate) reason: String,
     /// The number of voters before the removal.
-    pub voters: usize,
+    pub(crate) voters: usize,
     /// The text typed so far.
-    pub typed: String,
+    pub(crate) typed: String,
     /// Why the last key was rejected; empty if it was not.
-    pub hint: String,
+    pub(crate) hint: String,
     opened: Timestamp,
 }
 

@@ -1,11 +1,12 @@
 //! The demo's key, which stages an incident in its lab.
 
+use quorate_model::staged_incident::Incident;
+
 use super::command::Action;
 use super::intent::Subject;
 use super::menu::{Menu, item};
 use super::navigation;
-use crate::console::model::{Model, Overlay, Screen};
-use crate::lab::incidents::Incident;
+use crate::model::{Model, Overlay, Screen};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Demo {

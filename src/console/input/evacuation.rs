@@ -1,33 +1,33 @@
 //! The Region screen's commands, and the dialog that confirms an evacuation or its approval.
 
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind};
+use quorate_client::evacuation::Unapproved;
+use quorate_engine::evacuation::{self, FleetKind, FleetPlan, Standing, Terms};
+use quorate_engine::regions;
+use quorate_model::Timestamp;
+use quorate_model::view::ClusterView;
 
 use super::command::Action;
 use super::confirm::{READ_FIRST, READ_FOR};
 use super::palette::TOGETHER;
 use super::{line, navigation};
-use crate::console::event::{Change, Command, EvacuationChange};
-use crate::console::model::{Model, Overlay, Screen};
-use crate::console::screen::Done;
-use crate::engine::evacuation::{FleetKind, FleetPlan, Standing, Terms};
-use crate::engine::{evacuation, regions};
-use crate::model::Timestamp;
-use crate::model::view::ClusterView;
-use crate::wire::evacuation::Unapproved;
+use crate::event::{Change, Command, EvacuationChange};
+use crate::model::{Model, Overlay, Screen};
+use crate::screen::Done;
 
 /// The state of the open dialog. What it shows is what is signed.
 #[derive(Clone, Debug)]
 pub(crate) struct EvacuationDialog {
     /// The region, whose name has to be typed.
-    pub region: String,
+    pub(crate) region: String,
     /// What is sent.
-    pub change: EvacuationChange,
+    pub(crate) change: EvacuationChange,
     /// The text typed so far.
-    pub typed: String,
+    pub(crate) typed: String,
     /// Why the last key was rejected; empty if it was not.
-    pub hint: String,
+    pub(crate) hint: String,
     /// The first row of the list that is shown.
-    pub scroll: usize,
+    pub(crate) scroll: usize,
     opened: Timestamp,
 }
 
@@ -170,7 +170,7 @@ impl EvacuationDialog {
             EvacuationChange::Start(plan) => {
                 let cannot =
                     plan.cannot.iter().map(|(cluster, why)| format!("CANNOT  {cluster}: {why}"));
-                let row = |part: crate::model::evacuation::EvacuationPart| {
+                let row = |part: quorate_model::evacuation::EvacuationPart| {
                     format!(
                         "wave {}  {}: {}",
                         part.wave + 1,

@@ -1,6 +1,10 @@
 //! Forms. A form collects the values of one request, and sends it.
 
 use crossterm::event::{KeyCode, KeyEvent};
+use quorate_model::runbook::RunbookSummary;
+use quorate_model::view::ClusterView;
+use quorate_model::{Span, Timestamp, WallTime};
+use quorate_presentation::next_step;
 use tui_input::Input;
 
 use super::command::Action;
@@ -8,13 +12,9 @@ use super::intent::{Intent, Subject};
 use super::palette::{TOGETHER, act, report};
 use super::request::{self, Values};
 use super::{line, menu, navigation, prompt};
-use crate::console::event::{Change, Command};
-use crate::console::model::{Model, Overlay, Screen};
-use crate::console::screen;
-use crate::model::runbook::RunbookSummary;
-use crate::model::view::ClusterView;
-use crate::model::{Span, Timestamp, WallTime};
-use crate::presentation::next_step;
+use crate::event::{Change, Command};
+use crate::model::{Model, Overlay, Screen};
+use crate::screen;
 
 /// An Enter this soon after the last one is a held key, and sends nothing.
 const REPEAT_GAP: Span = Span::millis(150);
@@ -332,7 +332,7 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
         ),
         CloseReview => {
             // The form may cover the review's panel.
-            let review = view.approvals.reviews.first().map(crate::presentation::approval::review);
+            let review = view.approvals.reviews.first().map(quorate_presentation::approval::review);
             return (
                 "Close the break-glass review".into(),
                 review.unwrap_or_default().to_string(),
@@ -352,12 +352,12 @@ fn describe(model: &Model, view: &ClusterView, intent: &Intent) -> (String, Stri
 /// Whether the form to approve a plan leaves part of it out of view.
 fn is_plan_cut(model: &Model) -> bool {
     const FORM_ROWS: u16 = 5;
-    let (shown, all) = crate::console::view::lines_in_view(model, "request", FORM_ROWS);
+    let (shown, all) = crate::view::lines_in_view(model, "request", FORM_ROWS);
     shown < all
 }
 
 fn parameters(model: &Model, runbook: &RunbookSummary) -> Vec<Field> {
-    let one = |param: &crate::model::runbook::ParamSummary| {
+    let one = |param: &quorate_model::runbook::ParamSummary| {
         let choices = if param.is_node { prompt::ranked_nodes(model) } else { vec![] };
         field(&param.name, Kind::Parameter(choices), param.default.as_deref().unwrap_or_default())
     };

@@ -1,15 +1,16 @@
 //! What a menu item, a row or the NEXT line leads to: a command and its subject, without the reason and the
 //! other values that a form asks for.
 
+use quorate_messages::CallRequest;
+use quorate_model::NodeId;
+use quorate_model::incident::IncidentRequest;
+use quorate_model::inspection::{Intervention, Remedy};
+use quorate_model::request::PersonOrder;
+use quorate_presentation::next_step::{Offer, Target};
+
 use super::command::Action;
-use crate::console::screen;
-use crate::console::screen::node::Tab;
-use crate::engine::PersonOrder;
-use crate::model::NodeId;
-use crate::model::incident::IncidentRequest;
-use crate::model::inspection::{Intervention, Remedy};
-use crate::presentation::next_step::{Offer, Target};
-use crate::wire::CallRequest;
+use crate::screen;
+use crate::screen::node::Tab;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Intent {

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use quorate_config::problem::nearest;
 
 use super::command::Action;
-use crate::config::problem::nearest;
 
 /// The built-in keymaps, as (name, TOML text).
 pub const BUILT_IN: &[(&str, &str)] = &[
@@ -20,7 +20,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
 
 /// A key that can be bound, with or without Ctrl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub struct Key {
     code: Code,
     control: bool,
 }

@@ -7,9 +7,9 @@ use super::command::Action;
 use super::intent::{Intent, Subject};
 use super::keymap::Key;
 use super::{form, navigation};
-use crate::console::event::Command;
-use crate::console::model::{Model, Overlay};
-use crate::console::screen;
+use crate::event::Command;
+use crate::model::{Model, Overlay};
+use crate::screen;
 
 /// An open menu.
 #[derive(Clone, Debug)]

@@ -7,11 +7,11 @@
 //! removing a voter opens a `Sure` dialog. `permissions` decides what this user is offered.
 
 mod client;
-pub mod command;
+pub(crate) mod command;
 pub(crate) mod confirm;
 pub(crate) mod confirm_removal;
 pub(super) mod demo;
-pub mod evacuation;
+pub(crate) mod evacuation;
 pub(super) mod form;
 pub(super) mod intent;
 pub mod keymap;

@@ -6,9 +6,9 @@ use super::command::Action;
 use super::intent::Subject;
 use super::permissions::NEXT;
 use super::{form, menu};
-use crate::console::event::Command;
-use crate::console::model::{Model, Overlay, Screen};
-use crate::console::{screen, view};
+use crate::event::Command;
+use crate::model::{Model, Overlay, Screen};
+use crate::{screen, view};
 
 /// Goes to a screen.
 pub(crate) fn to(model: &mut Model, screen: Screen) {
@@ -80,7 +80,7 @@ pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Comm
     vec![]
 }
 
-pub(crate) fn choose_cluster(model: &mut Model, id: crate::model::ClusterId) {
+pub(crate) fn choose_cluster(model: &mut Model, id: quorate_model::ClusterId) {
     (model.settled, model.wanted) = (true, None);
     if model.cluster.as_ref() != Some(&id) {
         model.cluster = Some(id);
@@ -144,7 +144,7 @@ fn open(model: &mut Model) -> Vec<Command> {
     match panel {
         "nodes" | "applications" => menu::open(model, false),
         "clusters" => {
-            choose_cluster(model, crate::model::ClusterId::new(&key));
+            choose_cluster(model, quorate_model::ClusterId::new(&key));
             to(model, Screen::Cluster);
         }
         "runbooks" | "runs" => {
@@ -154,7 +154,7 @@ fn open(model: &mut Model) -> Vec<Command> {
             // In a list of several clusters, the key is `cluster/number`.
             let key = match key.rsplit_once('/') {
                 Some((cluster, number)) => {
-                    choose_cluster(model, crate::model::ClusterId::new(cluster));
+                    choose_cluster(model, quorate_model::ClusterId::new(cluster));
                     number.to_owned()
                 }
                 None => key,

@@ -4,9 +4,9 @@ use super::command::Action;
 use super::confirm::Confirm;
 use super::navigation;
 use super::request::{self, NO_REASON, Values};
-use crate::console::event::{Change, Command};
-use crate::console::model::{Model, Overlay, Screen};
-use crate::console::screen::{self, Done};
+use crate::event::{Change, Command};
+use crate::model::{Model, Overlay, Screen};
+use crate::screen::{self, Done};
 
 /// The message for an Enter that arrived in one burst with the preceding text.
 pub(crate) const TOGETHER: &str = "Enter arrived together with the text: press Enter again";

@@ -1,11 +1,12 @@
 //! What this user may do, and so what the console offers and suggests.
 
+use quorate_access::permissions::{Permission, Permissions};
+use quorate_model::text::counted;
+use quorate_presentation::next_step::{NextStep, Target, User};
+
 use super::command::Action;
 use super::intent::Intent;
-use crate::access::permissions::{Permission, Permissions};
-use crate::console::model::{Access, Model};
-use crate::model::text::counted;
-use crate::presentation::next_step::{NextStep, Target, User};
+use crate::model::{Access, Model};
 
 /// The focus while it is on the summary's NEXT line, and on no panel.
 pub(crate) const NEXT: &str = "next";

@@ -6,8 +6,8 @@ use tui_input::Input;
 use super::command::Action;
 use super::line;
 use super::palette::{TOGETHER, act};
-use crate::console::event::Command;
-use crate::console::model::{Model, Overlay};
+use crate::event::Command;
+use crate::model::{Model, Overlay};
 
 const HISTORY_MAX: usize = 100;
 

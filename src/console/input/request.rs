@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use quorate_client::node_changes::NodeChange;
+use quorate_model::maintenance::{Changes, Maintenance};
+use quorate_model::plan::Proposal;
+use quorate_model::restore::RestoreRequest;
+use quorate_model::runbook::RunbookRequest;
+use quorate_model::{NodeId, Span, WallTime};
+
 use super::command::Action;
 use super::confirm_removal::Sure;
 use super::{evacuation, form, settings};
-use crate::console::event::Change;
-use crate::console::model::{Model, Overlay};
-use crate::console::screen::{self, Done};
-use crate::model::maintenance::{Changes, Maintenance};
-use crate::model::plan::Proposal;
-use crate::model::restore::RestoreRequest;
-use crate::model::runbook::RunbookRequest;
-use crate::model::{NodeId, Span, WallTime};
-use crate::wire::node_changes::NodeChange;
+use crate::event::Change;
+use crate::model::{Model, Overlay};
+use crate::screen::{self, Done};
 
 pub(super) const NO_REASON: &str = "requested in the console";
 
@@ -33,7 +34,7 @@ pub(super) struct Values {
 /// In `2 hours`, the number alone would be seconds, so a duration needs its unit.
 pub(super) fn duration(word: &str) -> Option<Span> {
     let is_one_word = word.parse::<f64>().is_err() && !word.contains(' ');
-    crate::model::time::parse_duration(word).ok().filter(|_| is_one_word).map(Span::from)
+    quorate_model::time::parse_duration(word).ok().filter(|_| is_one_word).map(Span::from)
 }
 
 impl Values {

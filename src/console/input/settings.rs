@@ -1,6 +1,6 @@
 //! The commands that change PostgreSQL's settings.
 
-use crate::model::maintenance::{Changes, parse_changes};
+use quorate_model::maintenance::{Changes, parse_changes};
 
 pub(super) fn parse(text: &str, resets: bool) -> Result<Changes, String> {
     let words = shell_words::split(text).map_err(|error| error.to_string())?;

@@ -1,9 +1,10 @@
 //! Runs the user's own client in the console's terminal.
 
+use quorate_model::text::visible;
+use quorate_os::errln;
 use tokio::process::{Child, Command};
 
-use crate::console::event::Client;
-use crate::model::text::visible;
+use crate::event::Client;
 
 /// With job control, Ctrl-C reaches only the client, and not the console or a lab that it runs. After a failure, its
 /// message stays until the user has read it.

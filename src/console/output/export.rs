@@ -6,7 +6,7 @@ use ratatui::buffer::{Buffer, Cell};
 use ratatui::style::{Color, Modifier};
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::console::theme::{Role, Theme};
+use crate::theme::{Role, Theme};
 
 /// The cells of a row, without the second cell of each wide character.
 fn cells(buffer: &Buffer, y: u16) -> impl Iterator<Item = &Cell> {
@@ -225,6 +225,6 @@ fn rgb(colour: Color) -> Option<(u8, u8, u8)> {
         Color::Gray | Color::Indexed(0..=15) => (0xc8, 0xcc, 0xd4),
         Color::DarkGray => (0x7f, 0x84, 0x8e),
         Color::White => (0xff, 0xff, 0xff),
-        Color::Indexed(i) => crate::console::theme::indexed(i).into(),
+        Color::Indexed(i) => crate::theme::indexed(i).into(),
     })
 }

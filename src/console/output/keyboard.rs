@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream as _, StreamExt as _};
 
-use crate::console::update::BURST_GAP;
+use crate::update::BURST_GAP;
 
 /// Each event, and whether it arrived together with the one before it.
 pub(crate) type Keys = ReceiverStream<(io::Result<Event>, bool)>;
@@ -20,13 +20,13 @@ pub(crate) type Keys = ReceiverStream<(io::Result<Event>, bool)>;
 /// Starts the thread. It ends when the stream is closed or dropped.
 pub(crate) fn read() -> io::Result<Keys> {
     let (sender, receiver) = mpsc::channel(1_024);
-    let runtime = crate::os::threads::local_builder().build()?;
+    let runtime = quorate_os::threads::local_builder().build()?;
     let forward = move || {
         // The stream ends only when the terminal is no longer read.
         let _last = sender.clone();
         runtime.block_on(forward(sender));
     };
-    crate::os::threads::named("keyboard").spawn(forward)?;
+    quorate_os::threads::named("keyboard").spawn(forward)?;
     Ok(ReceiverStream::new(receiver))
 }
 

@@ -6,21 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use quorate_config::Identity;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use tokio::sync::{Notify, mpsc};
 
 use super::export;
-use crate::config::Identity;
-use crate::console::connection::link;
-use crate::console::connection::reader::Reader;
-use crate::console::event::{Command, Event};
-use crate::console::input::keymap::{BUILT_IN as KEYMAPS, Keymap};
-use crate::console::model::{Access, Door, Model, Screen};
-use crate::console::runner::{Options, moment};
-use crate::console::theme::{Depth, Theme};
-use crate::console::update::update;
-use crate::console::view;
+use crate::connection::link;
+use crate::connection::reader::Reader;
+use crate::event::{Command, Event};
+use crate::input::keymap::{BUILT_IN as KEYMAPS, Keymap};
+use crate::model::{Access, Door, Model, Screen};
+use crate::runner::{Options, moment};
+use crate::theme::{Depth, Theme};
+use crate::update::update;
+use crate::view;
 
 /// A plane that has not responded within this time is shown as not connected.
 const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// If the theme or keymap is invalid, or the file cannot be written.
-pub(crate) async fn still(
+pub async fn still(
     identities: Vec<Identity>,
     options: Options,
     size: (u16, u16),
@@ -60,7 +60,7 @@ pub(crate) async fn still(
     let mut awaited: BTreeSet<usize> = (0..identities.len()).collect();
     let connect = |(endpoint, identity)| {
         let now = Arc::new(Notify::new());
-        crate::os::tasks::spawn(link::run(endpoint, Arc::new(identity), events.clone(), now))
+        quorate_os::tasks::spawn(link::run(endpoint, Arc::new(identity), events.clone(), now))
     };
     let connections: Vec<_> = identities.iter().cloned().enumerate().map(connect).collect();
     let mut commands = vec![];

@@ -1,8 +1,8 @@
 //! A timer that wakes the process only once per tick. Tokio's timers wake it an extra time for any
 //! delay over 64 ms, which would be half the cost of an idle console.
 
-use crate::model::Timestamp;
-use crate::os;
+use quorate_model::Timestamp;
+use quorate_os as os;
 
 /// `None` where there is no kernel timer, as on macOS.
 pub(crate) struct Ticker(Option<os::Timer>);

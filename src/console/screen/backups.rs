@@ -1,17 +1,17 @@
 //! The backups in the repository.
 
+use quorate_messages::CallRequest;
+use quorate_model::backup::{Backup, BackupTask};
+use quorate_model::request::PersonOrder;
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said, applications, number};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
-use crate::console::event::{Found, Reading};
-use crate::console::input::command::Action;
-use crate::console::input::menu::{Item, item};
-use crate::console::model::Model;
-use crate::engine::PersonOrder;
-use crate::model::backup::{Backup, BackupTask};
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said, applications, number};
-use crate::wire::CallRequest;
+use crate::event::{Found, Reading};
+use crate::input::command::Action;
+use crate::input::menu::{Item, item};
+use crate::model::Model;
 
 pub(super) struct Backups;
 

@@ -1,24 +1,24 @@
 //! The Cluster screen: the write path, a card for each problem, the charts and the events. As `Screen::Why`,
 //! it has only the cards, in full.
 
+use quorate_model::DatabaseKind;
+use quorate_model::view::{ClusterView, Maker};
+use quorate_presentation::next_step::{self, NextStep, Target};
+use quorate_presentation::write_path::Kind;
+use quorate_presentation::{Ink, SPARE, Said, number};
+
 use super::node::Tab;
 use super::{Component, Done, Selection};
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::input::intent::Subject;
-use crate::console::input::menu::{self, Menu, item};
-use crate::console::input::{form, navigation};
-use crate::console::model::{Model, Screen};
-use crate::console::state::readings::Topic;
-use crate::console::state::remedies::Attempt;
-use crate::console::view;
-use crate::console::view::page::Page;
-use crate::console::view::{cards, chart, list, node_table, write_path};
-use crate::model::DatabaseKind;
-use crate::model::view::{ClusterView, Maker};
-use crate::presentation::next_step::{NextStep, Target};
-use crate::presentation::write_path::Kind;
-use crate::presentation::{Ink, SPARE, Said, next_step, number};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::input::intent::Subject;
+use crate::input::menu::{self, Menu, item};
+use crate::input::{form, navigation};
+use crate::model::{Model, Screen};
+use crate::state::readings::Topic;
+use crate::state::remedies::Attempt;
+use crate::view::page::Page;
+use crate::view::{self, cards, chart, list, node_table, write_path};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
@@ -65,7 +65,7 @@ impl Component for ClusterScreen {
             (has_space || is_in_past || model.size.1 >= view::ROOMY_ROWS)
                 .then(|| events.most(most)),
         );
-        let last_change = crate::presentation::role_change::last_change(view, model.since())
+        let last_change = quorate_presentation::role_change::last_change(view, model.since())
             .map(|line| Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.said));
         let findings =
             view.findings.iter().map(|one| Said::text(format!("{}: {}", one.code, one.detail)));
@@ -253,7 +253,7 @@ fn foot(model: &Model, view: &ClusterView) -> Said {
         .incidents
         .last_failover
         .as_ref()
-        .map(|_| format!("failover {}", crate::presentation::incident::last_failover(view)));
+        .map(|_| format!("failover {}", quorate_presentation::incident::last_failover(view)));
     policy
         .into_iter()
         .chain(last)

@@ -1,19 +1,19 @@
 //! The revisions of the shared configuration files, with their diffs.
 
+use quorate_model::reload::FileChange;
+use quorate_model::revision::Revision;
+use quorate_model::view::ClusterView;
+use quorate_model::words::joined;
+use quorate_presentation::{Ink, Said};
 use ratatui::text::Line;
 
 use super::listing::{Noun, of_plane};
-use crate::console::event::{Found, Reading};
-use crate::console::input::command::Action;
-use crate::console::input::intent::Subject;
-use crate::console::input::menu::{Item, item};
-use crate::console::model::Model;
-use crate::console::view::{list, piece};
-use crate::model::reload::FileChange;
-use crate::model::revision::Revision;
-use crate::model::view::ClusterView;
-use crate::model::words::joined;
-use crate::presentation::{Ink, Said};
+use crate::event::{Found, Reading};
+use crate::input::command::Action;
+use crate::input::intent::Subject;
+use crate::input::menu::{Item, item};
+use crate::model::Model;
+use crate::view::{list, piece};
 
 type Revised = (Revision, Vec<FileChange>);
 

@@ -1,22 +1,21 @@
 //! The Drill screen: briefing, question, objectives and hints, and at the end the debrief.
 
+use quorate_model::drill::{DrillInput, DrillProgress, DrillReport, ObjectiveState};
+use quorate_model::view::ClusterView;
+use quorate_presentation::drill::{clock, columns, load, mark, score};
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::next_step::NextStep;
+use quorate_presentation::{Ink, Said};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::input::menu::{self, Menu, item};
-use crate::console::input::navigation;
-use crate::console::model::{Model, Screen};
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, left, right};
-use crate::console::view::{parts, piece};
-use crate::model::drill::{DrillInput, DrillProgress, DrillReport, ObjectiveState};
-use crate::model::view::ClusterView;
-use crate::presentation::drill::{clock, columns, load, mark, score};
-use crate::presentation::headline::Mark;
-use crate::presentation::next_step::NextStep;
-use crate::presentation::{Ink, Said, headline};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::input::menu::{self, Menu, item};
+use crate::input::navigation;
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel, left, right};
+use crate::view::{self, parts, piece};
 
 pub(super) struct DrillScreen;
 
@@ -246,7 +245,7 @@ fn debrief(model: &Model, report: &DrillReport, width: usize) -> Panel<'static> 
             .flat_map(|(at, ink, text)| row(&at.map(clock).unwrap_or_default(), ink, text)),
     );
     lines.extend(report.refusals.iter().flat_map(|text| row("refused", Ink::Warn, text.clone())));
-    let deviations = crate::model::text::counted(
+    let deviations = quorate_model::text::counted(
         report.debrief.iter().filter(|step| step.deviates).count(),
         "deviation",
     );
@@ -325,7 +324,7 @@ pub(crate) fn hides_cause(model: &Model) -> bool {
 pub(crate) fn hide_cause(view: &mut ClusterView) {
     const HIDDEN: &str = "hidden until you have answered";
     for finding in view.findings.iter_mut().filter(|one| one.is_problem()) {
-        finding.action = crate::model::finding::Action::Manual;
+        finding.action = quorate_model::finding::Action::Manual;
         finding.summary = HIDDEN.into();
         (finding.detail, finding.evidence) = (HIDDEN.into(), None);
         finding.title = None;

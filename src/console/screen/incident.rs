@@ -1,22 +1,22 @@
 //! The Incident screen: one incident's postmortem, with its charts and its timeline. Also the summary line of a replay.
 
+use quorate_incident::postmortem;
+use quorate_model::incident::{Incident, IncidentRequest, IncidentStatus};
+use quorate_model::record::ChainedRecord;
+use quorate_model::view::ClusterView;
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::{Ink, Said, events};
+
 use super::{Component, Done, Selection};
-use crate::console::event::{Change, Command, Proof, Reading};
-use crate::console::input::command::Action;
-use crate::console::input::menu::{Menu, item};
-use crate::console::input::{menu, navigation};
-use crate::console::model::{Access, Model, Screen};
-use crate::console::state::readings::Topic;
-use crate::console::state::replay::Replay;
-use crate::console::view;
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::{chart, parts};
-use crate::incident::postmortem;
-use crate::model::incident::{Incident, IncidentRequest, IncidentStatus};
-use crate::model::record::ChainedRecord;
-use crate::model::view::ClusterView;
-use crate::presentation::headline::Mark;
-use crate::presentation::{Ink, Said, events, headline};
+use crate::event::{Change, Command, Proof, Reading};
+use crate::input::command::Action;
+use crate::input::menu::{self, Menu, item};
+use crate::input::navigation;
+use crate::model::{Access, Model, Screen};
+use crate::state::readings::Topic;
+use crate::state::replay::Replay;
+use crate::view::page::{Page, Panel};
+use crate::view::{self, chart, parts};
 
 /// The most events in the timeline. `quorate incident show` has all of them.
 const EVENTS_MAX: usize = 300;

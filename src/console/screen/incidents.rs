@@ -1,18 +1,18 @@
 //! The cluster's incidents, newest first.
 
+use quorate_incident::postmortem;
+use quorate_messages::CallRequest;
+use quorate_model::incident::{Findings, Incident, IncidentRequest, IncidentStatus};
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts};
-use crate::console::event::Reading;
-use crate::console::input::command::Action;
-use crate::console::input::intent::Subject;
-use crate::console::input::menu::{Item, item};
-use crate::console::model::Model;
-use crate::incident::postmortem;
-use crate::model::incident::{Findings, Incident, IncidentRequest, IncidentStatus};
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said};
-use crate::wire::CallRequest;
+use crate::event::Reading;
+use crate::input::command::Action;
+use crate::input::intent::Subject;
+use crate::input::menu::{Item, item};
+use crate::model::Model;
 
 pub(super) fn close(incident: &Incident) -> Item {
     let findings =

@@ -1,19 +1,19 @@
 //! The logical replication links to and from the cluster.
 
+use quorate_messages::CallRequest;
+use quorate_model::link::{Divert, LinkStatus};
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::text::counted;
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said, links, number};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
-use crate::console::input::command::Action;
-use crate::console::input::form;
-use crate::console::input::menu::{Item, item};
-use crate::console::model::Model;
-use crate::engine::PersonOrder;
-use crate::model::link::{Divert, LinkStatus};
-use crate::model::plan::Proposal;
-use crate::model::text::counted;
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said, links, number};
-use crate::wire::CallRequest;
+use crate::input::command::Action;
+use crate::input::form;
+use crate::input::menu::{Item, item};
+use crate::model::Model;
 
 pub(super) struct Links;
 

@@ -1,21 +1,20 @@
 //! The shared screen of backups, jobs, links, revisions and incidents: a list, the details of its selected row,
 //! and that row's actions on Enter.
 
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said, headline};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
-use crate::console::event::{Command, Reading};
-use crate::console::input::command::Action;
-use crate::console::input::intent::Subject;
-use crate::console::input::menu;
-use crate::console::input::menu::{Item, Menu, item};
-use crate::console::model::Model;
-use crate::console::state::readings::Topic;
-use crate::console::view::list::List;
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::{list, parts};
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said, headline};
+use crate::event::{Command, Reading};
+use crate::input::command::Action;
+use crate::input::intent::Subject;
+use crate::input::menu::{self, Item, Menu, item};
+use crate::model::Model;
+use crate::state::readings::Topic;
+use crate::view::list::{self, List};
+use crate::view::page::{Page, Panel};
+use crate::view::parts;
 
 const ROWS: &str = "rows";
 
@@ -47,7 +46,7 @@ pub(super) fn of_plane<'a, T>(
     view: &ClusterView,
     entries: &'a [T],
 ) -> Result<&'a [T], &'static str> {
-    (view.source == crate::model::view::Maker::Plane)
+    (view.source == quorate_model::view::Maker::Plane)
         .then_some(entries)
         .ok_or("Unknown: no control plane is reachable.")
 }

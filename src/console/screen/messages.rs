@@ -1,12 +1,13 @@
 //! The Messages screen, which lists the console's last fifty messages.
 
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said};
+
 use super::Component;
-use crate::console::input::command::Action;
-use crate::console::model::{Model, Screen};
-use crate::console::view::page::{Page, Panel, left};
-use crate::console::view::parts;
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said};
+use crate::input::command::Action;
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel, left};
+use crate::view::parts;
 
 pub(super) struct MessagesScreen;
 

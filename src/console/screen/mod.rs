@@ -31,22 +31,22 @@ pub(super) mod what_if;
 
 use std::collections::BTreeMap;
 
+use quorate_model::ClusterId;
+use quorate_model::drill::DrillProgress;
+use quorate_model::view::{ClusterView, RunView};
+use quorate_presentation::headline;
+use quorate_presentation::next_step::NextStep;
 use ratatui::Frame;
 use ratatui::layout::Rect;
 
-use super::event::{Change, Command};
-use super::input::command::Action;
-use super::input::intent::Intent;
-use super::input::menu::Menu;
-use super::input::{form, navigation};
-use super::model::{Model, Screen};
-use super::state::readings::Topic;
-use super::view::{Page, zones};
-use crate::model::ClusterId;
-use crate::model::drill::DrillProgress;
-use crate::model::view::{ClusterView, RunView};
-use crate::presentation::headline;
-use crate::presentation::next_step::NextStep;
+use crate::event::{Change, Command};
+use crate::input::command::Action;
+use crate::input::intent::Intent;
+use crate::input::menu::Menu;
+use crate::input::{form, navigation};
+use crate::model::{Model, Screen};
+use crate::state::readings::Topic;
+use crate::view::{Page, zones};
 
 /// What each screen remembers, beside its selection, focus and filter.
 #[derive(Clone, Debug, Default)]
@@ -61,7 +61,7 @@ pub(crate) struct States {
     /// The drill that this console is playing.
     pub(crate) drill: Option<DrillProgress>,
     /// `None` unless this console has started the lab that it shows.
-    pub(crate) demo: Option<super::input::demo::Demo>,
+    pub(crate) demo: Option<crate::input::demo::Demo>,
     pub(crate) war_room: war_room::State,
     pub(crate) simulation: Option<simulation::Playback>,
     pub(crate) auditor: auditor::Period,

@@ -1,16 +1,16 @@
 //! The Notifications screen: each channel's state, and the deliveries that failed.
 
+use quorate_model::notification::{ChannelState, ChannelStatus};
+use quorate_model::text::counted;
+use quorate_model::view::{ClusterView, Maker};
+use quorate_presentation::headline::{Line, Mark};
+use quorate_presentation::{Ink, Said, channels};
+
 use super::Component;
-use crate::console::input::command::Action;
-use crate::console::model::Model;
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, left};
-use crate::console::view::parts;
-use crate::model::notification::{ChannelState, ChannelStatus};
-use crate::model::text::counted;
-use crate::model::view::{ClusterView, Maker};
-use crate::presentation::headline::{Line, Mark};
-use crate::presentation::{Ink, Said, channels};
+use crate::input::command::Action;
+use crate::model::Model;
+use crate::view::page::{Page, Panel, left};
+use crate::view::{self, parts};
 
 type Row = ratatui::text::Line<'static>;
 

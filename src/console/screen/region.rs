@@ -3,27 +3,26 @@
 
 use std::rc::Rc;
 
+use quorate_engine::evacuation::{self, FleetPlan, Standing};
+use quorate_engine::regions;
+use quorate_model::evacuation::EvacuationPart;
+use quorate_model::protection::Domain;
+use quorate_model::region::RegionHealth;
+use quorate_model::residency;
+use quorate_model::resilience::DomainLoss;
+use quorate_model::text::counted;
+use quorate_model::view::{ClusterView, Maker};
+use quorate_presentation::headline::{self, Line, Mark};
+use quorate_presentation::{Ink, Said, region};
 use ratatui::text::Line as Row;
 
 use super::{Component, Done, Selection};
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::input::menu::{Menu, item};
-use crate::console::model::{Model, Screen};
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, left, right};
-use crate::console::view::{parts, piece};
-use crate::engine::evacuation::{FleetPlan, Standing};
-use crate::engine::{evacuation, regions};
-use crate::model::evacuation::EvacuationPart;
-use crate::model::protection::Domain;
-use crate::model::region::RegionHealth;
-use crate::model::residency;
-use crate::model::resilience::DomainLoss;
-use crate::model::text::counted;
-use crate::model::view::{ClusterView, Maker};
-use crate::presentation::headline::{Line, Mark};
-use crate::presentation::{Ink, Said, headline, region};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::input::menu::{Menu, item};
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel, left, right};
+use crate::view::{self, parts, piece};
 
 pub(super) struct RegionScreen;
 
@@ -64,7 +63,7 @@ impl Component for RegionScreen {
                 view.links.iter().filter(|link| link.active_active).map(|link| &link.from);
             !model.is_old() && shown.insert(members.min().cloned())
         });
-        let writers = writers.flat_map(|view| crate::presentation::links::writers(view));
+        let writers = writers.flat_map(|view| quorate_presentation::links::writers(view));
         let writers = Vec::from_iter(writers.flat_map(|line| parts::said(model, &line, 1, width)));
         page.panels.extend(
             (!writers.is_empty())
@@ -181,7 +180,7 @@ impl Component for RegionScreen {
     }
 
     fn act(&self, model: &mut Model, action: Action, argument: &str) -> Option<Done> {
-        crate::console::input::evacuation::act(model, action, argument)
+        crate::input::evacuation::act(model, action, argument)
     }
 }
 

@@ -1,19 +1,18 @@
 //! The list of runbooks and of their runs.
 
+use quorate_model::text::visible;
+use quorate_model::view::ClusterView;
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::{Ink, Said};
 use ratatui::text::Line;
 
 use super::Component;
 use super::runbook::cluster_line;
-use crate::console::input::command::Action;
-use crate::console::input::navigation;
-use crate::console::model::{Model, Screen};
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, left};
-use crate::console::view::{parts, piece};
-use crate::model::text::visible;
-use crate::model::view::ClusterView;
-use crate::presentation::headline::Mark;
-use crate::presentation::{Ink, Said, headline};
+use crate::input::command::Action;
+use crate::input::navigation;
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel, left};
+use crate::view::{self, parts, piece};
 
 pub(super) struct RunbooksScreen;
 

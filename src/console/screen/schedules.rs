@@ -1,16 +1,16 @@
 //! The scheduled jobs, with their last results and next times.
 
+use quorate_messages::CallRequest;
+use quorate_model::schedule::JobStatus;
+use quorate_model::text::counted;
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said, jobs};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
-use crate::console::input::command::Action;
-use crate::console::input::menu::{Item, item};
-use crate::console::model::Model;
-use crate::model::schedule::JobStatus;
-use crate::model::text::counted;
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said, jobs};
-use crate::wire::CallRequest;
+use crate::input::command::Action;
+use crate::input::menu::{Item, item};
+use crate::model::Model;
 
 pub(super) struct Jobs;
 

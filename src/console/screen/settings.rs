@@ -1,17 +1,18 @@
 //! The Settings screen, whose changes apply at once and are saved.
 
+use quorate_model::view::ClusterView;
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::{Ink, Said};
+
 use super::{Component, Selection};
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::input::keymap;
-use crate::console::model::{Model, Screen};
-use crate::console::settings::Bell;
-use crate::console::theme;
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::{Glyphs, parts};
-use crate::model::view::ClusterView;
-use crate::presentation::headline::Mark;
-use crate::presentation::{Ink, Said, headline};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::input::keymap;
+use crate::model::{Model, Screen};
+use crate::settings::Bell;
+use crate::theme;
+use crate::view::page::{Page, Panel};
+use crate::view::{Glyphs, parts};
 
 pub(super) struct SettingsScreen;
 
@@ -64,7 +65,7 @@ impl Component for SettingsScreen {
 
     fn summary(&self, _: &Model, _: &ClusterView) -> Vec<headline::Line> {
         let sentence = Said::text("saved for your user on this machine; no cluster is affected");
-        let file = crate::console::settings::Settings::path()
+        let file = crate::settings::Settings::path()
             .map_or("none: there is no home directory".to_owned(), |p| at_home(&p));
         vec![
             headline::Line::badge(Mark::None, Ink::Key, "SETTINGS", sentence),

@@ -9,28 +9,27 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model::loss::LossAccount;
+use quorate_model::resilience::{Lost, Returns};
+use quorate_model::text::counted;
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Span, Timestamp};
+use quorate_presentation::{Ink, Said, answers, events, number, summary};
+use quorate_sim::recording::{Failure, Recording, Step};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 
 use super::{Component, Done};
-use crate::console::event::{Command, Found, Reading};
-use crate::console::input::command::Action;
-use crate::console::input::navigation;
-use crate::console::model::{Model, Screen};
-use crate::console::state::readings::Topic;
-use crate::console::theme::Role;
-use crate::console::view;
-use crate::console::view::glyph::Border;
-use crate::console::view::page::{Manner, Page, Panel, beginning, right};
-use crate::console::view::{list, page, parts, piece};
-use crate::model::loss::LossAccount;
-use crate::model::resilience::{Lost, Returns};
-use crate::model::text::counted;
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Span, Timestamp};
-use crate::presentation::{Ink, Said, answers, events, number, summary};
-use crate::sim::recording::{Failure, Recording, Step};
+use crate::event::{Command, Found, Reading};
+use crate::input::command::Action;
+use crate::input::navigation;
+use crate::model::{Model, Screen};
+use crate::state::readings::Topic;
+use crate::theme::Role;
+use crate::view::glyph::Border;
+use crate::view::page::{self, Manner, Page, Panel, beginning, right};
+use crate::view::{self, list, parts, piece};
 
 /// Each step is shown until the clock's next second, and at least this long.
 const STEP_MIN: Span = Span::millis(800);
@@ -93,7 +92,7 @@ fn outcome(
     let changes = steps
         .iter()
         .flat_map(|step| &step.events)
-        .filter(|record| record.rule == crate::engine::rules::VERIFIED)
+        .filter(|record| record.rule == quorate_model::rules::VERIFIED)
         .count();
     let gap =
         if changes > 1 { format!("{gap} in the longest of {changes} role changes") } else { gap };
@@ -141,7 +140,7 @@ fn outcome(
 
 /// The simulated client has failed, and the simulated plane does not know yet.
 fn is_undetected(step: &Step) -> bool {
-    !step.writes && step.view.writes() == crate::model::writes::Writes::Yes
+    !step.writes && step.view.writes() == quorate_model::writes::Writes::Yes
 }
 
 fn state(step: &Step) -> Vec<(&'static str, Said)> {
@@ -179,7 +178,7 @@ fn panels(model: &Model, title: &str) -> Option<Vec<Panel<'static>>> {
         step.events.iter().rev().map(move |record| {
             let (mark, ink, text) = events::event(record);
             // OUTAGE has the one figure.
-            let text = if record.rule == crate::engine::rules::VERIFIED {
+            let text = if record.rule == quorate_model::rules::VERIFIED {
                 "The role change succeeded".into()
             } else {
                 text
@@ -301,7 +300,7 @@ impl Component for SimulationScreen {
             navigation::to(model, Screen::Cluster);
             (model.before, model.overlay) = (Screen::WhatIf, None);
             model.tell("the simulation was stopped; this is the real cluster", true);
-            let rings = model.settings.bell != crate::console::settings::Bell::Never;
+            let rings = model.settings.bell != crate::settings::Bell::Never;
             return rings.then_some(Command::Bell);
         }
         let last = recording(model).map_or(0, |recording| recording.steps.len() - 1);

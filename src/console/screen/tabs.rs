@@ -1,12 +1,13 @@
 //! The six screens in the row of tabs, and the pages that each has.
 
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said};
+
 use super::Done;
-use crate::console::input::command::Action;
-use crate::console::input::palette;
-use crate::console::model::{Model, Screen};
-use crate::console::view;
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said};
+use crate::input::command::Action;
+use crate::input::palette;
+use crate::model::{Model, Screen};
+use crate::view;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tab {

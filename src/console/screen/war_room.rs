@@ -3,6 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use quorate_access::permissions::Permissions;
+use quorate_model::incident::Incident;
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::writes::Writes;
+use quorate_model::{Span, WallTime};
+use quorate_presentation::next_step::{self, User};
+use quorate_presentation::story::{self, Milestone};
+use quorate_presentation::{Gauge, Ink, Said, answers, drill, headline, line_of};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
@@ -10,21 +18,12 @@ use ratatui::widgets::Paragraph;
 use tui_big_text::{BigText, PixelSize};
 
 use super::{Component, Done};
-use crate::access::permissions::Permissions;
-use crate::console::input::command::Action;
-use crate::console::model::Model;
-use crate::console::theme::Role;
-use crate::console::view;
-use crate::console::view::chart::Chart;
-use crate::console::view::page::Page;
-use crate::console::view::{Glyphs, parts, piece};
-use crate::model::incident::Incident;
-use crate::model::view::{ClusterState, ClusterView};
-use crate::model::writes::Writes;
-use crate::model::{Span, WallTime};
-use crate::presentation::next_step::User;
-use crate::presentation::story::{self, Milestone};
-use crate::presentation::{Gauge, Ink, Said, answers, drill, headline, line_of, next_step};
+use crate::input::command::Action;
+use crate::model::Model;
+use crate::theme::Role;
+use crate::view::chart::Chart;
+use crate::view::page::Page;
+use crate::view::{self, Glyphs, parts, piece};
 
 /// The screen's state.
 #[derive(Clone, Debug, Default)]
@@ -319,7 +318,7 @@ fn caption(
     shown: Option<&Incident>,
     width: usize,
 ) -> String {
-    let has_plane = !matches!(view.source, crate::model::view::Maker::Agent(_));
+    let has_plane = !matches!(view.source, quorate_model::view::Maker::Agent(_));
     let none = if has_plane { "no open incident" } else { "incidents are unknown without a plane" };
     // While it lasts, CAUSE says the same.
     let title = |i: &Incident| {
@@ -369,7 +368,7 @@ fn facts(
         next_step::of_cluster(view, User::ANY, model.since()).is_yours && !view.is_attached();
     let awaited = story::awaited(view, is_operators, model.screens.war_room.names_shown, now);
     facts.extend(awaited.map(|who| ("AWAITED", Said::new().say(Ink::Warn, who))));
-    facts.extend(["WRITERS", "", ""].into_iter().zip(crate::presentation::links::writers(view)));
+    facts.extend(["WRITERS", "", ""].into_iter().zip(quorate_presentation::links::writers(view)));
     let commander = shown
         .and_then(|incident| incident.commander.as_ref())
         .filter(|_| model.screens.war_room.names_shown);
@@ -393,7 +392,7 @@ fn facts(
             label,
             Said::new()
                 .say(Ink::Muted, origin)
-                .say(Ink::Text, crate::model::text::shortened(text, 200)),
+                .say(Ink::Text, quorate_model::text::shortened(text, 200)),
         )
     }));
     facts

@@ -2,27 +2,28 @@
 
 use std::sync::LazyLock;
 
+use quorate_model::protection::Domain;
+use quorate_model::resilience::{DomainLoss, Lost};
+use quorate_model::view::ClusterView;
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::{Ink, Said};
+use quorate_sim::recording::{self, Failure};
+use quorate_sim::scenario;
+
 use super::{Component, Selection};
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::model::Model;
-use crate::console::view::list::List;
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::write_path::{NODES_MAX, Picture};
-use crate::console::view::{chart, list, node_table};
-use crate::model::protection::Domain;
-use crate::model::resilience::{DomainLoss, Lost};
-use crate::model::view::ClusterView;
-use crate::presentation::headline::Mark;
-use crate::presentation::{Ink, Said, headline};
-use crate::sim::recording::Failure;
-use crate::sim::{recording, scenario};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::model::Model;
+use crate::view::list::{self, List};
+use crate::view::page::{Page, Panel};
+use crate::view::write_path::{NODES_MAX, Picture};
+use crate::view::{chart, node_table};
 
 /// Each built-in scenario's name and description.
 static SCENARIOS: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
     let story = |text| {
         Some(
-            crate::config::parse::<serde_json::Value>("".as_ref(), text).ok()?["story"]
+            quorate_config::parse::<serde_json::Value>("".as_ref(), text).ok()?["story"]
                 .as_str()?
                 .trim()
                 .to_owned(),

@@ -3,21 +3,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_client::node_changes::Changed;
+use quorate_health::Assessed as _;
+use quorate_messages::CallReply;
+use quorate_model::inspection::Intervened;
+use quorate_model::view::{ClusterState, Maker, NodeView};
+use quorate_model::words::PartName;
+use quorate_model::{NodeId, NotDone, Span};
+use quorate_presentation::summary::calls;
+
 use super::history::Trace;
 use super::planes;
-use crate::console::event::{CallFailed, Command};
-use crate::console::input::command::Action;
-use crate::console::input::navigation;
-use crate::console::model::{Model, Overlay, Screen, Seen, Verified};
-use crate::console::screen::drill;
-use crate::console::settings::Bell;
-use crate::model::inspection::Intervened;
-use crate::model::view::{ClusterState, Maker, NodeView};
-use crate::model::words::PartName;
-use crate::model::{NodeId, NotDone, Span};
-use crate::presentation::summary::calls;
-use crate::wire::message::CallReply;
-use crate::wire::node_changes::Changed;
+use crate::event::{CallFailed, Command};
+use crate::input::command::Action;
+use crate::input::navigation;
+use crate::model::{Model, Overlay, Screen, Seen, Verified};
+use crate::screen::drill;
+use crate::settings::Bell;
 
 pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
     if planes::is_duplicate_view(model, &seen) {

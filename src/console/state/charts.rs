@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::console::model::{Model, Screen};
-use crate::model::charts::{STEP_MS, Samples, Window};
-use crate::model::view::{ClusterView, Maker};
-use crate::model::{ClusterId, Span, WallTime};
+use quorate_model::charts::{STEP_MS, Samples, Window};
+use quorate_model::view::{ClusterView, Maker};
+use quorate_model::{ClusterId, Span, WallTime};
+
+use crate::model::{Model, Screen};
 
 /// The spans after the first, which is as long as fits at one sample a column.
 const SPANS: [Span; 3] = [Span::secs(3_600), Span::secs(6 * 3_600), Span::secs(24 * 3_600)];

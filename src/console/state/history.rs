@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::model::Timestamp;
+use quorate_model::Timestamp;
 
 /// Length of the history, in seconds.
 pub(crate) const SECONDS: usize = 600;

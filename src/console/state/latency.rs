@@ -2,7 +2,7 @@
 //! fresh on arrival. The two clocks need not agree: each delay is relative to the smallest so far,
 //! like the base delay of RFC 6817.
 
-use crate::model::{Span, Timestamp, WallTime};
+use quorate_model::{Span, Timestamp, WallTime};
 
 /// Maximum normal time between creating a view and sending it.
 const BEAT: Span = Span::secs(1);

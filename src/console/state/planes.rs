@@ -1,11 +1,12 @@
 //! Support for several planes in one console: connection state, and whose view of a cluster is
 //! shown.
 
-use crate::console::event::Link;
-use crate::console::input::confirm::STALE;
-use crate::console::model::{Model, Seen};
-use crate::model::Member;
-use crate::model::view::Maker;
+use quorate_model::Member;
+use quorate_model::view::Maker;
+
+use crate::event::Link;
+use crate::input::confirm::STALE;
+use crate::model::{Model, Seen};
 
 /// Number of connection attempts kept.
 const TRIES_MAX: usize = 20;
@@ -48,7 +49,7 @@ pub(crate) fn is_duplicate_view(model: &mut Model, seen: &Seen) -> bool {
     };
     let (ours, theirs) = (members(first), members(seen));
     // A view saved by an earlier session may be of a cluster that no longer exists.
-    let alive = first.older == crate::model::Span::ZERO;
+    let alive = first.older == quorate_model::Span::ZERO;
     if alive && !ours.is_empty() && !theirs.is_empty() && !ours.iter().any(|m| theirs.contains(m)) {
         let words = format!(
             "{} and {} are different clusters with the same cluster_id: only the first is shown",

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use quorate_model::history::History;
+use quorate_model::incident::Incident;
+use quorate_model::inspection::{Inquiry, Inspection};
+use quorate_model::record::ChainedRecord;
+use quorate_model::vitals::INTERVAL;
+use quorate_model::{ClusterId, Span, Timestamp};
+
 use super::replay::Replay;
-use crate::console::event::{Command, Found, Reading};
-use crate::console::model::Model;
-use crate::console::screen::auditor::Period;
-use crate::model::history::History;
-use crate::model::incident::Incident;
-use crate::model::inspection::{Inquiry, Inspection};
-use crate::model::record::ChainedRecord;
-use crate::model::vitals::INTERVAL;
-use crate::model::{ClusterId, Span, Timestamp};
+use crate::event::{Command, Found, Reading};
+use crate::model::Model;
+use crate::screen::auditor::Period;
 
 /// A screen is read again at most this often.
 const REFRESH: Span = Span::secs(2);

@@ -1,10 +1,11 @@
 //! Follows a remedy from its form to the end of its problem, so that the card can say whether it worked.
 
-use crate::console::event::Command;
-use crate::console::model::{Model, Overlay, Told};
-use crate::model::finding::{Answer, Finding};
-use crate::model::view::{ClusterView, Maker};
-use crate::model::{ClusterId, Span, WallTime};
+use quorate_model::finding::{Answer, Finding};
+use quorate_model::view::{ClusterView, Maker};
+use quorate_model::{ClusterId, Span, WallTime};
+
+use crate::event::Command;
+use crate::model::{Model, Overlay, Told};
 
 /// How long a problem is shown after it has ended.
 const SHOWN_FOR: Span = Span::secs(60);

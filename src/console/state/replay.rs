@@ -3,20 +3,22 @@
 
 use std::sync::Arc;
 
-use crate::console::input::navigation;
-use crate::console::model::{Model, Screen, Seen};
-use crate::engine::journal::Views;
-use crate::incident::postmortem::is_notable;
-use crate::model::record::ChainedRecord;
-use crate::model::view::ClusterView;
-use crate::model::{Span, Timestamp};
+use quorate_engine::journal::Views;
+use quorate_health::Assessed as _;
+use quorate_incident::postmortem::is_notable;
+use quorate_model::record::ChainedRecord;
+use quorate_model::view::ClusterView;
+use quorate_model::{Span, Timestamp};
+
+use crate::input::navigation;
+use crate::model::{Model, Screen, Seen};
 
 /// Records in each step's view, as in a live one.
 const RECORDS_SHOWN: usize = 100;
 
 /// An incident that is being replayed.
 #[derive(Clone, Debug)]
-pub(crate) struct Replay {
+pub struct Replay {
     pub(crate) incident: String,
     records: Arc<[ChainedRecord]>,
     /// The engine's views, oldest first.

@@ -1,14 +1,14 @@
 //! Snapshots of every screen at two sizes and in every theme, and checks of their content.
 
+use quorate_messages::CallReply;
+use quorate_model::Span;
+use quorate_model::view::{ClusterState, Verdict};
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::{Model, Overlay, Screen, Seen};
-use super::super::theme::{Depth, Role, Theme};
-use super::super::view::Glyphs;
 use super::*;
-use crate::model::Span;
-use crate::model::view::{ClusterState, Verdict};
-use crate::wire::message::CallReply;
+use crate::model::{Model, Overlay, Screen, Seen};
+use crate::theme::{Depth, Role, Theme};
+use crate::view::Glyphs;
 
 const SIZES: [(u16, u16); 5] = [(80, 24), (100, 30), (120, 40), (160, 48), (200, 60)];
 
@@ -57,7 +57,7 @@ const SCENES: [Scene; 37] = [
     }),
     ("plan_rehearsed", |s| {
         let mut view = fixtures::ledger_us();
-        view.outlook.rehearsed = Some(crate::model::outlook::Rehearsed {
+        view.outlook.rehearsed = Some(quorate_model::outlook::Rehearsed {
             plan: view.plan.as_ref().unwrap().digest(),
             made: view.made,
             runs: 40,
@@ -97,7 +97,7 @@ const SCENES: [Scene; 37] = [
         let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
         open_confirmation(&mut m, 0);
         let mut view = fixtures::ledger_us();
-        view.plan.as_mut().unwrap().to = crate::model::Member::new("pg-pdx-1", "9c41");
+        view.plan.as_mut().unwrap().to = quorate_model::Member::new("pg-pdx-1", "9c41");
         feed(&mut m, 400, Event::View(0, Box::new(view)));
         m
     }),
@@ -169,7 +169,7 @@ const SCENES: [Scene; 37] = [
     }),
     ("refused", |s| {
         let mut m = at(s, &[fixtures::ledger_us()], Screen::Plan);
-        m.overlay = Some(Overlay::Refused(crate::model::NotDone::new(
+        m.overlay = Some(Overlay::Refused(quorate_model::NotDone::new(
             "requester is not approver",
             "you asked for plan 90f3ac12 yourself; another person approves it",
         )));
@@ -177,10 +177,10 @@ const SCENES: [Scene; 37] = [
     }),
     ("held", |s| {
         let mut view = fixtures::pay_ledger();
-        view.automation_off = Some(crate::model::constraints::AutomationOff {
+        view.automation_off = Some(quorate_model::constraints::AutomationOff {
             owner: "oncall-ab".into(),
             reason: "the switch is replaced".into(),
-            until: crate::model::WallTime(view.made.0 + 3_600_000),
+            until: quorate_model::WallTime(view.made.0 + 3_600_000),
         });
         fixtures::hold(&mut view);
         at(s, &[view], Screen::Cluster)
@@ -455,7 +455,7 @@ fn very_large_and_empty_lists_are_drawn() {
     let mut view = fixtures::pay_ledger();
     view.nodes = (0..9)
         .map(|i| {
-            fixtures::node(&format!("pg-{i}"), crate::model::topology::Role::Secondary, "eu/a")
+            fixtures::node(&format!("pg-{i}"), quorate_model::topology::Role::Secondary, "eu/a")
         })
         .collect();
     let shown = text(&table((80, 30), view.clone()));

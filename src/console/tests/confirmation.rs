@@ -1,11 +1,11 @@
 //! The confirmation dialog: only the typed name executes a plan.
 
 use crossterm::event::{KeyEventKind, KeyEventState};
-
-use super::super::model::{Model, Screen};
+use quorate_health::Assessed as _;
+use quorate_model::loss::LossAccount;
 
 use super::*;
-use crate::model::loss::LossAccount;
+use crate::model::{Model, Screen};
 
 fn at_plan() -> Model {
     let mut m = model((80, 24), &[fixtures::ledger_us()]);
@@ -35,7 +35,7 @@ fn the_typed_name_and_nothing_else_executes() {
 
 #[test]
 fn warnings_are_shown_and_never_keep_a_plan_from_being_confirmed() {
-    use crate::model::cost::{Costs, Warning};
+    use quorate_model::cost::{Costs, Warning};
     for count in [1, 30] {
         let mut view = fixtures::ledger_us().assessed().into_owned();
         let warning = |number| Warning { topic: "emptied".into(), text: format!("cost {number}") };
@@ -141,11 +141,11 @@ fn a_change_invalidates_the_dialog_and_is_named_in_it() {
         assert!(m.overlay.is_none() && m.screen == Screen::Plan);
         shown
     };
-    assert!(closed(|v| v.epoch = crate::model::Epoch(42)).contains("epoch 41 → 42"));
+    assert!(closed(|v| v.epoch = quorate_model::Epoch(42)).contains("epoch 41 → 42"));
     assert!(closed(|v| v.plan = None).contains("is no longer pending"));
     assert!(closed(|v| v.plan.as_mut().unwrap().number = 8).contains("the plan changed"));
     let other = closed(|v| {
-        v.plan.as_mut().unwrap().to = crate::model::Member::new("pg-pdx-1", "9c41");
+        v.plan.as_mut().unwrap().to = quorate_model::Member::new("pg-pdx-1", "9c41");
     });
     assert!(other.contains("pg-iad-2 → pg-pdx-1"), "{other}");
     let mut m = at_plan();

@@ -1,15 +1,16 @@
 //! The Drill, War room, Auditor and Incident screens, and replay.
 
-use super::super::event::{Found, Reading};
-use super::super::input::command::Action;
-use super::super::model::Screen;
+use quorate_model::Span;
+use quorate_model::drill::{DrillInput, DrillProgress};
+use quorate_model::history::{History, Newest, Overview};
+use quorate_model::incident::{Incident, IncidentRecords, IncidentRequest, IncidentStatus, Outage};
+use quorate_model::record::ChainVerdict;
+use quorate_model::view::ClusterState;
+
 use super::*;
-use crate::model::Span;
-use crate::model::drill::{DrillInput, DrillProgress};
-use crate::model::history::{History, Newest, Overview};
-use crate::model::incident::{Incident, IncidentRecords, IncidentRequest, IncidentStatus, Outage};
-use crate::model::record::ChainVerdict;
-use crate::model::view::ClusterState;
+use crate::event::{Found, Reading};
+use crate::input::command::Action;
+use crate::model::Screen;
 
 fn incident() -> Incident {
     Incident {
@@ -149,13 +150,13 @@ fn a_note_goes_to_the_incident_on_the_screen() {
 #[test]
 fn a_replay_shows_the_past_and_the_present_and_cannot_act() {
     let mut m = model((80, 24), &[fixtures::pay_ledger()]);
-    let (steady, mut records) = (fixtures::pay_ledger(), crate::audit::sample_chain(2));
+    let (steady, mut records) = (fixtures::pay_ledger(), quorate_audit::sample_chain(2));
     let at = [WallTime(fixtures::NOW.0 - 60_000), WallTime(fixtures::NOW.0 - 50_000)];
     records.iter_mut().zip(at).for_each(|(record, wall)| record.record.wall = wall);
     let then =
         ClusterView { made: at[1], cluster: steady.cluster.clone(), ..fixtures::orders_eu() };
     let all = vec![ClusterView { made: at[0], ..steady }, then];
-    let views = crate::engine::journal::Views { all, confirmed: 1 };
+    let views = quorate_engine::journal::Views { all, confirmed: 1 };
     let asked = press(&mut m, 0, KeyCode::Char('9'));
     answer(&mut m, 10, asked, Found::Replay(incident(), records, views));
     assert!(text(&m).contains("step 1 of 2") && !text(&m).contains("CRITICAL"), "{}", text(&m));

@@ -1,23 +1,23 @@
 //! Test data for one night: at 03:12 `pay-ledger` fails over automatically, `orders-eu` needs an
 //! operator, and `ledger-us` has a pending plan.
 
-use crate::audit;
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::message::Message;
-use crate::model::observation::{
+use quorate_audit as audit;
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::message::Message;
+use quorate_model::observation::{
     HoldingFacts, NodeReport, Pids, ResourceFacts, ResourceState, VoteFacts,
 };
-use crate::model::outlook::{Answer, Death, ForecastView, IfDied, Next, Outlook, Then};
-use crate::model::plan::{Candidate, Check, Plan, PlanKind, Proposal, Step, StepKind};
-use crate::model::reason::{LastLease, NodeReason, Problem, StateReason};
-use crate::model::record::{ChainVerdict, ChainedRecord, Record};
-use crate::model::recovery::{Act, Brings, Ground, Keeps, WayOut};
-use crate::model::topology::{Role, Strategy};
-use crate::model::view::{
+use quorate_model::outlook::{Answer, Death, ForecastView, IfDied, Next, Outlook, Then};
+use quorate_model::plan::{Candidate, Check, Plan, PlanKind, Proposal, Step, StepKind};
+use quorate_model::reason::{LastLease, NodeReason, Problem, StateReason};
+use quorate_model::record::{ChainVerdict, ChainedRecord, Record};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, WayOut};
+use quorate_model::topology::{Role, Strategy};
+use quorate_model::view::{
     AtDeadline, ClusterState, ClusterView, HealthPart, HealthView, LayerView, Maker, NodeView,
     Outcome, Owner, Phase, PhaseView, RunView, StepState, StepView, Verdict,
 };
-use crate::model::{
+use quorate_model::{
     Digest, Epoch, Lsn, Member, NodeId, Position, Span, SyncSet, Timestamp, WallTime,
 };
 
@@ -194,7 +194,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         resolver: String::new(),
         activity: String::new(),
         complaint: String::new(),
-        data: crate::model::DataFound::default(),
+        data: quorate_model::DataFound::default(),
         mark: None,
         data_fault: None,
         backup: None,
@@ -269,7 +269,7 @@ pub(super) fn pay_ledger() -> ClusterView {
         standby.resource.receiving_from = Some("pg-dub-1".into());
     }
     if let Some(report) = &mut nodes[0].report {
-        let standby = |(node, sync_state): (&str, &str)| crate::model::observation::StandbyFacts {
+        let standby = |(node, sync_state): (&str, &str)| quorate_model::observation::StandbyFacts {
             node: node.into(),
             state: "streaming".into(),
             sync_state: sync_state.into(),
@@ -295,7 +295,7 @@ pub(super) fn pay_ledger() -> ClusterView {
                     .collect(),
                 k: 1,
             },
-            doubt: crate::model::loss::Doubt::default(),
+            doubt: quorate_model::loss::Doubt::default(),
         });
     }
     ClusterView {

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
-use super::super::model::Screen;
+use quorate_access::Verdict;
+use quorate_model::Span;
+use quorate_model::approval::{ApprovalsView, Remark, RequestView, Review, break_glass_digest};
+use quorate_model::runbook::{RunbookRequest, StepInput, StepRef};
+use quorate_runbook::{Facts, Library, Runbook, Runs};
+
 use super::*;
-use crate::access::Verdict;
-use crate::model::Span;
-use crate::model::approval::{ApprovalsView, Remark, RequestView, Review, break_glass_digest};
-use crate::model::runbook::{RunbookRequest, StepInput, StepRef};
-use crate::runbook::{Facts, Library, Runbook, Runs};
+use crate::model::Screen;
 
 const RUNBOOK: &str = "id: patching
 title: Patch the primary's host
@@ -125,7 +126,7 @@ fn an_approver_confirms_having_read_changes_that_do_not_fit() {
     let changes = (0..19).map(|number| (format!("s{number}"), Some("1".into()))).collect();
     let plan = view.plan.as_mut().unwrap();
     plan.maintenance =
-        Some(Box::new(crate::model::maintenance::Maintenance { changes, ..Default::default() }));
+        Some(Box::new(quorate_model::maintenance::Maintenance { changes, ..Default::default() }));
     view.approvals.request.as_mut().unwrap().plan = plan.digest();
     let mut m = model((80, 24), &[view]);
     assert!(keys(&mut m, &[KeyCode::Enter, KeyCode::Enter]).is_empty());
@@ -186,7 +187,7 @@ fn a_tall_confirmation_covers_the_summary_before_it_asks_for_a_larger_terminal()
 #[test]
 fn break_glass_signs_its_own_digest_and_its_review_shows_on_every_screen() {
     let mut view = awaiting_approval();
-    view.plan.as_mut().unwrap().kind = crate::model::plan::PlanKind::Failover;
+    view.plan.as_mut().unwrap().kind = quorate_model::plan::PlanKind::Failover;
     view.approvals.break_glass = vec!["oncall-ab".into()];
     let plan = view.plan.as_ref().unwrap().digest();
     let executed = Remark { by: "admin-2".into(), at: view.made, text: "alone".into() };
@@ -225,7 +226,7 @@ fn what_is_signed_is_on_the_screen_whatever_was_scrolled_before() {
 
 #[test]
 fn an_earlier_success_stands_for_neither_a_rejection_nor_a_review_nor_the_present() {
-    use crate::model::approval::{Ending, PastRequest};
+    use quorate_model::approval::{Ending, PastRequest};
     let screen = |view: &ClusterView, screen| {
         text(&Model { screen, ..model((80, 24), std::slice::from_ref(view)) })
     };

@@ -1,12 +1,13 @@
 //! A node's tabs: when they read, and which session a form terminates.
 
 use crossterm::event::KeyCode::{End, Enter, Esc, Right, Up};
+use quorate_health::Assessed as _;
+use quorate_messages::CallRequest;
+use quorate_model::finding;
+use quorate_model::inspection::*;
+use quorate_model::sessions::{Doing, Owner};
 
 use super::*;
-use crate::model::finding;
-use crate::model::inspection::*;
-use crate::model::sessions::{Doing, Owner};
-use crate::wire::CallRequest;
 
 fn sessions(started_us: i64, protected: Option<&str>) -> Result<Found, String> {
     let session = Backend {
@@ -190,7 +191,7 @@ fn a_log_follows_its_end_unless_a_line_is_selected() {
 
 #[test]
 fn settings_that_differ_come_first_and_an_unread_node_is_named() {
-    use crate::model::drift::{Setting, Settings};
+    use quorate_model::drift::{Setting, Settings};
     let with = |work_mem: &str| {
         let values = [("fsync", "on"), ("work_mem", work_mem)]
             .map(|(name, value)| (name.into(), Setting::Text(value.into())));
@@ -218,7 +219,7 @@ fn settings_that_differ_come_first_and_an_unread_node_is_named() {
 #[test]
 fn a_node_with_a_problem_is_not_called_healthy() {
     let mut view = fixtures::pay_ledger().assessed().into_owned();
-    view.findings = vec![crate::model::finding::Code::ArchiveFailing.about("pg-dub-1")];
+    view.findings = vec![quorate_model::finding::Code::ArchiveFailing.about("pg-dub-1")];
     let mut m = model((80, 24), &[view]);
     keys(&mut m, &[KeyCode::Tab, Enter, Enter]);
     assert!(text(&m).lines().nth(2).unwrap().contains("DEGRADED"), "{}", text(&m));

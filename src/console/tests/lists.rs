@@ -1,12 +1,12 @@
 //! The lists of backups, jobs, links, revisions and incidents, and the export of a selection.
 
 use crossterm::event::KeyCode::{Enter, Right};
+use quorate_messages::CallRequest;
+use quorate_model::backup::BackupTask;
+use quorate_model::request::PersonOrder;
+use quorate_model::seal::Filter;
 
 use super::*;
-use crate::engine::PersonOrder;
-use crate::model::backup::BackupTask;
-use crate::model::seal::Filter;
-use crate::wire::CallRequest;
 
 #[test]
 fn the_help_finds_each_list() {

@@ -1,12 +1,12 @@
 //! Menus and forms: what they reach, what they refuse, and what they are bound to.
 
 use crossterm::event::KeyCode::{Down, Enter, Esc, Right};
+use quorate_client::node_changes::NodeChange;
+use quorate_model::Span;
+use quorate_model::runbook::{Awaits, RunbookRequest, StepInput};
 
-use super::super::model::Screen;
 use super::*;
-use crate::model::Span;
-use crate::model::runbook::{Awaits, RunbookRequest, StepInput};
-use crate::wire::node_changes::NodeChange;
+use crate::model::Screen;
 
 fn cluster_menu(view: ClusterView) -> Model {
     let mut m = model((80, 24), &[view]);

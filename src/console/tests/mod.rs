@@ -27,6 +27,8 @@ mod what_if;
 mod write_path;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use quorate_model::view::ClusterView;
+use quorate_model::{Timestamp, WallTime};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
@@ -37,8 +39,6 @@ use super::output::export;
 use super::theme::{Depth, Theme};
 use super::update::update;
 use super::view;
-use crate::model::view::ClusterView;
-use crate::model::{Timestamp, WallTime};
 
 fn moment(ms: u64) -> Moment {
     Moment {

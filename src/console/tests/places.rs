@@ -3,13 +3,11 @@
 
 use ratatui::style::{Color, Style};
 
-use super::super::event::CallFailed;
-use super::super::model::{Access, Model, Screen};
-use super::super::theme::{BUILT_IN as THEMES, Role, Theme};
 use super::*;
-
-use crate::console::input::prompt::completions;
-use crate::console::theme::contrast;
+use crate::event::CallFailed;
+use crate::input::prompt::completions;
+use crate::model::{Access, Model, Screen};
+use crate::theme::{BUILT_IN as THEMES, Role, Theme, contrast};
 
 #[test]
 fn enter_goes_deeper_and_esc_comes_back() {
@@ -99,7 +97,7 @@ fn pages_scroll_to_their_end() {
 /// A node command acts without a plan, so the command and the node must be typed in full.
 #[test]
 fn a_node_command_needs_the_full_command_and_node_name() {
-    use crate::wire::node_changes::{Changed, NodeChange};
+    use quorate_client::node_changes::{Changed, NodeChange};
     let mut m = model((80, 24), &[fixtures::orders_eu()]);
     let node = m.view().unwrap().nodes[1].node.clone();
     let asked = command(&mut m, 0, &format!("drain {node} new disks"));
@@ -144,7 +142,7 @@ fn removing_a_voter_needs_its_name_typed_again() {
     ask(&mut m, 2_600);
     write(&mut m, 2_800, node.as_str());
     let asked = press(&mut m, 4_800, KeyCode::Enter);
-    let change = crate::wire::node_changes::NodeChange::Remove;
+    let change = quorate_client::node_changes::NodeChange::Remove;
     assert_eq!(asked, [Command::Change(Change::Node(change, node, "sold".into()))], "{}", text(&m));
 }
 
@@ -229,7 +227,7 @@ fn the_audit_screen_filters_records_and_verifies_the_chain() {
     // Bare words match a rule number, a record number or a time of day.
     let records = fixtures::orders_eu().records;
     let passes = |word: &str| {
-        records.iter().filter(|r| crate::console::screen::audit::record_passes(r, word)).count()
+        records.iter().filter(|r| crate::screen::audit::record_passes(r, word)).count()
     };
     assert_eq!((passes("302"), passes("312"), passes("38"), passes("03:06:3")), (1, 3, 1, 1));
     assert_eq!(passes("nobody:knows"), 0);
@@ -241,7 +239,7 @@ fn the_audit_screen_filters_records_and_verifies_the_chain() {
 
 #[test]
 fn older_records_must_chain_to_the_loaded_ones() {
-    let shown = |forge: &dyn Fn(&mut Vec<crate::model::record::ChainedRecord>)| {
+    let shown = |forge: &dyn Fn(&mut Vec<quorate_model::record::ChainedRecord>)| {
         let mut view = fixtures::orders_eu();
         let mut older: Vec<_> = view.records.drain(..2).collect();
         let mut m = model((80, 24), &[view.clone()]);
@@ -286,21 +284,23 @@ fn events_of_nodes_that_are_named_by_address_are_not_folded() {
 
 #[test]
 fn a_dead_member_keeps_the_state_that_its_tool_reports() {
-    use crate::model::{Span, supervised::Server, view::Verdict};
+    use quorate_model::Span;
+    use quorate_model::supervised::Server;
+    use quorate_model::view::Verdict;
     let mut node = fixtures::orders_eu().nodes.remove(0);
     node.heartbeat_age = Some(Span::secs(60));
     for (verdict, state, is_shown) in
         [(Verdict::Failed, "crashed", true), (Verdict::Healthy, "running", false)]
     {
         node.server = Some(Server { verdict, state: state.into(), ..Server::default() });
-        assert_eq!(crate::presentation::nodes::state(&node, Span::ZERO) == state, is_shown);
+        assert_eq!(quorate_presentation::nodes::state(&node, Span::ZERO) == state, is_shown);
     }
 }
 
 #[test]
 fn outcomes_are_done_refused_or_unknown() {
-    use crate::model::NotDone;
-    use crate::wire::message::CallReply;
+    use quorate_messages::CallReply;
+    use quorate_model::NotDone;
     let mut m = model((80, 24), &[fixtures::ledger_us()]);
     let refused = CallReply::Refused(NotDone::new("rate", "6 moves this hour"));
     feed(&mut m, 0, Event::Reply(0, Ok(refused)));
@@ -311,7 +311,7 @@ fn outcomes_are_done_refused_or_unknown() {
     );
     press(&mut m, 20, KeyCode::Enter);
     assert!(m.overlay.is_none());
-    let failed = super::super::event::CallFailed { why: "no answer".into(), outcome_unknown: true };
+    let failed = crate::event::CallFailed { why: "no answer".into(), outcome_unknown: true };
     feed(&mut m, 40, Event::Reply(0, Err(failed)));
     feed(&mut m, 20_000, Event::Tick);
     let shown = text(&m);
@@ -322,8 +322,8 @@ fn outcomes_are_done_refused_or_unknown() {
 fn the_bell_rings_once_when_action_is_needed() {
     let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     let mut yours = fixtures::pay_ledger();
-    yours.phase.phase = crate::model::view::Phase::NeedsPerson;
-    yours.state = crate::model::view::ClusterState::Critical;
+    yours.phase.phase = quorate_model::view::Phase::NeedsPerson;
+    yours.state = quorate_model::view::ClusterState::Critical;
     assert_eq!(feed(&mut m, 0, Event::View(0, Box::new(yours.clone()))), [Command::Bell]);
     assert_eq!(feed(&mut m, 10, Event::View(0, Box::new(yours))), []);
 }
@@ -437,8 +437,8 @@ fn a_terminal_with_a_light_background_gets_the_light_theme() {
 /// A console opened hours later still shows the night.
 #[test]
 fn a_longer_span_asks_the_plane_for_the_day_and_the_cursor_reads_it() {
-    use crate::console::state::charts::Period;
-    use crate::model::charts::{Sample, Samples};
+    use crate::state::charts::Period;
+    use quorate_model::charts::{Sample, Samples};
     let view = fixtures::pay_ledger();
     let mut m = model((160, 48), std::slice::from_ref(&view));
     m.screen = Screen::Cluster;
@@ -449,7 +449,7 @@ fn a_longer_span_asks_the_plane_for_the_day_and_the_cursor_reads_it() {
     assert_eq!(m.missing_samples(), None, "only once");
 
     let minute = |ago: i64| Sample {
-        at: crate::model::WallTime(view.made.0 - ago * 60_000),
+        at: quorate_model::WallTime(view.made.0 - ago * 60_000),
         statement_us: Some(if ago < 30 { 3_000 } else { 250_000 }),
         ..Sample::default()
     };
@@ -467,7 +467,7 @@ fn an_unreported_run_is_shown_as_unknown() {
     let mut m = model((120, 40), &[fixtures::failing_over()]);
     m.screen = Screen::Run;
     let mut by_an_agent = fixtures::failing_over();
-    by_an_agent.source = crate::model::view::Maker::Agent("pg-dub-2".into());
+    by_an_agent.source = quorate_model::view::Maker::Agent("pg-dub-2".into());
     (by_an_agent.run, by_an_agent.records) = (None, vec![]);
     feed(&mut m, 100, Event::View(0, Box::new(by_an_agent)));
     let drawn = text(&m);
@@ -476,7 +476,7 @@ fn an_unreported_run_is_shown_as_unknown() {
     // A plan submitted by a call that got no reply.
     let mut m = model((120, 40), &[fixtures::verified()]);
     m.screen = Screen::Run;
-    let plan = crate::model::Digest::new("abcdef0123456789");
+    let plan = quorate_model::Digest::new("abcdef0123456789");
     m.awaited = m.cluster.clone().zip(Some(plan));
     let failed = CallFailed { why: "no answer".into(), outcome_unknown: true };
     feed(&mut m, 100, Event::Reply(0, Err(failed)));

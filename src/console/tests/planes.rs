@@ -1,10 +1,11 @@
 //! Several planes in one console: a command reaches only the current cluster's plane.
 
-use super::super::event::CallFailed;
-use super::super::model::{Door, Screen};
+use quorate_messages::CallReply;
+use quorate_model::{ClusterId, Span};
+
 use super::*;
-use crate::model::{ClusterId, Span};
-use crate::wire::message::CallReply;
+use crate::event::CallFailed;
+use crate::model::{Door, Screen};
 
 /// Two planes with one cluster each. The first is current.
 fn two() -> Model {
@@ -93,7 +94,7 @@ fn a_cluster_with_a_duplicate_id_does_not_replace_the_first() {
     let mut copy = fixtures::pay_ledger();
     copy.name = "copy".into();
     for report in copy.nodes.iter_mut().filter_map(|n| n.report.as_mut()) {
-        report.member.incarnation = crate::model::Incarnation::new("of the copy");
+        report.member.incarnation = quorate_model::Incarnation::new("of the copy");
     }
     for ms in [10, 9_000] {
         feed(&mut m, ms, Event::View(1, Box::new(copy.clone())));

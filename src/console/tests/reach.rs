@@ -1,8 +1,8 @@
 //! All content is reachable and stays in place: lines scrolled out of view, the selected cluster,
 //! and columns on a wider terminal.
 
-use super::super::model::Screen;
 use super::*;
+use crate::model::Screen;
 
 #[test]
 fn every_panel_scrolls_to_its_last_line() {

@@ -1,11 +1,12 @@
 //! The Region screen, and the decisions that it shows.
 
-use super::super::event::EvacuationChange;
+use quorate_engine::regions;
+use quorate_model::region::{LossRisk, RegionDecision};
+use quorate_model::residency::Violation;
+use quorate_model::supervised::{SupervisorView, Tool};
+
 use super::*;
-use crate::engine::regions;
-use crate::model::region::{LossRisk, RegionDecision};
-use crate::model::residency::Violation;
-use crate::model::supervised::{SupervisorView, Tool};
+use crate::event::EvacuationChange;
 
 /// Three clusters with their primaries in `east`, whose nodes have these scores. The others are in `west`.
 fn fleet(east: u64, west: u64) -> Vec<ClusterView> {
@@ -60,9 +61,9 @@ fn a_regions_score_leads_to_one_of_four_decisions() {
 
 #[test]
 fn a_probe_does_not_make_a_region_of_unknown_nodes_healthy() {
-    use crate::model::probe::{ProbeState, ProbeStatus};
+    use quorate_model::probe::{ProbeState, ProbeStatus};
     let mut view = fleet(1_000, 1_000).remove(0);
-    view.nodes.iter_mut().for_each(|node| node.verdict = crate::model::view::Verdict::Unknown);
+    view.nodes.iter_mut().for_each(|node| node.verdict = quorate_model::view::Verdict::Unknown);
     for (state, score) in [(ProbeState::Healthy, None), (ProbeState::Failed, Some(0.0))] {
         view.probes = vec![ProbeStatus {
             name: "shop".into(),
@@ -109,7 +110,7 @@ fn an_evacuation_is_sent_only_as_shown_and_after_its_region_is_typed() {
 #[test]
 fn every_screen_says_why_failover_is_unavailable() {
     let mut view = fixtures::no_plane();
-    crate::engine::status::without_plane::explain(
+    quorate_engine::status::without_plane::explain(
         &mut view,
         "etcd cannot be reached (refused)".into(),
     );
@@ -119,7 +120,7 @@ fn every_screen_says_why_failover_is_unavailable() {
         0,
         Event::Link(0, Link::Live { target: "agent pg-dub-1".into(), plane: false }),
     );
-    for screen in super::super::model::Screen::ALL {
+    for screen in crate::model::Screen::ALL {
         model.screen = screen;
         assert!(text(&model).contains("etcd cannot be reached"), "{}", text(&model));
     }

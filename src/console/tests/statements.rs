@@ -1,10 +1,10 @@
 //! Statements on the screens that must not be false or contradict each other.
 
+use quorate_model::observation::Certificate;
+use quorate_model::view::Verdict;
+use quorate_model::{Epoch, Lsn, Span};
+
 use super::*;
-use crate::model::Epoch;
-use crate::model::observation::Certificate;
-use crate::model::view::Verdict;
-use crate::model::{Lsn, Span};
 
 const WIDE: (u16, u16) = (160, 48);
 
@@ -32,7 +32,7 @@ fn record(view: &mut ClusterView, kind: &str, text: &str, data: serde_json::Valu
     (record.kind, record.text, record.data) = (kind.into(), text.into(), data);
     (record.at, record.wall, record.epoch) =
         (Timestamp(1), WallTime(fixtures::NOW.0 - 60_000), view.epoch);
-    view.records.push(crate::audit::seal(last.number + 1, &last.hash.clone(), record));
+    view.records.push(quorate_audit::seal(last.number + 1, &last.hash.clone(), record));
     view.record_count += 1;
 }
 
@@ -119,7 +119,7 @@ fn a_certificate_that_outlasts_the_clock_has_only_a_date() {
 
 #[test]
 fn a_failing_channel_is_named_with_its_cause_and_its_columns_line_up() {
-    use crate::model::notification::{ChannelState, ChannelStatus, FailedDelivery};
+    use quorate_model::notification::{ChannelState, ChannelStatus, FailedDelivery};
     let mut view = fixtures::pay_ledger();
     let (event, error) = ("incident".into(), "no answer within 10 s".into());
     let failed =
@@ -140,8 +140,8 @@ fn a_failing_channel_is_named_with_its_cause_and_its_columns_line_up() {
 
 #[test]
 fn a_restore_is_not_shown_as_a_failover() {
-    use crate::model::plan::{Plan, PlanKind};
-    let restore = Some(crate::model::restore::Restore {
+    use quorate_model::plan::{Plan, PlanKind};
+    let restore = Some(quorate_model::restore::Restore {
         to_time: WallTime(0),
         accepts_end: false,
         accepts_gap: false,
@@ -152,12 +152,12 @@ fn a_restore_is_not_shown_as_a_failover() {
     let plan = Plan { kind: PlanKind::Restore, restore, ..fixtures::failover() };
     let title = "restore on pg-dub-2 to 1970-01-01 00:00:00Z";
     let pending = ClusterView { plan: Some(plan.clone()), ..fixtures::pay_ledger() };
-    let summary = crate::presentation::headline::yours(&pending).to_string();
+    let summary = quorate_presentation::headline::yours(&pending).to_string();
     assert!(summary.contains(title), "{summary}");
 
     let (mut running, mut ended) = (fixtures::failing_over(), fixtures::verified());
     let suggests = |view: &ClusterView| {
-        let library = crate::runbook::Library::load(None).unwrap();
+        let library = quorate_runbook::Library::load(None).unwrap();
         library.summaries(Some(view)).iter().any(|runbook| runbook.suggested)
     };
     assert!(suggests(&running));

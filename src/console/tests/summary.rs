@@ -1,18 +1,19 @@
 //! The summary's four answers, and what turns each good one bad.
 
-use super::super::model::Screen;
+use quorate_model::approval::Remark;
+use quorate_model::loss::LossAccount;
+use quorate_model::message::Message;
+use quorate_model::route::{RouteState, RouteStatus};
+use quorate_model::view::{ClusterState, Maker};
+use quorate_presentation::next_step::Target;
+
 use super::*;
-use crate::model::approval::Remark;
-use crate::model::loss::LossAccount;
-use crate::model::message::Message;
-use crate::model::route::{RouteState, RouteStatus};
-use crate::model::view::{ClusterState, Maker};
-use crate::presentation::next_step::Target;
+use crate::model::Screen;
 
 /// The healthy cluster with a PgBouncer on each of three nodes.
 fn pooled(states: [RouteState; 3]) -> ClusterView {
     let mut view = fixtures::pay_ledger();
-    let route = |(node, state): (&crate::model::view::NodeView, RouteState)| RouteStatus {
+    let route = |(node, state): (&quorate_model::view::NodeView, RouteState)| RouteStatus {
         name: "pooler".into(),
         kind: "pgbouncer".into(),
         node: Some(node.node.clone()),
@@ -59,7 +60,7 @@ fn a_pooler_that_stays_paused_is_named_as_the_cause() {
 #[test]
 fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
     let mut view = fixtures::failing_over();
-    view.nodes[1].verdict = crate::model::view::Verdict::Degraded;
+    view.nodes[1].verdict = quorate_model::view::Verdict::Degraded;
     assert_shows(
         &Model { screen: Screen::WarRoom, ..model((160, 48), &[view]) },
         "━ next primary ━",
@@ -68,7 +69,9 @@ fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
 
 #[test]
 fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
-    use crate::model::{Span, reason::*, view::Verdict};
+    use quorate_model::Span;
+    use quorate_model::reason::*;
+    use quorate_model::view::Verdict;
     for (seconds, words) in [(3, "pg-dub-2 is unreachable"), (11, "agent of pg-dub-2 is silent")] {
         let mut view = fixtures::pay_ledger();
         let (node, age) = (&mut view.nodes[1], Some(Span::secs(seconds)));

@@ -1,9 +1,9 @@
 //! The prompt and the line editor.
 
 use crossterm::event::KeyCode::{Enter, Left, Tab, Up};
+use quorate_model::runbook::RunbookRequest;
 
 use super::*;
-use crate::model::runbook::RunbookRequest;
 
 fn prompt(model: &Model) -> &str {
     let Some(Overlay::Palette { input, .. }) = &model.overlay else { panic!("{}", text(model)) };

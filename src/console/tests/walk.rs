@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use super::super::model::{Model, Screen, Verified};
+use quorate_messages::CallRequest;
+use quorate_model::incident::IncidentRequest;
+use quorate_model::request::PersonOrder;
+
 use super::*;
-use crate::console::input::command::Action;
-use crate::engine::PersonOrder;
-use crate::model::incident::IncidentRequest;
-use crate::wire::CallRequest;
+use crate::input::command::Action;
+use crate::model::{Model, Screen, Verified};
 
 fn alphabet() -> Vec<KeyCode> {
     "123468avgfhlwn[-/?: 1q"
@@ -72,13 +73,13 @@ fn starts() -> Vec<Model> {
     write(&mut sure, 300, "pg-dub-");
     all.push(sure);
     let mut risky = fixtures::ledger_us();
-    risky.plan.as_mut().unwrap().loss = crate::model::words::Basis::NoVoterHeard.unknown();
+    risky.plan.as_mut().unwrap().loss = quorate_model::words::Basis::NoVoterHeard.unknown();
     let mut dialog = model((80, 24), &[risky]);
     open_confirmation(&mut dialog, 0);
     write(&mut dialog, 300, "unknow");
     all.push(dialog);
     for answer in [
-        Overlay::Refused(crate::model::words::Refusal::NoHolder.into()),
+        Overlay::Refused(quorate_model::words::Refusal::NoHolder.into()),
         Overlay::Unknown("the plane broke off".into()),
         Overlay::Verified(Verified { at: "03:12:49Z".into(), parts: vec![] }),
     ] {

@@ -1,11 +1,11 @@
 //! Playing a simulated failure.
 
 use crossterm::event::KeyCode::{End, Enter, Right};
+use quorate_model::resilience::{DomainLoss, Lost};
+use quorate_sim::testing::primary_lost;
 
-use super::super::model::Screen;
 use super::*;
-use crate::model::resilience::{DomainLoss, Lost};
-use crate::sim::recording::tests::primary_lost;
+use crate::model::Screen;
 
 fn playing(change: impl Fn(&mut DomainLoss)) -> Model {
     let (view, recording) = primary_lost(change);

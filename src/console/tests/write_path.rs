@@ -1,21 +1,22 @@
 //! The Cluster screen: what its picture marks, what its cards offer, and the keys that lead there.
 
-use KeyCode::{Char, Down, Enter, Esc, Right};
+use quorate_health::Assessed as _;
+use quorate_messages::CallReply;
+use quorate_model::charts::{Sample, Samples};
+use quorate_model::drill::DrillProgress;
+use quorate_model::inspection::Intervened;
+use quorate_model::message::Message;
+use quorate_model::observation::Blocked;
+use quorate_model::route::{RouteState, RouteStatus};
+use quorate_model::staged_incident::Incident;
+use quorate_model::topology::Role;
+use quorate_model::view::Verdict;
+use quorate_presentation::write_path::{State, WritePath};
 
 use super::*;
-use crate::console::model::Screen;
-use crate::console::view::Glyphs;
-use crate::lab::incidents::Incident;
-use crate::model::charts::{Sample, Samples};
-use crate::model::drill::DrillProgress;
-use crate::model::inspection::Intervened;
-use crate::model::message::Message;
-use crate::model::observation::Blocked;
-use crate::model::route::{RouteState, RouteStatus};
-use crate::model::topology::Role;
-use crate::model::view::Verdict;
-use crate::presentation::write_path::{State, WritePath};
-use crate::wire::CallReply;
+use crate::model::Screen;
+use crate::view::Glyphs;
+use KeyCode::{Char, Down, Enter, Esc, Right};
 
 fn read_only() -> ClusterView {
     let mut view = fixtures::pay_ledger();
@@ -78,7 +79,7 @@ fn up_to_nine_nodes_are_drawn_and_a_failed_one_is_never_left_out() {
             (1..count).map(|at| fixtures::node(&format!("db{at}"), Role::Secondary, "eu/a")),
         );
         let last = view.nodes.last_mut().unwrap();
-        (last.verdict, last.heartbeat_age) = (Verdict::Failed, Some(crate::model::Span::secs(70)));
+        (last.verdict, last.heartbeat_age) = (Verdict::Failed, Some(quorate_model::Span::secs(70)));
         let screen = text(&Model { glyphs, ..model(size, &[view]) });
         assert_eq!(screen.contains("WRITE PATH"), count < 10, "{screen}");
         assert!(screen.contains(if count < 10 { "down 1 min" } else { "failed" }), "{screen}");
@@ -112,7 +113,7 @@ fn one_key_opens_next_from_anywhere_and_the_card_shows_whether_it_worked() {
     );
     assert_shows(&m, "Not solved yet");
     let mut silent = fixtures::pay_ledger();
-    silent.nodes[0].heartbeat_age = Some(crate::model::Span::secs(9));
+    silent.nodes[0].heartbeat_age = Some(quorate_model::Span::secs(9));
     see(&mut m, silent);
     assert!(!text(&m).contains("Solved"), "silence solves nothing");
     see(&mut m, fixtures::pay_ledger());
@@ -131,7 +132,7 @@ fn a_card_names_the_change_before_its_problem() {
     };
     for (ago, is_named) in [(60_000, true), (-9_000, false), (4_000_000, false)] {
         let last = &mut view.records.last_mut().unwrap().record;
-        last.rule = crate::engine::rules::RECONFIGURED;
+        last.rule = quorate_model::rules::RECONFIGURED;
         last.text = "a new policy".into();
         last.wall = WallTime(view.made.0 - ago);
         assert_eq!(before(&view), is_named, "{ago}");
@@ -165,10 +166,10 @@ fn only_the_demo_can_break_its_lab() {
 
 #[test]
 fn the_random_drill_hides_the_cause_until_it_and_the_remedy_are_chosen() {
-    let library = crate::runbook::Library::load(None).unwrap();
-    let drill = crate::drill::random::drill(&library, Incident::ReadOnly, false).unwrap();
+    let library = quorate_runbook::Library::load(None).unwrap();
+    let drill = quorate_drill::random::drill(&library, Incident::ReadOnly, false).unwrap();
     let mut session =
-        crate::drill::session::Session::new(drill, "me", false, fixtures::pay_ledger());
+        quorate_drill::session::Session::new(drill, "me", false, fixtures::pay_ledger());
     let broken = read_only().assessed().into_owned();
     session.advance(Default::default(), Some(broken.clone()), None);
     let tells = |progress: DrillProgress| {
@@ -185,7 +186,7 @@ fn the_random_drill_hides_the_cause_until_it_and_the_remedy_are_chosen() {
         assert_eq!(tells(session.progress()), [false; 3]);
         let options = session.progress().question.unwrap().1;
         let number = options.iter().position(|option| option.starts_with(label)).unwrap() + 1;
-        session.input(crate::model::drill::DrillInput::Pick(number));
+        session.input(quorate_model::drill::DrillInput::Pick(number));
         m.overlay = None;
         update(m, m.moment, Event::Drill(Box::new(session.progress())));
     };
@@ -234,7 +235,7 @@ fn an_outage_and_the_layers_of_the_sessions_read_without_colour() {
         rate: Some(90),
         sessions: Some(100),
         busy: Some([20, 20, 20, 20]),
-        writes: (ago == 9).then_some(crate::model::writes::Writes::No),
+        writes: (ago == 9).then_some(quorate_model::writes::Writes::No),
         ..Sample::default()
     };
     let stretch = m.missing_samples().unwrap();

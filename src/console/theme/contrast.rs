@@ -68,7 +68,7 @@ fn seen_by(colour: Srgb, vision: &Vision) -> Lab {
 }
 
 /// One message per readability problem. Colours that the terminal defines are not checked.
-pub(crate) fn problems(theme: &Theme) -> Vec<String> {
+pub fn problems(theme: &Theme) -> Vec<String> {
     let mut found = vec![];
     let fg = |role| rgb(theme.style(role).fg);
     let least = if theme.name.contains("hc") { CONTRAST_HIGH } else { CONTRAST_MIN };

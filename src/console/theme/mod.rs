@@ -6,18 +6,17 @@
 //! light terminal, `contrast` checks readability, and `reload` watches an edited file.
 
 pub(super) mod background;
-pub(crate) mod contrast;
+pub mod contrast;
 pub(super) mod reload;
 
 use std::collections::BTreeMap;
 
+use quorate_config::problem::nearest;
+use quorate_presentation::Ink;
 use ratatui::style::{Color, Modifier, Style};
 
-use crate::config::problem::nearest;
-use crate::presentation::Ink;
-
 /// The built-in themes, as (name, TOML text).
-pub(crate) const BUILT_IN: &[(&str, &str)] = &[
+pub const BUILT_IN: &[(&str, &str)] = &[
     ("dark", include_str!("../../../themes/dark.toml")),
     ("light", include_str!("../../../themes/light.toml")),
     ("term16", include_str!("../../../themes/term16.toml")),
@@ -33,12 +32,12 @@ macro_rules! roles {
     ($($name:ident = $text:literal;)*) => {
         /// A semantic role, to which a theme assigns a style.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Role { $($name),* }
+        pub enum Role { $($name),* }
         impl Role {
             /// Every role that a theme file can style, in declaration order.
-            pub(crate) const ALL: &[Role] = &[$(Role::$name),*];
+            pub const ALL: &[Role] = &[$(Role::$name),*];
             /// Its name in a theme file.
-            pub(crate) fn name(self) -> &'static str {
+            pub fn name(self) -> &'static str {
                 match self { $(Role::$name => $text),* }
             }
         }
@@ -150,7 +149,7 @@ impl Theme {
     ///
     /// # Errors
     /// One message per problem.
-    pub(crate) fn parse(name: &str, text: &str, depth: Depth) -> Result<Theme, Vec<String>> {
+    pub fn parse(name: &str, text: &str, depth: Depth) -> Result<Theme, Vec<String>> {
         let table: toml::Table =
             text.parse().map_err(|e: toml::de::Error| vec![e.to_string().trim().to_owned()])?;
         let mut problems = Vec::new();

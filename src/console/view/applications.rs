@@ -1,11 +1,12 @@
 //! The Cluster screen's panel of what applications depend on.
 
-use super::super::model::Model;
+use quorate_model::view::ClusterView;
+use quorate_presentation::applications::{self, Row};
+use quorate_presentation::{Ink, Said};
+
 use super::page::{Panel, beginning};
 use super::parts;
-use crate::model::view::ClusterView;
-use crate::presentation::applications::Row;
-use crate::presentation::{Ink, Said, applications};
+use crate::model::Model;
 
 const LABEL_WIDTH_MAX: usize = 30;
 
@@ -34,7 +35,7 @@ pub(crate) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
         ("job", "JOBS"),
     ];
     let titles = titles.iter().filter(|(what, _)| rows.iter().any(|row| row.what == *what));
-    let title = crate::model::words::joined(titles.map(|(_, title)| title), ", ");
+    let title = quorate_model::words::joined(titles.map(|(_, title)| title), ", ");
     let (mut lines, mut marks) = (vec![], vec![]);
     for row in &rows {
         marks.push((lines.len(), format!("{} {}", label(row), row.state)));

@@ -2,24 +2,26 @@
 //!
 //! An item's key is its card's, and for a remedy also a line break and the remedy's.
 
+use quorate_model::charts::Sample;
+use quorate_model::finding::{Action, Cause, Code, Finding, Part};
+use quorate_model::inspection::{Inquiry, Inspection};
+use quorate_model::record::{Record, RecordKind};
+use quorate_model::text::counted;
+use quorate_model::view::ClusterView;
+use quorate_model::{NodeId, Span};
+use quorate_presentation::cards::{self, Choice};
+use quorate_presentation::{
+    Ink, Said, answers, before, check, events, number, outlook, statements,
+};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::{Model, Screen};
 use super::page::{Panel, beginning, left};
 use super::{chart, parts, piece};
-use crate::console::event::{Found, Reading};
-use crate::console::input::intent::Intent;
-use crate::console::state::remedies::Stage;
-use crate::model::charts::Sample;
-use crate::model::finding::{Action, Cause, Code, Finding, Part};
-use crate::model::inspection::{Inquiry, Inspection};
-use crate::model::record::{Record, RecordKind};
-use crate::model::text::counted;
-use crate::model::view::ClusterView;
-use crate::model::{NodeId, Span};
-use crate::presentation::cards::{self, Choice};
-use crate::presentation::{Ink, Said, answers, before, check, events, number, outlook, statements};
+use crate::event::{Found, Reading};
+use crate::input::intent::Intent;
+use crate::model::{Model, Screen};
+use crate::state::remedies::Stage;
 
 pub(crate) const ID: &str = "problems";
 /// Where a card's text begins.
@@ -143,9 +145,9 @@ impl Cards<'_> {
     fn title(&mut self, key: String, (mark, ink): (&str, Ink), text: &str, age: &str) {
         self.marks.push((self.lines.len(), key));
         let cells = self.width - age.width() - 5;
-        let text = crate::model::text::visible(text);
+        let text = quorate_model::text::visible(text);
         let shown = match text.width() > cells {
-            true => crate::presentation::wrap_words(&text, cells - 2).swap_remove(0) + " …",
+            true => quorate_presentation::wrap_words(&text, cells - 2).swap_remove(0) + " …",
             false => text.into_owned(),
         };
         self.lines.push(Line::from(vec![
@@ -272,7 +274,7 @@ impl Cards<'_> {
             _ => "",
         };
         let detail = (!detail.is_empty()).then(|| detail.to_owned());
-        let text = crate::model::words::joined(trend.into_iter().chain(detail), " · ");
+        let text = quorate_model::words::joined(trend.into_iter().chain(detail), " · ");
         if !text.is_empty() {
             self.short_row("Evidence", &text);
         }

@@ -1,19 +1,18 @@
 //! Charts as bands of bars over one time axis. An unknown value is a gap, and zero is the lowest bar.
 
+use quorate_model::charts::{Sample, Window};
+use quorate_model::topology::Role;
+use quorate_model::view::ClusterView;
+use quorate_model::writes::Writes;
+use quorate_model::{DatabaseKind, NodeId, Span, WallTime, rules};
+use quorate_presentation::{Ink, events, number};
 use ratatui::style::Modifier;
 use ratatui::text::{Line, Span as Text};
 
-use super::super::model::Model;
 use super::page::{Panel, left, right};
 use super::{parts, piece};
-use crate::console::theme::Role as Colour;
-use crate::engine::rules;
-use crate::model::charts::{Sample, Window};
-use crate::model::topology::Role;
-use crate::model::view::ClusterView;
-use crate::model::writes::Writes;
-use crate::model::{DatabaseKind, NodeId, Span, WallTime};
-use crate::presentation::{Ink, events, number};
+use crate::model::Model;
+use crate::theme::Role as Colour;
 
 const ID: &str = "charts";
 /// From this terminal height on, charts are shown beside other content.

@@ -1,23 +1,23 @@
 //! The confirmation dialog: the old and new primary, the effect on writes, data and clients, the state that the
 //! confirmation is valid for, and one input field. No other dialog has a thick border.
 
+use quorate_model::ability::NO_RETURN;
+use quorate_model::loss::LossAccount;
+use quorate_model::maintenance::Task;
+use quorate_model::plan::{Plan, PlanKind};
+use quorate_model::view::ClusterView;
+use quorate_model::words::joined;
+use quorate_presentation::{Ink, Said, costs, number, recovery_options};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Text};
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::Model;
-use super::super::theme::Role;
 use super::glyph::Border;
 use super::{overlay, parts, piece};
-use crate::console::input::confirm::{Confirm, Field};
-use crate::model::ability::NO_RETURN;
-use crate::model::loss::LossAccount;
-use crate::model::maintenance::Task;
-use crate::model::plan::{Plan, PlanKind};
-use crate::model::view::ClusterView;
-use crate::model::words::joined;
-use crate::presentation::{Ink, Said, costs, number, recovery_options};
+use crate::input::confirm::{Confirm, Field};
+use crate::model::Model;
+use crate::theme::Role;
 
 /// A plan is signed with its impacts as sentences. These end the routine ones, apart from the target's name.
 const USUAL_IMPACTS: [&str; 3] = ["connect to", "reconnects to", "reads there continue"];
@@ -165,7 +165,7 @@ fn writes(view: &ClusterView, plan: &Plan, blocked: &[&String]) -> Said {
         return Said::new().say(Ink::Bad, words.trim_start_matches("writes "));
     }
     let pause = if view.primary.is_some() { "pause: " } else { "return after: " };
-    Said::text(pause).and(0, "", crate::console::screen::change::expected_pause(view, plan))
+    Said::text(pause).and(0, "", crate::screen::change::expected_pause(view, plan))
 }
 
 /// Who is disconnected.

@@ -1,20 +1,20 @@
 //! Menus and forms. They are drawn below what they are about, so that it stays visible.
 
+use quorate_presentation::{Ink, Said};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Text};
 use ratatui::widgets::Paragraph;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::Model;
-use super::super::theme::Role;
 use super::glyph::Border;
 use super::overlay::window;
 use super::page::left;
 use super::{parts, piece};
-use crate::console::input::form::{Form, Kind};
-use crate::console::input::menu::Menu;
-use crate::presentation::{Ink, Said};
+use crate::input::form::{Form, Kind};
+use crate::input::menu::Menu;
+use crate::model::Model;
+use crate::theme::Role;
 
 const WIDTH_MAX: u16 = 76;
 
@@ -32,7 +32,7 @@ fn place(
     let rows = u16::try_from(lines.len()).unwrap_or(u16::MAX).min(area.height.saturating_sub(3));
     let corner =
         Rect { x: area.x + 2, y: below.min(area.bottom() - rows - 3), width, height: rows + 2 };
-    let title = crate::model::text::visible(title);
+    let title = quorate_model::text::visible(title);
     let inside = window(model, frame, corner, (width, rows), &title, Border::Light, Role::Key);
     let top = u16::try_from(shown + 1).unwrap_or(0).saturating_sub(rows);
     frame.render_widget(Paragraph::new(lines).scroll((top, 0)), inside);

@@ -1,17 +1,17 @@
 //! The panel of recent events: one line each, newest first, without routine records.
 
+use quorate_model::WallTime;
+use quorate_model::charts::STEP_MS;
+use quorate_model::record::{ChainVerdict, ChainedRecord};
+use quorate_model::view::{ClusterView, Maker};
+use quorate_presentation::events::{event, is_routine};
+use quorate_presentation::{Ink, Said, number};
 use ratatui::text::Line;
 
-use super::super::model::Model;
 use super::page::{Panel, beginning, left};
 use super::{chart, list, parts, piece};
-use crate::console::event::{Found, Reading};
-use crate::model::WallTime;
-use crate::model::charts::STEP_MS;
-use crate::model::record::{ChainVerdict, ChainedRecord};
-use crate::model::view::{ClusterView, Maker};
-use crate::presentation::events::{event, is_routine};
-use crate::presentation::{Ink, Said, number};
+use crate::event::{Found, Reading};
+use crate::model::Model;
 
 /// The most events in the panel. The Audit screen has all records.
 const EVENTS_MAX: usize = 60;

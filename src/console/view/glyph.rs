@@ -1,9 +1,9 @@
 //! The symbols of the console. Each is one cell wide, appears next to a word, and has an ASCII
 //! fallback chosen by its meaning rather than its shape.
 
-use crate::model::view::{StepState, Verdict};
-use crate::presentation::Ink;
-use crate::presentation::headline::Mark;
+use quorate_model::view::{StepState, Verdict};
+use quorate_presentation::Ink;
+use quorate_presentation::headline::Mark;
 
 /// Which characters the terminal can draw.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) enum Border {
 
 /// Characters of a border.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Frame {
+pub struct Frame {
     pub(crate) across: &'static str,
     pub(crate) divide: &'static str,
     pub(crate) down: &'static str,
@@ -94,11 +94,11 @@ impl Glyphs {
     pub(crate) fn held(self, held: bool) -> (&'static str, Ink) {
         if held { (self.pick("✓", "+"), Ink::Good) } else { (self.pick("✗", "X"), Ink::Bad) }
     }
-    pub(crate) fn role(self, role: crate::model::topology::Role) -> &'static str {
+    pub(crate) fn role(self, role: quorate_model::topology::Role) -> &'static str {
         match role {
-            crate::model::topology::Role::Primary => self.pick("◆", "@"),
-            crate::model::topology::Role::Secondary => self.pick("◇", "-"),
-            crate::model::topology::Role::Witness => self.pick("△", "^"),
+            quorate_model::topology::Role::Primary => self.pick("◆", "@"),
+            quorate_model::topology::Role::Secondary => self.pick("◇", "-"),
+            quorate_model::topology::Role::Witness => self.pick("△", "^"),
         }
     }
     pub(crate) fn vote(self, on: bool) -> &'static str {

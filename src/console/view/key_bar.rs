@@ -1,5 +1,6 @@
 //! The bottom line: the screens and their keys, the keys of a dialog, or the command prompt.
 
+use quorate_presentation::Ink;
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::style::Stylize as _;
@@ -7,15 +8,14 @@ use ratatui::text::{Line, Span as Text};
 use tui_input::Input;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::{Model, Overlay, Screen};
-use super::super::theme::Role;
 use super::page::{Page, beginning};
 use super::{parts, piece};
-use crate::console::input::command::Action;
-use crate::console::input::confirm::Field;
-use crate::console::input::prompt::completions;
-use crate::console::screen::tabs::Tab;
-use crate::presentation::Ink;
+use crate::input::command::Action;
+use crate::input::confirm::Field;
+use crate::input::prompt::completions;
+use crate::model::{Model, Overlay, Screen};
+use crate::screen::tabs::Tab;
+use crate::theme::Role;
 
 /// A narrow bar drops the highest rank first. This is the rank of the keys that work on most screens, and that the help lists.
 const COMMON: u8 = 10;

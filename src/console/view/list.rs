@@ -3,14 +3,14 @@
 
 use std::rc::Rc;
 
+use quorate_model::text::{has_words, visible};
+use quorate_presentation::{Ink, Said};
 use ratatui::text::Line;
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use super::page::{Panel, fit, taken};
 use super::{parts, piece};
-use crate::console::model::Model;
-use crate::model::text::{has_words, visible};
-use crate::presentation::{Ink, Said};
+use crate::model::Model;
 
 pub(crate) struct List<'c> {
     pub(crate) id: &'static str,

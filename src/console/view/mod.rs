@@ -26,6 +26,7 @@ pub(super) mod supervised;
 pub(super) mod write_path;
 pub(super) mod zones;
 
+use quorate_presentation::{Ink, SIMULATED, Said};
 use ratatui::Frame;
 use ratatui::buffer::Cell;
 use ratatui::layout::{Position, Rect};
@@ -33,12 +34,11 @@ use ratatui::style::Color;
 use ratatui::text::Span as Text;
 use ratatui::widgets::{Clear, Paragraph};
 
-use super::event::Link;
-use super::input::command::Action;
-use super::model::{Model, Overlay, Screen};
-use super::screen;
-use super::theme::Role;
-use crate::presentation::{Ink, SIMULATED, Said};
+use crate::event::Link;
+use crate::input::command::Action;
+use crate::model::{Model, Overlay, Screen};
+use crate::screen;
+use crate::theme::Role;
 use glyph::Border;
 pub(crate) use glyph::Glyphs;
 pub(super) use overlay::{HINT_AFTER, scroll_max};
@@ -91,13 +91,13 @@ fn panel_area(model: &Model) -> Rect {
 /// How many lines of the confirmation dialog do not fit in the terminal.
 pub(super) fn confirmation_overflow(
     model: &Model,
-    confirm: &super::input::confirm::Confirm,
+    confirm: &crate::input::confirm::Confirm,
 ) -> usize {
     confirmation::missing(model, confirmation_area(model, confirm), confirm)
 }
 
 /// Where the confirmation dialog goes: over the panels, and over the summary too if it needs to.
-fn confirmation_area(model: &Model, confirm: &super::input::confirm::Confirm) -> Rect {
+fn confirmation_area(model: &Model, confirm: &crate::input::confirm::Confirm) -> Rect {
     let panels = panel_area(model);
     match confirmation::missing(model, panels, confirm) {
         0 => panels,
@@ -190,7 +190,7 @@ fn below_subject(model: &Model, page: &Page<'_>, area: Rect) -> u16 {
         // An approver has to see the whole plan.
         Screen::Plan | Screen::Approvals => return area.bottom(),
         // So has the player of a drill the evidence.
-        _ if super::screen::drill::hides_cause(model) => return area.bottom(),
+        _ if crate::screen::drill::hides_cause(model) => return area.bottom(),
         Screen::Runbook => (named(Some("step")), false),
         _ => (named(focus), true),
     };
@@ -275,7 +275,7 @@ pub(super) fn foot(model: &Model, page: &Page<'_>) -> Said {
         );
     }
     if let Some(since) = model.calling {
-        let waits = crate::presentation::number::since(model.moment.now.since(since));
+        let waits = quorate_presentation::number::since(model.moment.now.since(since));
         return Said::new().say(Ink::Warn, format!("waiting for the plane to reply ({waits})"));
     }
     if let Link::Lost { why, .. } = &model.door().link {
@@ -359,7 +359,7 @@ fn too_small(model: &Model, frame: &mut Frame<'_>, area: Rect) {
 /// A styled span, with control characters escaped.
 pub(crate) fn piece(model: &Model, ink: Ink, text: impl Into<String>) -> Text<'static> {
     let mut text: String = text.into();
-    if let std::borrow::Cow::Owned(escaped) = crate::model::text::visible(&text) {
+    if let std::borrow::Cow::Owned(escaped) = quorate_model::text::visible(&text) {
         text = escaped;
     }
     let text = if model.glyphs == Glyphs::Ascii {

@@ -1,17 +1,17 @@
 //! The node table. A narrow terminal drops whole columns, least useful first.
 
+use quorate_model::Span;
+use quorate_model::supervised::Tool;
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterState, ClusterView, NodeView, Verdict};
+use quorate_presentation::votes::{HEARD, votes};
+use quorate_presentation::{Ink, nodes, number};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::Model;
 use super::page::{Panel, left, right};
 use super::{ROOMY_ROWS, parts, piece};
-use crate::model::Span;
-use crate::model::supervised::Tool;
-use crate::model::topology::Role;
-use crate::model::view::{ClusterState, ClusterView, NodeView, Verdict};
-use crate::presentation::votes::{HEARD, votes};
-use crate::presentation::{Ink, nodes, number};
+use crate::model::Model;
 
 /// The columns after the node's name, in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -152,7 +152,7 @@ pub(crate) fn panel<'a>(model: &'a Model, view: &'a ClusterView, width: usize) -
 pub(crate) fn with_state<'a>(panel: Panel<'a>, model: &Model, view: &ClusterView) -> Panel<'a> {
     let (ink, quorum) = quorum(model, view);
     let state = if model.is_old() { ClusterState::Unknown } else { view.state };
-    let (mark, state_ink) = crate::presentation::headline::state(state);
+    let (mark, state_ink) = quorate_presentation::headline::state(state);
     let state = format!("{} {}", model.glyphs.mark(mark), state.word());
     panel.fact(state_ink, state).fact(Ink::Muted, " · ").fact(ink, quorum)
 }

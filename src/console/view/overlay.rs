@@ -1,25 +1,25 @@
 //! Dialogs drawn over the panels: help, the full-text view, replies,
 //! confirmations and key hints.
 
+use quorate_model::{NotDone, Span};
+use quorate_presentation::{Ink, Said};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 use ratatui::widgets::{Clear, Widget as _};
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::event::Moment;
-use super::super::model::{Model, Overlay, Screen, Verified};
-use super::super::theme::Role;
 use super::glyph::Border;
 use super::page::{Page, fit, left};
 use super::{confirmation, parts, piece};
-use crate::console::event::{EvacuationChange, Proved};
-use crate::console::input::command::Action;
-use crate::console::input::confirm_removal::Sure;
-use crate::console::input::evacuation::EvacuationDialog;
-use crate::console::screen::{self, tabs::Tab};
-use crate::model::{NotDone, Span};
-use crate::presentation::{Ink, Said};
+use crate::event::{EvacuationChange, Moment, Proved};
+use crate::input::command::Action;
+use crate::input::confirm_removal::Sure;
+use crate::input::evacuation::EvacuationDialog;
+use crate::model::{Model, Overlay, Screen, Verified};
+use crate::screen;
+use crate::screen::tabs::Tab;
+use crate::theme::Role;
 
 /// Delay before the hints for an incomplete key sequence appear.
 pub(crate) const HINT_AFTER: Span = Span::millis(150);
@@ -596,10 +596,8 @@ pub(crate) fn which_key(model: &Model, frame: &mut Frame<'_>, area: Rect) {
     let rows = next.len().div_ceil(columns.max(1));
     let height = u16::try_from(rows).unwrap_or(4);
     let at = Rect { y: area.bottom().saturating_sub(height + 3), height: height + 3, ..area };
-    let title = format!(
-        "{} · GO TO · these keys only navigate",
-        crate::console::input::keymap::labels(keys)
-    );
+    let title =
+        format!("{} · GO TO · these keys only navigate", crate::input::keymap::labels(keys));
     let inside =
         window(model, frame, at, (area.width, height + 1), &title, Border::Light, Role::Key);
     for (row, chunk) in next.chunks(columns.max(1)).enumerate() {

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use quorate_presentation::{Ink, Said};
 use ratatui::buffer::Buffer;
 use ratatui::layout::{Position, Rect};
 use ratatui::style::Modifier;
@@ -14,13 +15,12 @@ use ratatui::widgets::Widget as _;
 use unicode_segmentation::UnicodeSegmentation as _;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::Model;
-use super::super::theme::Role;
 use super::glyph::Border;
 use super::piece;
-use crate::console::input::command::Action;
-use crate::console::input::permissions::NEXT;
-use crate::presentation::{Ink, Said};
+use crate::input::command::Action;
+use crate::input::permissions::NEXT;
+use crate::model::Model;
+use crate::theme::Role;
 
 /// Finds a row's index by its key.
 type Find<'a> = dyn Fn(&str) -> Option<usize> + 'a;
@@ -187,7 +187,7 @@ impl<'a> Panel<'a> {
             let item: Vec<_> =
                 self.lines_of(at).filter_map(|line| self.line(line)).map(Cow::into_owned).collect();
             let text = item.iter().map(ToString::to_string).collect::<String>();
-            if crate::model::text::has_words(&text, filter) {
+            if quorate_model::text::has_words(&text, filter) {
                 marks.extend(self.key(at).map(|key| (lines.len(), key)));
                 lines.extend(item);
             }
@@ -532,10 +532,10 @@ pub(crate) fn beginning(words: &str, width: usize) -> String {
     if words.width() <= width {
         return words.to_owned();
     }
-    let first = crate::presentation::wrap_words(words, width.saturating_sub(2)).swap_remove(0);
+    let first = quorate_presentation::wrap_words(words, width.saturating_sub(2)).swap_remove(0);
     let mut line = vec![(Ink::Text, format!("{first} "))];
     end_with_a_clause(&mut line);
-    let clauses = crate::presentation::line_of(&line);
+    let clauses = quorate_presentation::line_of(&line);
     // A first clause such as `node-2:` alone says nothing.
     format!("{} …", if 2 * clauses.width() < width { &first } else { &clauses }.trim_end())
 }

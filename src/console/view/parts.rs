@@ -1,15 +1,15 @@
 //! Pieces that several screens draw: sentences, gauges, sparklines, node rows, checks.
 
+use quorate_model::WallTime;
+use quorate_model::plan::{Candidate, Check};
+use quorate_model::record::{ChainedRecord, RecordKind};
+use quorate_model::words::Part;
+use quorate_presentation::{Gauge, Ink, Said};
 use ratatui::text::Line;
 
-use super::super::model::Model;
 use super::page::{Panel, left};
 use super::piece;
-use crate::model::WallTime;
-use crate::model::plan::{Candidate, Check};
-use crate::model::record::{ChainedRecord, RecordKind};
-use crate::model::words::Part;
-use crate::presentation::{Gauge, Ink, Said};
+use crate::model::Model;
 
 /// Wraps a whole sentence, indenting each line by `indent` cells.
 pub(crate) fn said(
@@ -40,7 +40,7 @@ fn lines(model: &Model, lines: Vec<Vec<(Ink, String)>>, indent: usize) -> Vec<Li
 pub(crate) fn proofs(model: &Model, parts: &[Part], width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
     for part @ (name, held, found) in parts {
-        let proved = crate::model::words::is_proved(part);
+        let proved = quorate_model::words::is_proved(part);
         let (mark, ink) = proved.map_or(("?", Ink::Unknown), |held| model.glyphs.held(held));
         let sentence = Said::from_words(found, if *held { Ink::Text } else { Ink::Bad });
         let mut rows = labelled(model, "", ink, &sentence, 17, width);
@@ -156,7 +156,7 @@ pub(crate) fn lag(bytes: u64, limit: u64) -> String {
     if bytes < LAG_SHOWN_MIN && limit >= LAG_SHOWN_MIN {
         "<1 KiB".into()
     } else {
-        crate::presentation::number::bytes(bytes)
+        quorate_presentation::number::bytes(bytes)
     }
 }
 
@@ -226,7 +226,7 @@ pub(crate) fn facts<'a>(
         let cluster = if of_many { format!("{} ", record.record.cluster) } else { String::new() };
         let text = Said::new()
             .say(Ink::Strong, cluster)
-            .say(Ink::Text, crate::presentation::events::line(&record.record))
+            .say(Ink::Text, quorate_presentation::events::line(&record.record))
             .say(Ink::Muted, again);
         let label = super::page::left(&model.clock(record.record.wall), cells);
         let indent = cells + 3;
@@ -238,7 +238,7 @@ pub(crate) fn facts<'a>(
 /// Whether two records have the same rule, node and text, apart from measured values. In the text, a
 /// node that is named by its address looks like a measurement.
 pub(crate) fn same(a: &ChainedRecord, b: &ChainedRecord) -> bool {
-    use crate::model::record::shape;
+    use quorate_model::record::shape;
     (a.record.rule, &a.record.cluster) == (b.record.rule, &b.record.cluster)
         && a.record.data["node"] == b.record.data["node"]
         && shape(&a.record.text) == shape(&b.record.text)
@@ -247,7 +247,7 @@ pub(crate) fn same(a: &ChainedRecord, b: &ChainedRecord) -> bool {
 /// A check with its measured value and limit and, if it failed, what would make it pass.
 pub(crate) fn check(model: &Model, check: &Check, width: usize) -> Vec<Line<'static>> {
     let (glyph, ink) = model.glyphs.held(check.passed);
-    let text = crate::presentation::check::found(check);
+    let text = quorate_presentation::check::found(check);
     if width < 60 {
         // In a narrow panel, the name goes inline instead of in a column.
         let text = Said::new().say(Ink::Strong, format!("{} ", check.name)).and(0, "", text);
@@ -278,7 +278,7 @@ pub(crate) fn checks(model: &Model, checks: &[Check], width: usize) -> Vec<Line<
 /// A candidate with its rank, or with its failed checks and what would make them pass.
 pub(crate) fn candidate(model: &Model, candidate: &Candidate, width: usize) -> Vec<Line<'static>> {
     let (glyph, ink) = model.glyphs.held(candidate.eligible);
-    let text = crate::presentation::check::candidate(candidate);
+    let text = quorate_presentation::check::candidate(candidate);
     let name = candidate.node.as_str();
     let column = unicode_width::UnicodeWidthStr::width(name).max(10);
     if column > 24 {

@@ -1,16 +1,16 @@
 //! The state machines, each as one line of states with the current one in brackets.
 
+use quorate_model::Span;
+use quorate_model::finding::Code;
+use quorate_model::record::RecordKind;
+use quorate_model::view::{ClusterView, NodeView, Phase, Verdict};
+use quorate_presentation::phases::{self, Stop};
+use quorate_presentation::{Ink, number};
 use ratatui::text::Line;
 
-use super::super::model::Model;
 use super::page::Panel;
 use super::piece;
-use crate::model::Span;
-use crate::model::finding::Code;
-use crate::model::record::RecordKind;
-use crate::model::view::{ClusterView, NodeView, Phase, Verdict};
-use crate::presentation::phases::{self, Stop};
-use crate::presentation::{Ink, number};
+use crate::model::Model;
 
 /// `here` is the colour of the current state.
 pub(crate) fn track(model: &Model, states: &[(&str, Stop)], here: Ink) -> Line<'static> {

@@ -1,12 +1,13 @@
 //! The panels of a cluster that another tool runs. They replace those about leases and votes.
 
-use super::super::model::Model;
+use quorate_model::supervised::SupervisorView;
+use quorate_model::view::{ClusterView, NodeView};
+use quorate_presentation::{Ink, Said, nodes};
+
 use super::page::{Page, Panel};
 use super::parts;
-use crate::console::screen;
-use crate::model::supervised::SupervisorView;
-use crate::model::view::{ClusterView, NodeView};
-use crate::presentation::{Ink, Said, nodes};
+use crate::model::Model;
+use crate::screen;
 
 fn facts<'a>(
     model: &Model,

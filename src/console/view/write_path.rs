@@ -3,18 +3,18 @@
 
 use std::ops::Range;
 
+use quorate_model::charts::Sample;
+use quorate_model::view::{ClusterView, Verdict};
+use quorate_model::vitals::{Vitals, percent};
+use quorate_presentation::Ink;
+use quorate_presentation::write_path::{Kind, Part, State, WritePath};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::model::{Model, Screen};
 use super::glyph::Border;
 use super::page::{Panel, fit, left};
 use super::{chart, node_table, piece, states};
-use crate::model::charts::Sample;
-use crate::model::view::{ClusterView, Verdict};
-use crate::model::vitals::{Vitals, percent};
-use crate::presentation::Ink;
-use crate::presentation::write_path::{Kind, Part, State, WritePath};
+use crate::model::{Model, Screen};
 
 pub(crate) const ID: &str = "path";
 /// A larger cluster is shown as a table.
@@ -49,7 +49,7 @@ impl<'a> Picture<'a> {
         if !is_current {
             path.forget();
         }
-        if crate::console::screen::drill::hides_cause(model) {
+        if crate::screen::drill::hides_cause(model) {
             let all = path.trunk.iter_mut().chain(&mut path.branches);
             let is_marked =
                 |part: &&mut Part| matches!(part.state, State::Impaired | State::Broken);

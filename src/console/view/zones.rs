@@ -1,25 +1,25 @@
 //! The zones around the panels: the title bar (user and location) and the summary (what is wrong and
 //! what happens next).
 
+use quorate_model::Span;
+use quorate_model::view::{ClusterState, ClusterView};
+use quorate_presentation::headline::{self, Label, Mark};
+use quorate_presentation::next_step::Target;
+use quorate_presentation::{Gauge, Ink, Said, answers, number};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Text};
 use unicode_width::UnicodeWidthStr as _;
 
-use super::super::event::Link;
-use super::super::model::{Access, Door, Model, Screen, Seen};
-use super::super::theme::Role;
 use super::page::{Page, Panel, fit};
 use super::piece;
-use crate::console::input::command::Action;
-use crate::console::input::confirm::STALE;
-use crate::console::input::permissions::NEXT;
-use crate::console::screen;
-use crate::model::Span;
-use crate::model::view::{ClusterState, ClusterView};
-use crate::presentation::headline::{Label, Mark};
-use crate::presentation::next_step::Target;
-use crate::presentation::{Gauge, Ink, Said, answers, headline, number};
+use crate::event::Link;
+use crate::input::command::Action;
+use crate::input::confirm::STALE;
+use crate::input::permissions::NEXT;
+use crate::model::{Access, Door, Model, Screen, Seen};
+use crate::screen;
+use crate::theme::Role;
 
 /// Width of the summary's label column.
 const LABEL: u16 = 14;
@@ -45,7 +45,7 @@ fn link(model: &Model) -> (Ink, String) {
     match (&model.door().link, age) {
         (_, Some(age)) if stale => (Ink::Warn, format!("STALE {}", number::age(age))),
         (Link::Live { .. }, Some(_)) if let Some(why) = unavailable => {
-            (Ink::Bad, format!("NO FAILOVER, {}", crate::presentation::wrap_words(why, 24)[0]))
+            (Ink::Bad, format!("NO FAILOVER, {}", quorate_presentation::wrap_words(why, 24)[0]))
         }
         _ if model.place() == Screen::Simulation => (Ink::Unreal, "not live".into()),
         (Link::Live { plane: true, .. }, Some(age)) => (Ink::Good, words(age)),

@@ -9,16 +9,16 @@ mod work;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_engine::Decision;
+use quorate_messages::CallReply;
+use quorate_model::schedule::{Job, JobRun, JobState, JobStatus, Timetable};
+use quorate_model::text::{shortened, visible};
+use quorate_model::{NotDone, Span, Timestamp, WallTime, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::work::Running;
-use super::{Controller, Transaction};
-use crate::engine::{Decision, rules};
-use crate::model::schedule::{Job, JobRun, JobState, JobStatus, Timetable};
-use crate::model::text::{shortened, visible};
-use crate::model::{NotDone, Span, Timestamp, WallTime};
-use crate::wire::message::CallReply;
+use crate::{Controller, Transaction};
+use work::Running;
 
 /// The kind of the audit records, and the name of the store's document.
 pub(super) const KIND: &str = "schedule";
@@ -72,7 +72,7 @@ impl Schedule {
 
 impl Controller {
     /// Follows the running jobs, and starts those that are due. Called on a timer.
-    pub(crate) fn tend_jobs(&mut self, now: Timestamp, wall: WallTime) -> Decision {
+    pub fn tend_jobs(&mut self, now: Timestamp, wall: WallTime) -> Decision {
         let mut transaction = Transaction::new(now, wall);
         self.adopt_jobs(&mut transaction);
         self.follow_jobs(&mut transaction);

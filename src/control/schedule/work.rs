@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
+use quorate_engine::Decision;
+use quorate_messages::CallReply;
+use quorate_model::backup::BackupTask;
+use quorate_model::loss::LossAccount;
+use quorate_model::request::PersonOrder;
+use quorate_model::runbook::{Progress, RunState, StepType};
+use quorate_model::schedule::{Job, JobRun, JobState, Recovery, Work};
+use quorate_model::view::{ClusterState, Outcome, RunView};
+use quorate_model::words::joined;
+use quorate_model::{Digest, NodeId, Span, Timestamp, WallTime, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{KIND, PLANE};
-use crate::control::{Controller, Transaction};
-use crate::engine::{Decision, PersonOrder, rules};
-use crate::model::backup::BackupTask;
-use crate::model::loss::LossAccount;
-use crate::model::runbook::{Progress, RunState, StepType};
-use crate::model::schedule::{Job, JobRun, JobState, Recovery, Work};
-use crate::model::view::{ClusterState, Outcome, RunView};
-use crate::model::words::joined;
-use crate::model::{Digest, NodeId, Span, Timestamp, WallTime};
-use crate::wire::message::CallReply;
+use crate::{Controller, Transaction};
 
 /// A task is given up when its agent has not reported it for this long.
 const UNREPORTED_MAX: Span = Span::secs(30);
@@ -149,7 +150,7 @@ impl Controller {
     }
 
     /// The running jobs that the caller has to carry out, and to end with [`Controller::finish_job`].
-    pub(crate) fn jobs_for_the_plane(&self) -> Vec<JobRun> {
+    pub fn jobs_for_the_plane(&self) -> Vec<JobRun> {
         let running = self.schedule.entries.values().flat_map(|entry| &entry.running);
         running
             .filter(|running| matches!(running.task, Task::Plane { is_own: true }))
@@ -157,7 +158,7 @@ impl Controller {
             .collect()
     }
 
-    pub(crate) fn finish_job(
+    pub fn finish_job(
         &mut self,
         now: Timestamp,
         wall: WallTime,
@@ -172,7 +173,7 @@ impl Controller {
     }
 
     /// It also runs around each request, which could replace the task or the plan that a job waits for.
-    pub(in crate::control) fn follow_jobs(&mut self, transaction: &mut Transaction) {
+    pub(crate) fn follow_jobs(&mut self, transaction: &mut Transaction) {
         for job in Arc::clone(&self.schedule.jobs).iter() {
             let running =
                 self.schedule.entries.get_mut(&job.name).and_then(|entry| entry.running.take());
@@ -240,7 +241,9 @@ impl Controller {
         let view = self.engine.view();
         let own = view.nodes.iter().find(|own| own.node == *node);
         let report = own
-            .filter(|own| own.heartbeat_age.is_some_and(|age| age < crate::model::freshness::AGENT))
+            .filter(|own| {
+                own.heartbeat_age.is_some_and(|age| age < quorate_model::freshness::AGENT)
+            })
             .and_then(|own| own.report.as_ref());
         let Some(task) = report
             .and_then(|report| report.backup.as_ref()?.task.as_ref())

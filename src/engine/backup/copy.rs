@@ -1,19 +1,20 @@
 //! Requests for a read-only copy at an earlier time. It changes nothing in the cluster, so it needs no plan.
 
+use quorate_model::backup::BackupTask;
+use quorate_model::command::{Command, Order};
+use quorate_model::request::PersonOrder;
+use quorate_model::{NodeId, NotDone, WallTime, rules};
 use serde_json::json;
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{BackupTasks, Backups};
-use crate::engine::{Engine, PersonOrder, rules};
-use crate::model::backup::BackupTask;
-use crate::model::command::{Command, Order};
-use crate::model::{NodeId, NotDone, WallTime};
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{BackupTasks, Backups};
 
-const CLOCK_TOLERANCE: crate::model::Span = crate::model::Span::secs(5);
+const CLOCK_TOLERANCE: quorate_model::Span = quorate_model::Span::secs(5);
 
 impl Engine {
     /// The node that would start the copy, or remove it if there is no time.
-    pub(crate) fn copy_node(
+    pub fn copy_node(
         &self,
         to_time: Option<WallTime>,
         wanted: Option<&NodeId>,
@@ -76,7 +77,7 @@ mod tests {
 
     #[test]
     fn the_present_is_not_the_future_between_two_evaluations() {
-        let world = crate::engine::tests::World::with_keys("backup: {stanza: s}");
+        let world = crate::testing::World::with_keys("backup: {stanza: s}");
         let is_future = |ms| {
             let refusal = world.engine.copy_node(Some(WallTime(ms)), None).err();
             refusal.is_some_and(|refusal| refusal.why.ends_with("is in the future"))

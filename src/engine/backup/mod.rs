@@ -5,18 +5,17 @@ mod copy;
 #[cfg(test)]
 mod tests;
 
+use quorate_model::backup::{BackupReport, BackupStatus, BackupTask, RepoReport, Repository};
+use quorate_model::command::{Command, Order};
+use quorate_model::event::EventFacts;
+use quorate_model::message::{Message, message};
+use quorate_model::{NodeId, NotDone, Span, WallTime, freshness, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{BackupTasks, Backups};
-use crate::engine::{Engine, rules};
-use crate::model::backup::{BackupReport, BackupStatus, BackupTask, RepoReport, Repository};
-use crate::model::command::{Command, Order};
-use crate::model::event::EventFacts;
-use crate::model::freshness;
-use crate::model::message::{Message, message};
-use crate::model::{NodeId, NotDone, Span, WallTime};
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{BackupTasks, Backups};
 
 /// How long after its end a backup is in the repository's list. pgBackRest first waits for its WAL.
 const BACKUP_LISTED_WITHIN: Span = Span::secs(600);
@@ -56,7 +55,7 @@ impl Engine {
     ///
     /// # Errors
     /// If there is none, or it is busy.
-    pub(crate) fn backup_node(
+    pub fn backup_node(
         &self,
         task: BackupTask,
         wanted: Option<&NodeId>,
@@ -156,9 +155,8 @@ impl<'a> Backups<'a> {
         if self.durable.run.as_ref().is_some_and(|run| run.plan.restore.is_some()) {
             return Err(refused("a restore is running".into()));
         }
-        let is_upgrading = |run: &crate::engine::Run| {
-            run.plan.upgrade.is_some() && run.plan.epoch == self.durable.epoch
-        };
+        let is_upgrading =
+            |run: &crate::Run| run.plan.upgrade.is_some() && run.plan.epoch == self.durable.epoch;
         if self.durable.run.as_ref().is_some_and(is_upgrading) {
             return Err(refused("an upgrade is running".into()));
         }

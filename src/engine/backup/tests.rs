@@ -1,20 +1,24 @@
 //! Backups and restores against scripted reports.
 
-use crate::engine::tests::{World, report};
-use crate::engine::{Input, PersonOrder};
-use crate::model::WallTime;
-use crate::model::backup::{Backup, BackupReport, BackupTask, RepoReport, Repository, TaskReport};
-use crate::model::observation::NodeReport;
-use crate::model::outlook::Next;
-use crate::model::plan::Proposal;
-use crate::model::restore::{RestoreReport, RestoreRequest, RestoreStage};
-use crate::model::topology::Strategy;
-use crate::model::view::Outcome;
+use quorate_model::WallTime;
+use quorate_model::backup::{Backup, BackupReport, BackupTask, RepoReport, Repository, TaskReport};
+use quorate_model::fixtures::report;
+use quorate_model::observation::NodeReport;
+use quorate_model::outlook::Next;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::restore::{RestoreReport, RestoreRequest, RestoreStage};
+use quorate_model::topology::Strategy;
+use quorate_model::view::Outcome;
+
+use crate::Input;
+use crate::testing::World;
 
 fn with_backups() -> World {
     let text = "{cluster_id: c, name: C, regions: [r], nodes: [{node_id: n, hostname: h, role: primary, region: r}], backup: {stanza: s}}";
     let mut world = World::steady(Strategy::Automatic);
-    world.engine.cluster.backup = crate::config::cluster::parse("c".as_ref(), text).unwrap().backup;
+    world.engine.cluster.backup =
+        quorate_config::cluster::parse("c".as_ref(), text).unwrap().backup;
     world
 }
 
@@ -184,7 +188,7 @@ fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
         }
         let wanted = RestoreRequest { to_time: WallTime(-1_000), to_latest, timeline: None };
         let request =
-            crate::engine::planning::plans::PlanRequest::of("ann", Proposal::restore(wanted, None));
+            crate::planning::plans::PlanRequest::of("ann", Proposal::restore(wanted, None));
         let plan = world.engine.planner().draft(&request).unwrap();
         let accepts_end = plan.restore.unwrap().accepts_end;
         assert_eq!(plan.loss.reason().contains("ends with the archive"), accepts_end);
@@ -197,13 +201,13 @@ fn a_recovery_ends_with_the_archive_only_where_the_plan_says_so() {
 
 #[test]
 fn the_example_classes_forbid_other_countries_and_two_of_them_refuse_a_backup_there() {
-    use crate::model::constraints::Resides;
+    use quorate_model::constraints::Resides;
     let mut world = with_backups();
     receive(&mut world, &[("n1", None), ("n2", None), ("n3", None)]);
     let engine = &mut world.engine;
-    let example = "packaging/examples/policy-residency.yaml.example".as_ref();
+    let example = "../../packaging/examples/policy-residency.yaml.example".as_ref();
     let rules =
-        crate::config::policy::read(example, &engine.cluster).unwrap().constraints.residency;
+        quorate_config::policy::read(example, &engine.cluster).unwrap().constraints.residency;
     engine.policy.constraints.residency = rules.clone();
     for (class, home, refuses) in [
         ("ccpa", "us-west-2", false),

@@ -1,9 +1,10 @@
 //! Warns early about expiring certificates, because after expiry no agent or user can connect.
 
-use crate::engine::handlers::Health;
-use crate::model::observation::Certificate;
-use crate::model::reason::Problem;
-use crate::model::{NodeId, Span};
+use quorate_model::observation::Certificate;
+use quorate_model::reason::Problem;
+use quorate_model::{NodeId, Span};
+
+use crate::handlers::Health;
 
 /// A certificate with less validity left than this causes a warning.
 const WARN_BEFORE_EXPIRY: Span = Span::secs(30 * 24 * 3_600);
@@ -12,7 +13,7 @@ const ENGINE_LIMIT: Span = Span::secs(14 * 24 * 3_600);
 
 /// Whether the certificate expires soon. Short-lived certificates are renewed late, so for them the
 /// threshold is a quarter of their lifetime.
-pub(crate) fn is_ending(certificate: &Certificate) -> bool {
+pub fn is_ending(certificate: &Certificate) -> bool {
     certificate.left < WARN_BEFORE_EXPIRY.min(Span(certificate.lifetime.0 / 4))
 }
 

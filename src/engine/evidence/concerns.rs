@@ -1,14 +1,15 @@
 //! What the engine knows about a cluster's health beyond its view, because it takes the checks of a failover.
 
-use crate::engine::Engine;
-use crate::model::finding::{Code, Concern};
-use crate::model::observation::{Certificate, ResourceState, Room};
-use crate::model::reason::Problem;
-use crate::model::view::ClusterState;
+use quorate_model::finding::{Code, Concern};
+use quorate_model::observation::{Certificate, ResourceState, Room};
+use quorate_model::reason::Problem;
+use quorate_model::view::ClusterState;
+
+use crate::Engine;
 
 impl Engine {
     /// Every such problem. The engine's own state names only the first.
-    pub(crate) fn concerns(&self) -> Vec<Concern> {
+    pub fn concerns(&self) -> Vec<Concern> {
         // Each of them degrades that state.
         if self.state == ClusterState::Healthy {
             return vec![];
@@ -59,7 +60,7 @@ impl Engine {
     }
 
     /// The plane's own certificates and state directory.
-    pub(crate) fn own_host(&self) -> (&[Certificate], Option<&Room>) {
+    pub fn own_host(&self) -> (&[Certificate], Option<&Room>) {
         (&self.plane.certificates, self.plane.disk_space.as_ref())
     }
 }

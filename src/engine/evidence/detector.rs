@@ -10,10 +10,9 @@
 
 use std::collections::VecDeque;
 
+use quorate_model::topology::Detection;
+use quorate_model::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
-
-use crate::model::topology::Detection;
-use crate::model::{Span, Timestamp};
 
 /// The number of intervals kept.
 pub(crate) const WINDOW: usize = 200;

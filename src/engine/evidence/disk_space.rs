@@ -1,14 +1,15 @@
 //! Free disk space in the directories that a node or the plane depends on.
 
-use crate::engine::handlers::Health;
-use crate::model::observation::{NodeReport, Room};
-use crate::model::plan::Check;
-use crate::model::reason::Problem;
-use crate::model::topology::Policy;
-use crate::model::words::{Finding, Space};
+use quorate_model::observation::{NodeReport, Room};
+use quorate_model::plan::Check;
+use quorate_model::reason::Problem;
+use quorate_model::topology::Policy;
+use quorate_model::words::{Finding, Space};
+
+use crate::handlers::Health;
 
 /// The usual size of a WAL segment.
-pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
+pub const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The free bytes that a directory needs. One without data may be on a small disk of its own.
 fn needed(space: &Room, least: u64) -> u64 {
@@ -16,12 +17,12 @@ fn needed(space: &Room, least: u64) -> u64 {
     if has_data { least } else { least.min(space.total / 10) }
 }
 
-pub(crate) fn is_low_on_space(space: &Room, least: u64) -> bool {
+pub fn is_low_on_space(space: &Room, least: u64) -> bool {
     space.total > 0 && space.free < needed(space, least)
 }
 
 /// Whether the plane's state directory, which holds the audit log, is low on space.
-pub(crate) fn is_short(space: &Room, policy: &Policy) -> bool {
+pub fn is_short(space: &Room, policy: &Policy) -> bool {
     is_low_on_space(space, policy.constraints.disk_free_min)
 }
 
@@ -35,14 +36,14 @@ impl Health<'_> {
 }
 
 /// Whether every directory of the node has enough space. Does not allocate.
-pub(crate) fn enough(report: &NodeReport, least: u64) -> bool {
+pub fn enough(report: &NodeReport, least: u64) -> bool {
     let data = &report.resource;
     (data.disk_free >= least || data.disk_total == 0)
         && !report.rooms.iter().any(|space| is_low_on_space(space, least))
 }
 
 /// Whether a directory of the database has no space for another WAL segment of the usual size.
-pub(crate) fn is_database_full(report: &NodeReport) -> bool {
+pub fn is_database_full(report: &NodeReport) -> bool {
     let data = &report.resource;
     data.disk_total > 0 && data.disk_free < SEGMENT_BYTES
         || report
@@ -52,7 +53,7 @@ pub(crate) fn is_database_full(report: &NodeReport) -> bool {
 }
 
 /// The directory that is shortest of space. An older agent reports only the data directory.
-pub(crate) fn tightest(report: &NodeReport, least: u64) -> Space {
+pub fn tightest(report: &NodeReport, least: u64) -> Space {
     let over = |space: &&Room| space.free.saturating_sub(needed(space, least));
     let known = report.rooms.iter().filter(|space| space.total > 0);
     let data = &report.resource;
@@ -110,7 +111,7 @@ mod tests {
             (vec![disk_usage("data", 500, 1_000), disk_usage("wal", 3, 100)], false, "wal in /wal"),
             (vec![disk_usage("state", 0, 0)], true, "unknown"),
         ] {
-            let report = NodeReport { rooms, ..crate::engine::tests::report("n2") };
+            let report = NodeReport { rooms, ..quorate_model::fixtures::report("n2") };
             assert_eq!(enough(&report, least), holds, "{report:?}");
             let value = tightest(&report, least).found();
             assert!(value.contains(named), "{value:?}");

@@ -4,10 +4,9 @@
 //! After a restart the old process never reports again, although one report in transit may arrive
 //! late. Processes that keep alternating are duplicates.
 
+use quorate_model::observation::NodeReport;
+use quorate_model::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
-
-use crate::model::observation::NodeReport;
-use crate::model::{Span, Timestamp};
 
 /// How many times in quick succession a replaced process must reappear to count as a duplicate.
 const REAPPEARANCES_MIN: u32 = 3;
@@ -118,15 +117,16 @@ mod tests {
 
     #[test]
     fn a_replaced_host_never_displaces_the_voter() {
-        use crate::engine::tests::{World, report};
+        use crate::testing::World;
+        use quorate_model::fixtures::report;
         let mut voter = NodeReport {
             process: 99,
-            member: crate::model::Member::new("n2", "new"),
+            member: quorate_model::Member::new("n2", "new"),
             ..report("n2")
         };
         voter.vote.members[1] = voter.member.clone();
         voter.vote.voters_version += 1;
-        let mut world = World::steady(crate::model::topology::Strategy::Manual);
+        let mut world = World::steady(quorate_model::topology::Strategy::Manual);
         for sent in [voter.clone(), report("n2")].into_iter().cycle().take(12) {
             world.receive(sent);
             world.pass(100);

@@ -1,11 +1,11 @@
 //! Writes what the agents found, and what happened to their servers, to the audit log.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::Assessor;
-use crate::engine::rules;
-use crate::model::event::EventFacts;
-use crate::model::observation::{Found, NodeReport};
-use crate::model::{NodeId, Span, WallTime};
+use quorate_model::event::EventFacts;
+use quorate_model::observation::{Found, NodeReport};
+use quorate_model::{NodeId, Span, WallTime, rules};
+
+use crate::decision::DecisionBuilder;
+use crate::handlers::Assessor;
 
 /// A server that changes this soon after a plan is taken to follow it.
 const PLAN_ECHO: Span = Span::secs(60);

@@ -6,15 +6,15 @@
 
 use std::collections::VecDeque;
 
+use quorate_model::constraints::{DecisionClass, DecisionClasses};
+use quorate_model::observation::{CheckTimes, ResourceState};
+use quorate_model::topology::{Detection, Policy};
+use quorate_model::view::{HealthPart, HealthView, LayerView};
+use quorate_model::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::disk_space;
 use super::node::NodeEvidence;
-use crate::model::constraints::{DecisionClass, DecisionClasses};
-use crate::model::observation::{CheckTimes, ResourceState};
-use crate::model::topology::{Detection, Policy};
-use crate::model::view::{HealthPart, HealthView, LayerView};
-use crate::model::{Span, Timestamp};
 
 /// The number of latency samples kept for each check.
 pub(super) const SAMPLES: usize = 120;

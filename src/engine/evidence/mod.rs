@@ -6,10 +6,10 @@
 //! the nodes that report. `state` combines these on every evaluation, and adds the warnings from
 //! `certificates`, `disk_space` and `warnings`.
 
-pub(crate) mod certificates;
+pub mod certificates;
 mod concerns;
 pub mod detector;
-pub(crate) mod disk_space;
+pub mod disk_space;
 pub(super) mod duplicate_agents;
 mod events;
 pub(super) mod health;

@@ -2,18 +2,18 @@
 
 use std::collections::VecDeque;
 
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::reason::NodeReason;
+use quorate_model::report_changes::may_change_decision;
+use quorate_model::topology::Detection;
+use quorate_model::view::Verdict;
+use quorate_model::{NodeId, Span, Timestamp, WallTime, freshness};
 use serde::{Deserialize, Serialize};
 
 use super::detector::{Detector, Silence};
 use super::duplicate_agents::{AgentProcesses, is_voter_instead};
 use super::health::Latencies;
-use crate::engine::status::without_plane::own_word;
-use crate::model::freshness;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::reason::NodeReason;
-use crate::model::topology::Detection;
-use crate::model::view::Verdict;
-use crate::model::{NodeId, Span, Timestamp, WallTime};
+use crate::status::without_plane::own_word;
 
 /// The number of lag samples kept for the view.
 pub(crate) const LAGS_MAX: usize = 60;
@@ -164,8 +164,7 @@ impl NodeEvidence {
         resumed: Timestamp,
     ) -> bool {
         let is_delayed = self.heard.zip(self.last_sent).is_some_and(|(arrived, sent)| {
-            sent < report.sent
-                && now.since(arrived) > sent.until(report.sent) + crate::engine::STALL
+            sent < report.sent && now.since(arrived) > sent.until(report.sent) + crate::STALL
         });
         now.since(resumed) < if is_delayed { FIRST_REPORT_TIMEOUT } else { BACKLOG }
     }
@@ -256,7 +255,7 @@ impl NodeEvidence {
     /// The number of lag samples missed while the node was silent.
     fn lags_missed(&self, now: Timestamp) -> usize {
         let silent = now.since(self.lag_at);
-        if silent <= crate::engine::planning::candidates::FRESH || self.lags.is_empty() {
+        if silent <= crate::planning::candidates::FRESH || self.lags.is_empty() {
             return 0;
         }
         usize::try_from(silent.0 / LAG_INTERVAL.0).map_or(LAGS_MAX, |missed| missed.min(LAGS_MAX))
@@ -286,50 +285,11 @@ impl NodeEvidence {
     }
 }
 
-impl crate::engine::Engine {
+impl crate::Engine {
     /// The agent process whose reports count for this node.
-    pub(crate) fn process_of(&self, node: &NodeId) -> Option<u64> {
+    pub fn process_of(&self, node: &NodeId) -> Option<u64> {
         Some(self.nodes.get(node)?.report.as_ref()?.process)
     }
-}
-
-pub(crate) fn may_change_decision(a: &NodeReport, b: &NodeReport) -> bool {
-    let streams = |r: &NodeReport| r.resource.standbys.iter().filter(|s| s.streams()).count();
-    let vote = |r: &NodeReport| {
-        let vote = &r.vote;
-        let releases = (vote.released, vote.releases.len());
-        (vote.epoch, releases, vote.won, vote.voters_version, vote.votes)
-    };
-    let awaited_pass = |r: &NodeReport| {
-        let pass = r.warmth()?.pass.as_ref()?;
-        pass.plan.is_some().then(|| pass.has_ended())
-    };
-    a.process != b.process
-        || a.member != b.member
-        || a.vote.holder != b.vote.holder
-        || vote(a) != vote(b)
-        || a.holding.as_ref().map(|h| h.epoch) != b.holding.as_ref().map(|h| h.epoch)
-        || std::mem::discriminant(&a.resource.state) != std::mem::discriminant(&b.resource.state)
-        || a.resource.position.timeline != b.resource.position.timeline
-        || a.resource.receiving_from != b.resource.receiving_from
-        || a.resource.trouble != b.resource.trouble
-        || a.resource.setback.is_some() != b.resource.setback.is_some()
-        || a.resource.refuses != b.resource.refuses
-        || a.resource.blocked.is_some() != b.resource.blocked.is_some()
-        || a.resource.restarted != b.resource.restarted
-        || crate::model::database::Companion::differs(
-            a.resource.companion.as_deref(),
-            b.resource.companion.as_deref(),
-        )
-        || a.resource.supervisor != b.resource.supervisor
-        || a.resource.found != b.resource.found
-        || a.data_fault != b.data_fault
-        || a.resource.proof != b.resource.proof
-        || a.resource.unproved != b.resource.unproved
-        || a.resource.checkpoint != b.resource.checkpoint
-        || awaited_pass(a) != awaited_pass(b)
-        || streams(a) != streams(b)
-        || a.armed != b.armed
 }
 
 #[cfg(test)]

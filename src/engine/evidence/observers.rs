@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::topology::Cluster;
+use quorate_model::{NodeId, Span, Timestamp};
+
 use super::detector::Silence;
 use super::node::NodeEvidence;
-use crate::model::topology::Cluster;
-use crate::model::{NodeId, Span, Timestamp};
 
 /// A probe result is stale after this, or after 2.5 of the observer's heartbeat intervals if that
 /// is longer. One probe is sent per heartbeat.
@@ -17,7 +18,7 @@ const WAL_STALE: Span = Span::millis(1_500);
 /// An observer whose own report is older than this has no vote.
 const OBSERVER_STALE: Span = Span::millis(1_500);
 
-impl crate::engine::handlers::Evidence<'_> {
+impl crate::handlers::Evidence<'_> {
     /// The nodes that currently report that `node`'s host answers but no agent listens there.
     pub(crate) fn peers_finding_port_closed(&self, node: &NodeId) -> Vec<NodeId> {
         let reports = |evidence: &NodeEvidence| {
@@ -38,7 +39,7 @@ impl crate::engine::handlers::Evidence<'_> {
 
 /// Whether each observer sees `node`. Observers without a fresh report or a first result are left out,
 /// and so are those that saw it in their last report and are late with the next.
-pub(in crate::engine) fn votes(
+pub(crate) fn votes(
     cluster: &Cluster,
     nodes: &BTreeMap<NodeId, NodeEvidence>,
     node: &NodeId,

@@ -1,9 +1,10 @@
 //! Whether the primary's commits have the protection that `cluster.yaml` asks for.
 
-use crate::engine::handlers::Health;
-use crate::model::observation::NodeReport;
-use crate::model::protection::Domain;
-use crate::model::reason::Problem;
+use quorate_model::observation::NodeReport;
+use quorate_model::protection::Domain;
+use quorate_model::reason::Problem;
+
+use crate::handlers::Health;
 
 impl Health<'_> {
     /// The primary's failure domain, while a fallback lets commits exist only there.

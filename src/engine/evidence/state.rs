@@ -1,23 +1,24 @@
 //! One evaluation: which node is primary, the verdict of each node, and the state of the cluster.
 
-use super::node::NodeEvidence;
-use super::{disk_space, health, observers};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Assessor, Evidence, Health};
-use crate::engine::procedure::maintenance::undo_trials;
-use crate::engine::procedure::restore::cancel_restores;
-use crate::engine::procedure::upgrade::cancel_upgrades;
-use crate::engine::{Engine, rules};
-use crate::model::epoch_history::ReleaseNotice;
-use crate::model::event::EventFacts;
-use crate::model::message::{Kind, Message, message};
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
-use crate::model::reason::{
+use quorate_model::epoch_history::ReleaseNotice;
+use quorate_model::event::EventFacts;
+use quorate_model::message::{Kind, Message, message};
+use quorate_model::observation::{Blocked, NodeReport, ResourceState};
+use quorate_model::reason::{
     Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted,
 };
-use crate::model::topology::Strategy;
-use crate::model::view::{ClusterState, Verdict};
-use crate::model::{DataFault, Epoch, Member, NodeId, Span, Timestamp};
+use quorate_model::topology::Strategy;
+use quorate_model::view::{ClusterState, Verdict};
+use quorate_model::{DataFault, Epoch, Member, NodeId, Span, Timestamp, rules};
+
+use super::node::NodeEvidence;
+use super::{disk_space, health, observers};
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Assessor, Evidence, Health};
+use crate::procedure::maintenance::undo_trials;
+use crate::procedure::restore::cancel_restores;
+use crate::procedure::upgrade::cancel_upgrades;
 
 /// How long a running standby may take to stream again before its commits count as blocked.
 const RECONNECTS_WITHIN: Span = Span::secs(1);
@@ -390,7 +391,7 @@ impl Assessor<'_> {
         if let Some(why) = self.second_writer().filter(|_| is_suspect) {
             return (ClusterState::Critical, why);
         }
-        let grant_duration = crate::lease::Terms::for_duration(self.cluster.lease).promise();
+        let grant_duration = quorate_lease::Terms::for_duration(self.cluster.lease).promise();
         let unseen = evidence.age(self.now).filter(|age| *age > grant_duration && !sees(&primary));
         if let Some(age) = unseen.filter(|_| evidence.verdict == Verdict::Suspect) {
             return (ClusterState::Unknown, StateReason::Unseen { node: primary, age });

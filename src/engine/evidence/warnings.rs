@@ -1,16 +1,17 @@
 //! Conditions that leave every node healthy but need attention, most of them before a role change. They show the cluster
 //! as degraded, and decide nothing.
 
-use crate::engine::handlers::{Health, Planner, Ranking};
-use crate::engine::planning::footprint::Footprint;
-use crate::model::ability::Aftermath;
-use crate::model::constraints::Promotion;
-use crate::model::finding::{Code, Concern};
-use crate::model::observation::NodeReport;
-use crate::model::readiness::Slot;
-use crate::model::reason::Problem;
-use crate::model::words::joined;
-use crate::model::{NodeId, Span};
+use quorate_model::ability::Aftermath;
+use quorate_model::constraints::Promotion;
+use quorate_model::finding::{Code, Concern};
+use quorate_model::observation::NodeReport;
+use quorate_model::readiness::Slot;
+use quorate_model::reason::Problem;
+use quorate_model::words::joined;
+use quorate_model::{NodeId, Span};
+
+use crate::handlers::{Health, Planner, Ranking};
+use crate::planning::footprint::Footprint;
 
 /// Signed plans expire by the wall clock, so clocks that differ by more than this are reported.
 const SKEW_MAX: Span = Span::secs(60);
@@ -159,13 +160,14 @@ impl Planner<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::tests::{World, report};
-    use crate::model::WallTime;
-    use crate::model::observation::{NodeReport, ResourceState};
-    use crate::model::outlook::{IfDied, Then};
-    use crate::model::readiness::Serving;
-    use crate::model::topology::Strategy;
-    use crate::model::view::{ClusterState, ClusterView};
+    use crate::testing::World;
+    use quorate_model::WallTime;
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::{NodeReport, ResourceState};
+    use quorate_model::outlook::{IfDied, Then};
+    use quorate_model::readiness::Serving;
+    use quorate_model::topology::Strategy;
+    use quorate_model::view::{ClusterState, ClusterView};
 
     /// The view after `node` has reported with one change.
     fn view_with(node: &str, change: impl Fn(&mut NodeReport)) -> ClusterView {
@@ -174,7 +176,7 @@ mod tests {
         changed.resource.serving = Some(Serving::default());
         change(&mut changed);
         world.receive(changed);
-        world.input(crate::engine::Input::Wakeup);
+        world.input(crate::Input::Wakeup);
         world.engine.view().clone()
     }
 

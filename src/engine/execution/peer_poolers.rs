@@ -1,15 +1,16 @@
 //! A switchover also pauses the poolers that other clusters have diverted here. Each engine commands only
 //! its own agents, so the plane carries the request and the answers between them, in `Peers`.
 
+use quorate_model::NodeId;
+use quorate_model::command::{Command, Order};
+use quorate_model::link::PeerPooler;
+use quorate_model::plan::{PlanKind, Step, StepKind};
+use quorate_model::route::Pause;
+
 use super::routing::{MARGIN, pause};
-use crate::engine::Engine;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::Planner;
-use crate::model::NodeId;
-use crate::model::command::{Command, Order};
-use crate::model::link::PeerPooler;
-use crate::model::plan::{PlanKind, Step, StepKind};
-use crate::model::route::Pause;
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::Planner;
 
 impl<'a> Planner<'a> {
     pub(crate) fn peer_poolers(&self) -> &'a [PeerPooler] {
@@ -54,7 +55,7 @@ impl Engine {
         })
     }
 
-    pub(crate) fn diverted_poolers(&self) -> Vec<PeerPooler> {
+    pub fn diverted_poolers(&self) -> Vec<PeerPooler> {
         self.diverted().map(|(_, pooler)| pooler).collect()
     }
 

@@ -2,13 +2,14 @@
 
 use std::net::Ipv4Addr;
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::Routing;
-use crate::model::NodeId;
-use crate::model::command::{Command, Order};
-use crate::model::message::{Message, message};
-use crate::model::pooler_ip::{AddressReport, Reach, reach_of};
-use crate::model::route::{Route, RouteState, RouteStatus};
+use quorate_model::NodeId;
+use quorate_model::command::{Command, Order};
+use quorate_model::message::{Message, message};
+use quorate_model::pooler_ip::{AddressReport, Reach, reach_of};
+use quorate_model::route::{Route, RouteState, RouteStatus};
+
+use crate::decision::DecisionBuilder;
+use crate::handlers::Routing;
 
 impl<'a> Routing<'a> {
     fn address_report(&self, route: &Route, node: &NodeId) -> Option<&'a AddressReport> {

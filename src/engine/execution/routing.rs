@@ -1,20 +1,20 @@
 //! The steps that take clients along: pausing the poolers, and waiting for the routes. The agents make the
 //! updates on their own; the engine only compares their reports with the primary.
 
+use quorate_model::command::{Command, Order};
+use quorate_model::link::{Diversion, PeerPooler};
+use quorate_model::message::{Message, message};
+use quorate_model::plan::{PlanKind, Step, StepKind};
+use quorate_model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
+use quorate_model::view::Verdict;
+use quorate_model::words::{Progress, joined};
+use quorate_model::{NodeId, Span, freshness, rules};
+
 use super::run::step_id;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::Routing;
-use crate::engine::procedure::StepStatus;
-use crate::engine::{Run, rules};
-use crate::model::command::{Command, Order};
-use crate::model::freshness;
-use crate::model::link::{Diversion, PeerPooler};
-use crate::model::message::{Message, message};
-use crate::model::plan::{PlanKind, Step, StepKind};
-use crate::model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
-use crate::model::view::Verdict;
-use crate::model::words::{Progress, joined};
-use crate::model::{NodeId, Span};
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::handlers::Routing;
+use crate::procedure::StepStatus;
 
 /// The time for commands and reports, on top of a route's own limits.
 pub(super) const MARGIN: Span = Span::secs(3);
@@ -366,12 +366,15 @@ impl<'a> Routing<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, armed, report};
-    use crate::model::Epoch;
-    use crate::model::observation::{ArmedStage, Checkpoint};
-    use crate::model::route::Written;
-    use crate::model::topology::Strategy;
-    use crate::model::view::{ClusterState, Outcome};
+    use crate::testing::World;
+    use crate::tests::armed;
+    use quorate_health::Assessed as _;
+    use quorate_model::Epoch;
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::{ArmedStage, Checkpoint};
+    use quorate_model::route::Written;
+    use quorate_model::topology::Strategy;
+    use quorate_model::view::{ClusterState, Outcome};
 
     /// A steady cluster with a PgBouncer on n3.
     fn world() -> World {
@@ -379,7 +382,7 @@ mod tests {
                     routes: [{name: pool, nodes: [n3], client: {address: 'h:1'}, pgbouncer: {file: f, databases: {a: ''}}}]";
         let mut world = World::steady(Strategy::Automatic);
         world.engine.cluster.routes =
-            crate::config::cluster::parse("c".as_ref(), text).unwrap().routes;
+            quorate_config::cluster::parse("c".as_ref(), text).unwrap().routes;
         world
     }
 
@@ -387,7 +390,7 @@ mod tests {
         let mut reported = report("n3");
         reported.routes.insert("pool".into(), route);
         world.receive(reported);
-        world.input(crate::engine::Input::Wakeup);
+        world.input(crate::Input::Wakeup);
     }
 
     #[test]
@@ -470,15 +473,15 @@ mod tests {
 
     #[test]
     fn the_poolers_address_is_shown_on_its_host_which_is_told_of_a_drain() {
-        use crate::model::pooler_ip::AddressReport;
+        use quorate_model::pooler_ip::AddressReport;
         let mut world = world();
-        let crate::model::route::Method::Pgbouncer(pooler) =
+        let quorate_model::route::Method::Pgbouncer(pooler) =
             &mut world.engine.cluster.routes[0].method
         else {
             unreachable!()
         };
         let address = [10, 0, 0, 9].into();
-        pooler.ip = Some(crate::model::route::VirtualIp {
+        pooler.ip = Some(quorate_model::route::VirtualIp {
             address,
             interface: "e".into(),
             run_with: vec![],
@@ -507,7 +510,7 @@ mod tests {
     #[test]
     fn a_route_that_its_agent_does_not_know_has_failed() {
         let mut world = world();
-        world.input(crate::engine::Input::Wakeup);
+        world.input(crate::Input::Wakeup);
         let view = world.engine.view();
         assert_eq!(
             (view.routes[0].state, view.state),

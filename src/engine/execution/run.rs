@@ -1,20 +1,20 @@
 //! Running a plan: which step is due, whether it succeeded, and what to do if not. Progress is read
 //! from the agents' reports, so a plane that restarts during a run continues it.
 
+use quorate_model::approval::Authority;
+use quorate_model::command::{Command, Order};
+use quorate_model::event::{EventFacts, Loss, PlanEnd};
+use quorate_model::observation::{ArmedFacts, ArmedStage, NodeReport};
+use quorate_model::plan::{Approval, Plan, PlanKind, StepKind};
+use quorate_model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
+use quorate_model::words::{Proof, mark, troubled_slots};
+use quorate_model::{Digest, NodeId, Span, Timestamp, rules};
+
 use super::verification::confidence;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Evidence, Planner, Runner};
-use crate::engine::procedure::{Ending, StepStatus, Verification};
-use crate::engine::{Moved, RETRY_AFTER, Run, remember, rules};
-use crate::model::approval::Authority;
-use crate::model::command::{Command, Order};
-use crate::model::event::{EventFacts, Loss, PlanEnd};
-use crate::model::observation::{ArmedFacts, ArmedStage, NodeReport};
-use crate::model::plan::{Approval, Plan, PlanKind, StepKind};
-use crate::model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
-use crate::model::words::troubled_slots;
-use crate::model::words::{Proof, mark};
-use crate::model::{Digest, NodeId, Span, Timestamp};
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Evidence, Planner, Runner};
+use crate::procedure::{Ending, StepStatus, Verification};
+use crate::{Moved, RETRY_AFTER, Run, remember};
 
 /// After this many refused commands in a row, an operator is asked and retries back off.
 const REFUSED_MAX: u32 = 3;
@@ -26,7 +26,7 @@ const PROMPT_ATTEMPTS: u32 = 10;
 
 impl Run {
     /// The first step that is not done.
-    pub(crate) fn due(&self) -> Option<StepKind> {
+    pub fn due(&self) -> Option<StepKind> {
         self.steps.iter().find(|step| step.state != StepState::Done).map(|step| step.kind)
     }
 
@@ -99,7 +99,7 @@ impl Runner<'_> {
                 "plan {} is no longer valid: plan {} started instead: {}",
                 other.digest.short(),
                 digest.short(),
-                crate::engine::planning::plans::summary(&plan)
+                crate::planning::plans::summary(&plan)
             ));
         }
         self.triggers.gathering_since = None;
@@ -239,9 +239,8 @@ impl Runner<'_> {
         let left = self.nodes.iter().find_map(|(node, evidence)| {
             let armed = evidence.report.as_ref()?.armed.as_ref()?;
             // An unreachable candidate is disarmed when it reports again.
-            let reported = evidence
-                .age(self.now)
-                .is_some_and(|age| age <= crate::engine::planning::candidates::FRESH);
+            let reported =
+                evidence.age(self.now).is_some_and(|age| age <= crate::planning::candidates::FRESH);
             (reported
                 && armed.stage == ArmedStage::Waiting
                 && self.durable.ended.contains(&armed.plan))
@@ -385,7 +384,7 @@ impl Runner<'_> {
             .collect::<Vec<_>>()
             .join("; ");
         let why =
-            format!("confidence {confidence} ({}): {why}", crate::model::view::band(confidence));
+            format!("confidence {confidence} ({}): {why}", quorate_model::view::band(confidence));
         // A plan that keeps the primary says nothing about the time of a failover.
         if outage > Span::ZERO && !run.plan.kind.keeps_primary() && run.plan.upgrade.is_none() {
             self.attempts.record_outage(outage);
@@ -435,7 +434,7 @@ impl Runner<'_> {
         };
         let took = self.now.since(run.since);
         let losses = self.redis().losses(&run, rpo.as_ref());
-        let rpo = losses.as_ref().map(crate::model::database::Losses::overall).or(rpo);
+        let rpo = losses.as_ref().map(quorate_model::database::Losses::overall).or(rpo);
         let times = rto.map(|_| self.planner().times(&run));
         let unmeasured =
             rpo.as_ref().map_or(String::new(), |loss| format!("; RPO {}", loss.short()));

@@ -1,16 +1,16 @@
 //! Verification of a finished run or of the current state, and its confidence score.
 
+use quorate_model::Span;
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::{Checkpoint, NodeReport, ResourceState, WriteProof};
+use quorate_model::plan::{PlanKind, StepKind};
+use quorate_model::topology::Strategy;
+use quorate_model::words::{Part, PartName, Proof, is_proved, slot_problem};
+
 use super::run::step_id;
-use crate::engine::handlers::{Evidence, Verifier};
-use crate::engine::{Engine, Run};
-use crate::model::Span;
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::loss::LossAccount;
-use crate::model::observation::{Checkpoint, NodeReport, ResourceState, WriteProof};
-use crate::model::plan::{PlanKind, StepKind};
-use crate::model::topology::Strategy;
-use crate::model::words::slot_problem;
-use crate::model::words::{Part, PartName, Proof, is_proved};
+use crate::handlers::{Evidence, Verifier};
+use crate::{Engine, Run};
 
 /// The oldest report that a verification accepts.
 pub(crate) const RECENT: Span = Span::secs(1);
@@ -18,7 +18,7 @@ pub(crate) const RECENT: Span = Span::secs(1);
 /// The sum of the weights of the parts that passed, 0 to 100. The test write weighs most, and a
 /// part that was not checked, or is unknown, counts as failed. A failed route or Redis leaves
 /// applications without writes, and halves the sum.
-pub(crate) fn confidence(parts: &[Part]) -> u64 {
+pub fn confidence(parts: &[Part]) -> u64 {
     let weight = |name: &PartName| match name {
         PartName::Write => 30,
         PartName::Consistency | PartName::Quorum => 20,
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn an_unknown_loss_or_a_failed_route_lowers_the_confidence() {
-        use crate::model::words::mark;
+        use quorate_model::words::mark;
         let written = Proof::Written { took: Span::ZERO, at: None }.part(true);
         let unknown = Proof::Lost { loss: LossAccount::unknown(String::new()) }.part(true);
         let unrouted = Proof::Unrouted { said: String::new() }.part(false);

@@ -1,14 +1,14 @@
 //! Compares a replay under the recorded policy with one under another.
 
+use quorate_model::Span;
+use quorate_model::record::{Record, RecordKind, shape};
 use serde::Serialize;
 
 use super::Replayed;
-use crate::model::Span;
-use crate::model::record::{Record, RecordKind, shape};
 
 /// One event of a back-test.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Difference {
+pub struct Difference {
     /// The text of the audit record.
     pub text: String,
     /// The rule that produced the record.
@@ -21,7 +21,7 @@ pub(crate) struct Difference {
 
 /// Compares two replays event by event: verdicts, phases, plans, refusals and outcomes. Once a
 /// command differs, the recorded reports still respond to the original commands.
-pub(crate) fn compare(recorded: &Replayed, other: &Replayed) -> Vec<Difference> {
+pub fn compare(recorded: &Replayed, other: &Replayed) -> Vec<Difference> {
     let begin =
         recorded.records.iter().chain(&other.records).map(|r| r.at).min().unwrap_or_default();
     let is_event = |r: &&Record| r.kind() != RecordKind::Command && r.kind() != RecordKind::Step;

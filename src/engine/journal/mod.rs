@@ -19,15 +19,15 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(crate) use backtest::compare;
-pub(crate) use replay::{Replayed, calm_before, views};
+pub use backtest::compare;
+use quorate_config::Problem;
+use quorate_model::record::Record;
+use quorate_model::{Digest, Timestamp, WallTime};
+pub use replay::{Replayed, calm_before, views};
 pub use replay::{Views, replay};
 use serde::{Deserialize, Serialize};
 
-use super::{Decision, Engine, Input};
-use crate::config::Problem;
-use crate::model::record::Record;
-use crate::model::{Digest, Timestamp, WallTime};
+use crate::{Decision, Engine, Input};
 
 /// The format version that this release writes. Lines before any [`Entry::Format`] are version 1.
 pub(crate) const VERSION: u32 = 4;
@@ -70,7 +70,7 @@ impl Entry {
     }
 
     /// Serialises the entry as one line of JSON.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         // Plain data: strings, numbers and lists serialise without failing.
         serde_json::to_string(self).unwrap_or_default()
     }
@@ -82,7 +82,7 @@ const CHECKPOINT_EVERY: u32 = 20_000;
 
 /// Feeds inputs to an engine and keeps the journal's lines. It begins with a checkpoint.
 #[derive(Clone, Debug)]
-pub(crate) struct Writer {
+pub struct Writer {
     build: String,
     lines: Vec<String>,
     /// Inputs until the next checkpoint.
@@ -91,12 +91,12 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// `build` is this program's version and commit.
-    pub(crate) fn new(build: &str) -> Self {
+    pub fn new(build: &str) -> Self {
         Self { build: build.into(), lines: vec![], checkpoint_in: 0 }
     }
 
     /// Calls [`Engine::handle`] and records the input in the journal.
-    pub(crate) fn handle(
+    pub fn handle(
         &mut self,
         engine: &mut Engine,
         at: Timestamp,
@@ -107,7 +107,7 @@ impl Writer {
     }
 
     /// The same, without serialising an input again that was parsed from `json`.
-    pub(crate) fn handle_parsed(
+    pub fn handle_parsed(
         &mut self,
         engine: &mut Engine,
         at: Timestamp,
@@ -135,12 +135,12 @@ impl Writer {
     }
 
     /// Makes the next input begin with a checkpoint.
-    pub(crate) fn checkpoint(&mut self) {
+    pub fn checkpoint(&mut self) {
         self.checkpoint_in = 0;
     }
 
     /// The lines since the last call.
-    pub(crate) fn take(&mut self) -> Vec<String> {
+    pub fn take(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines)
     }
 }
@@ -183,10 +183,10 @@ fn read_line(line: &str) -> serde_json::Result<Entry> {
 }
 
 /// The decisions of a journal before version 4, which lack their records. The audit log of the same store has them.
-pub(crate) struct MissingRecords<'a>(BTreeMap<(Timestamp, WallTime), &'a mut Vec<Record>>);
+pub struct MissingRecords<'a>(BTreeMap<(Timestamp, WallTime), &'a mut Vec<Record>>);
 
 impl<'a> MissingRecords<'a> {
-    pub(crate) fn of(entries: &'a mut [Entry]) -> Self {
+    pub fn of(entries: &'a mut [Entry]) -> Self {
         let mut missing = BTreeMap::new();
         // The monotonic clock alone may repeat after a reboot.
         let mut last_wall = None;
@@ -202,12 +202,12 @@ impl<'a> MissingRecords<'a> {
         Self(missing)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Keeps the record if one of the decisions made it.
-    pub(crate) fn offer(&mut self, record: Record) {
+    pub fn offer(&mut self, record: Record) {
         if let Some(records) = self.0.get_mut(&(record.at, record.wall)) {
             records.push(record);
         }

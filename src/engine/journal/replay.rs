@@ -3,22 +3,22 @@
 //! Only the build that wrote a journal must reproduce its digests. Another build may word a decision
 //! differently, so it is compared by time, rule and epoch.
 
+use quorate_model::record::Record;
+use quorate_model::topology::Policy;
+use quorate_model::view::{ClusterView, Phase};
+use quorate_model::{Digest, Timestamp, WallTime};
 use serde::Serialize;
 
 use super::Entry;
 use super::reworded::PlanDigests;
-use crate::engine::{Decision, Engine};
-use crate::model::record::Record;
-use crate::model::topology::Policy;
-use crate::model::view::{ClusterView, Phase};
-use crate::model::{Digest, Timestamp, WallTime};
+use crate::{Decision, Engine};
 
 /// The most views that [`views`] returns.
 const VIEWS_MAX: usize = 2_000;
 
 /// A record of the journal's history.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Event {
+pub struct Event {
     #[serde(flatten)]
     pub record: Record,
     /// Whether the replay made this record, and the journal does not confirm it.
@@ -31,15 +31,15 @@ pub struct Replayed {
     /// The number of inputs replayed.
     pub inputs: usize,
     /// The number of entries before the first checkpoint, which cannot be replayed.
-    pub(crate) skipped: usize,
+    pub skipped: usize,
     /// The audit records that the replay produced, in order.
-    pub(crate) records: Vec<Record>,
+    pub records: Vec<Record>,
     /// What was recorded. Where the journal has no records, the replay's stand in.
-    pub(crate) history: Vec<Event>,
+    pub history: Vec<Event>,
     /// The number of recorded decisions.
-    pub(crate) compared: usize,
+    pub compared: usize,
     /// How many of those another build made, with another digest.
-    pub(crate) reworded: usize,
+    pub reworded: usize,
     /// When the replay first differed from the recording; `None` if it never did, or if another
     /// policy was used.
     pub differs: Option<WallTime>,
@@ -209,15 +209,15 @@ pub fn replay(entries: &[Entry], build: &str, policy: Option<&Policy>) -> Replay
 /// The engine's views during a replay, oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct Views {
-    pub(crate) all: Vec<ClusterView>,
+    pub all: Vec<ClusterView>,
     /// How many of them precede the first decision that the journal does not confirm. The others may
     /// show what never happened.
-    pub(crate) confirmed: usize,
+    pub confirmed: usize,
 }
 
 /// The view at each of these `moments`, which are in order. Moments that the journal does not cover
 /// have none.
-pub(crate) fn views(entries: &[Entry], build: &str, moments: &[WallTime]) -> Views {
+pub fn views(entries: &[Entry], build: &str, moments: &[WallTime]) -> Views {
     let mut player = Player::new(build, None);
     let mut views = Views::default();
     let mut moments = moments.iter().peekable();
@@ -244,7 +244,7 @@ pub(crate) fn views(entries: &[Entry], build: &str, moments: &[WallTime]) -> Vie
 
 /// The engine at the last steady moment before `until`, with a primary and no suspect or failed
 /// node.
-pub(crate) fn calm_before(entries: &[Entry], build: &str, until: Timestamp) -> Option<Engine> {
+pub fn calm_before(entries: &[Entry], build: &str, until: Timestamp) -> Option<Engine> {
     let steady = |engine: &Engine| {
         let view = engine.view();
         view.phase.phase == Phase::Steady

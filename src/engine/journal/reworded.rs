@@ -6,8 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::{Engine, Input, PersonOrder, Snapshot};
-use crate::model::Digest;
+use quorate_model::Digest;
+use quorate_model::request::PersonOrder;
+
+use crate::{Engine, Input, Snapshot};
 
 /// Recorded plan digests, and the digests that the same plans have in the replay.
 #[derive(Debug, Default)]

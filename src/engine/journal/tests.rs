@@ -1,9 +1,11 @@
 //! Replays of a failover by the same build and by another, with and without a difference.
 
+use quorate_model::fixtures::stepped_down;
+use quorate_model::observation::NodeReport;
+use quorate_model::topology::Strategy;
+
 use super::*;
-use crate::engine::tests::{World, stepped_down};
-use crate::model::observation::NodeReport;
-use crate::model::topology::Strategy;
+use crate::testing::World;
 
 /// The journal of a failover's start, written by the build `one`, and the records that it made.
 fn recording() -> (Vec<Entry>, Vec<Record>) {
@@ -26,7 +28,7 @@ fn recording() -> (Vec<Entry>, Vec<Record>) {
 fn changed(change: impl FnOnce(&mut Option<Vec<Record>>)) -> Vec<Entry> {
     let mut entries = recording().0;
     let Some(Entry::Decided { digest, records, .. }) = entries.last_mut() else { panic!() };
-    *digest = crate::model::plan::digest_of(&"other");
+    *digest = quorate_model::plan::digest_of(&"other");
     change(records);
     entries
 }

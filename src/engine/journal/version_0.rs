@@ -13,8 +13,8 @@ pub(crate) fn migrate(line: &mut Value) {
             ("refused_in_a_row", json!(0)),
             ("verify_asked", json!("")),
             ("epoch_since", engine.get("started").cloned().unwrap_or_default()),
-            ("last_doubt", json!(crate::model::loss::Doubt::default())),
-            ("stalemate", json!(crate::engine::planning::stalemate::Stalemate::default())),
+            ("last_doubt", json!(quorate_model::loss::Doubt::default())),
+            ("stalemate", json!(crate::planning::stalemate::Stalemate::default())),
             ("withheld", json!({})),
         ];
         for (key, value) in added {

@@ -1,12 +1,13 @@
 //! Which peer can take a cluster's clients.
 
+use quorate_model::ClusterId;
+use quorate_model::link::{Divert, Link, LinkReport, LinkState, LinkStatus, Peers};
+use quorate_model::plan::StepKind;
+use quorate_model::topology::Cluster;
+use quorate_model::view::{ClusterView, RunView, StepState};
+use quorate_model::words::joined;
+
 use super::end;
-use crate::model::ClusterId;
-use crate::model::link::{Divert, Link, LinkReport, LinkState, LinkStatus, Peers};
-use crate::model::plan::StepKind;
-use crate::model::topology::Cluster;
-use crate::model::view::{ClusterView, RunView, StepState};
-use crate::model::words::joined;
 
 /// One incoming direction from each active-active peer, in the order of `region_priority`.
 pub(crate) fn peers<'a>(own: &ClusterId, links: &'a [LinkStatus]) -> Vec<&'a LinkStatus> {
@@ -18,7 +19,7 @@ pub(crate) fn peers<'a>(own: &ClusterId, links: &'a [LinkStatus]) -> Vec<&'a Lin
 }
 
 /// Why the clients of `own` cannot be diverted to `peer` now, or back from it. A pair need not name it.
-pub(crate) fn diversion_obstacle(
+pub fn diversion_obstacle(
     (own, peer): (&ClusterId, Option<&ClusterId>),
     links: &[LinkStatus],
     divert: Divert,
@@ -59,7 +60,7 @@ pub(crate) fn diversion_obstacle(
 }
 
 /// What the cluster's engine needs to know of its peers.
-pub(crate) fn news(
+pub fn news(
     cluster: &Cluster,
     links: &[LinkStatus],
     views: &[&ClusterView],

@@ -2,27 +2,24 @@
 
 mod diversion;
 
-pub(crate) use diversion::{diversion_obstacle, news, peers};
+pub(crate) use diversion::peers;
+pub use diversion::{diversion_obstacle, news};
 
-use super::regions::primary_region;
-use crate::model::constraints::Resides;
-use crate::model::flows::Flow;
-use crate::model::freshness;
-use crate::model::incident::{Incident, IncidentStatus};
-use crate::model::link::{Link, LinkReport, LinkState, LinkStatus};
-use crate::model::loss::LossAccount;
-use crate::model::message::{Message, message};
-use crate::model::observation::ResourceState;
-use crate::model::text::counted;
-use crate::model::topology::{Cluster, Policy, Role};
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Span, WallTime};
+use quorate_model::constraints::Resides;
+use quorate_model::flows::Flow;
+use quorate_model::incident::{Incident, IncidentStatus};
+use quorate_model::link::{Link, LinkReport, LinkState, LinkStatus};
+use quorate_model::loss::LossAccount;
+use quorate_model::message::{Message, message};
+use quorate_model::observation::ResourceState;
+use quorate_model::text::counted;
+use quorate_model::topology::{Cluster, Policy, Role};
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Span, WallTime, freshness};
 
-pub(crate) fn assess(
-    cluster: &Cluster,
-    policy: &Policy,
-    views: &[&ClusterView],
-) -> Vec<LinkStatus> {
+use crate::regions::primary_region;
+
+pub fn assess(cluster: &Cluster, policy: &Policy, views: &[&ClusterView]) -> Vec<LinkStatus> {
     let view = |id: &ClusterId| views.iter().copied().find(|view| view.cluster == *id);
     let mut all = vec![];
     let between_peers = Vec::from_iter(cluster.links.iter().filter_map(Link::between_peers));
@@ -200,7 +197,7 @@ fn cannot_keep_up(seconds: u64) -> String {
 
 /// [`last_loss`] without an open incident, whose loss may yet be proved none. The plane stores it, because
 /// a view forgets old runs and incidents.
-pub(crate) fn lasting_loss(view: &ClusterView) -> Option<WallTime> {
+pub fn lasting_loss(view: &ClusterView) -> Option<WallTime> {
     last_loss(view, |incident| incident.status != IncidentStatus::Open)
 }
 
@@ -263,9 +260,10 @@ fn onward_flows(peer: &ClusterView, is_diverted: bool) -> Vec<Flow> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::World;
-    use crate::model::flows::Survey;
-    use crate::model::link::{Divert, Incoming, Outgoing, Peers};
+    use crate::testing::World;
+    use quorate_health::Assessed as _;
+    use quorate_model::flows::Survey;
+    use quorate_model::link::{Divert, Incoming, Outgoing, Peers};
 
     const LINK: &str =
         "links: [{name: a, peer: far, direction: publish, database: d, tables: [t]}]";
@@ -475,7 +473,7 @@ mod tests {
              until: '2099-01-01T00:00:00Z'}}]}}}}}}"
         );
         policy.constraints =
-            crate::config::policy::parse("f".as_ref(), &rules, cluster).unwrap().constraints;
+            quorate_config::policy::parse("f".as_ref(), &rules, cluster).unwrap().constraints;
         let violations = |own: &ClusterView, far: &ClusterView| {
             let links = assess(cluster, &policy, &[own, far]);
             let found = Survey { cluster, policy: &policy, view: own, links: &links }.violations();

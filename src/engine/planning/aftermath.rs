@@ -1,18 +1,19 @@
 //! Judges the state after a step: whether writes work then, and when. Plans, forecasts and recovery options all ask
 //! here. It reads only the reports, which the journal has.
 
+use quorate_model::NodeId;
+use quorate_model::ability::{Ability, Aftermath, Impairment};
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::finding::{Code, FindingId};
+use quorate_model::message::{Kind, Message, message};
+use quorate_model::observation::{Blocked, NodeReport, ResourceState};
+use quorate_model::plan::Plan;
+use quorate_model::strain::VolumeState;
+use quorate_model::view::Verdict;
+
 use super::footprint::Footprint;
-use crate::engine::evidence::disk_space;
-use crate::engine::handlers::Planner;
-use crate::model::NodeId;
-use crate::model::ability::{Ability, Aftermath, Impairment};
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::{Code, FindingId};
-use crate::model::message::{Kind, Message, message};
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
-use crate::model::plan::Plan;
-use crate::model::strain::VolumeState;
-use crate::model::view::Verdict;
+use crate::evidence::disk_space;
+use crate::handlers::Planner;
 
 /// A server that has failed to start or to follow this often is assumed to need an operator.
 const SETBACKS_MIN: u32 = 3;

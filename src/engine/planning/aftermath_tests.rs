@@ -1,16 +1,18 @@
 //! Tests of what is refused or foretold about the writes after a step.
 
-use super::super::footprint::Destination;
-use super::super::plans::PlanRequest;
+use quorate_model::fixtures::{report, stepped_down};
+use quorate_model::observation::{Setback, StopEvidence};
+use quorate_model::plan::{PlanKind, Proposal};
+use quorate_model::recovery::Act;
+use quorate_model::resilience::Returns;
+use quorate_model::strain::VolumeFault;
+use quorate_model::topology::Strategy;
+use quorate_model::{Epoch, VoterSet, WallTime};
+
 use super::*;
-use crate::engine::tests::{World, report, stepped_down};
-use crate::model::observation::{Setback, StopEvidence};
-use crate::model::plan::{PlanKind, Proposal};
-use crate::model::recovery::Act;
-use crate::model::resilience::Returns;
-use crate::model::strain::VolumeFault;
-use crate::model::topology::Strategy;
-use crate::model::{Epoch, VoterSet, WallTime};
+use crate::planning::footprint::Destination;
+use crate::planning::plans::PlanRequest;
+use crate::testing::World;
 
 /// Each kind of plan with its footprint, and what it needs of the primary `a` and of its only standby `b`.
 fn plans() -> Vec<(PlanKind, Footprint, [&'static [Ability]; 2])> {
@@ -259,7 +261,7 @@ fn a_switchover_from_a_primary_whose_checkpoint_would_not_end_is_refused() {
 
 #[test]
 fn a_login_that_the_primary_refuses_is_foretold_for_its_successor() {
-    use crate::model::readiness::{Reach, Serving};
+    use quorate_model::readiness::{Reach, Serving};
     let mut world = World::steady(Strategy::Automatic);
     let mut own = report("n3");
     let refused = "FATAL:  password authentication failed for user \"r\"".into();
@@ -277,7 +279,7 @@ fn voters_that_cannot_save_are_the_obstacle_once_the_quorum_needs_them() {
         [(&["n2"][..], None), (&["n2", "n3"], Some(Code::CannotVote.about("n2").id()))]
     {
         let mut world = World::steady(Strategy::Manual);
-        world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
+        world.engine.cluster.engine = quorate_model::DatabaseKind::Redis;
         for mut own in ["n1", "n2", "n3"].map(stepped_down) {
             own.vote.votes = !unable.contains(&own.member.node.as_str());
             own.resource.kind = "redis".into();

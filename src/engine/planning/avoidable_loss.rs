@@ -1,11 +1,12 @@
 //! What a plan would lose besides commits, and whether that refuses it.
 
-use crate::engine::Run;
-use crate::engine::handlers::Ranking;
-use crate::model::NodeId;
-use crate::model::avoidable_loss::{AvoidableLoss, LossKind, UnloggedPolicy};
-use crate::model::logical::SlotPolicy;
-use crate::model::plan::{Plan, PlanKind, StepKind};
+use quorate_model::NodeId;
+use quorate_model::avoidable_loss::{AvoidableLoss, LossKind, UnloggedPolicy};
+use quorate_model::logical::SlotPolicy;
+use quorate_model::plan::{Plan, PlanKind, StepKind};
+
+use crate::Run;
+use crate::handlers::Ranking;
 
 impl Ranking<'_> {
     /// What the plan would lose if it ran now, whether or not that is accepted.
@@ -83,13 +84,14 @@ impl Run {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::planning::plans::PlanRequest;
-    use crate::engine::tests::{World, report};
-    use crate::model::avoidable_loss::Unlogged;
-    use crate::model::observation::NodeReport;
-    use crate::model::plan::Proposal;
-    use crate::model::topology::Strategy;
-    use crate::model::words::{Moved, Refusal};
+    use crate::planning::plans::PlanRequest;
+    use crate::testing::World;
+    use quorate_model::avoidable_loss::Unlogged;
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::NodeReport;
+    use quorate_model::plan::Proposal;
+    use quorate_model::topology::Strategy;
+    use quorate_model::words::{Moved, Refusal};
 
     /// Gives the cluster something that a role change from n1 to n2 loses.
     fn stage(world: &mut World, kind: LossKind) {

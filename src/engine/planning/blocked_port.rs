@@ -2,11 +2,12 @@
 //!
 //! Its agent is reachable, so the change is an ordinary switchover: the successor fetches the last WAL from that agent.
 
-use crate::engine::handlers::Evidence;
-use crate::model::NodeId;
-use crate::model::error::ErrorKind;
-use crate::model::observation::ResourceState;
-use crate::model::protection::SENDS_LAST_WAL;
+use quorate_model::NodeId;
+use quorate_model::error::ErrorKind;
+use quorate_model::observation::ResourceState;
+use quorate_model::protection::SENDS_LAST_WAL;
+
+use crate::handlers::Evidence;
 
 impl Evidence<'_> {
     /// Whether every voting standby fails to connect to a primary that is open on its own host.
@@ -37,11 +38,12 @@ impl Evidence<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::tests::{World, report};
-    use crate::model::error::{ErrorKind, ServerError};
-    use crate::model::observation::NodeReport;
-    use crate::model::plan::PlanKind;
-    use crate::model::topology::Strategy;
+    use crate::testing::World;
+    use quorate_model::error::{ErrorKind, ServerError};
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::NodeReport;
+    use quorate_model::plan::PlanKind;
+    use quorate_model::topology::Strategy;
 
     /// The plan that runs after the standbys have had these errors for so many seconds.
     fn plan_after(seconds: u64, errors: [ErrorKind; 2]) -> Option<PlanKind> {

@@ -3,16 +3,17 @@
 
 use std::cmp::{Ordering, Reverse};
 
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::{Candidate, Check};
+use quorate_model::topology::{Node, Role};
+use quorate_model::view::Verdict;
+use quorate_model::words::{CheckName, Finding};
+use quorate_model::{NodeId, Position, Span};
+
 use super::readiness;
-use crate::engine::Engine;
-use crate::engine::evidence::disk_space;
-use crate::engine::handlers::Ranking;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::{Candidate, Check};
-use crate::model::topology::{Node, Role};
-use crate::model::view::Verdict;
-use crate::model::words::{CheckName, Finding};
-use crate::model::{NodeId, Position, Span};
+use crate::Engine;
+use crate::evidence::disk_space;
+use crate::handlers::Ranking;
 
 /// A capacity with a total order, for sorting.
 #[derive(PartialEq)]
@@ -38,16 +39,16 @@ pub(crate) fn is_empty(state: &ResourceState) -> bool {
 const NEAR: u64 = 1 << 20;
 
 /// A report older than this is too stale to choose a node by.
-pub(crate) const FRESH: Span = crate::model::freshness::DECISION;
+pub const FRESH: Span = quorate_model::freshness::DECISION;
 
 impl Engine {
     /// The host that the plane shares with a node, and whether it is the only plane.
-    pub(crate) fn plane_host(&self) -> Option<&(String, bool)> {
+    pub fn plane_host(&self) -> Option<&(String, bool)> {
         self.plane.plane_host.as_ref()
     }
 
     /// The candidates for a failover of the last primary; empty if there never was one.
-    pub(crate) fn failover_candidates(&self) -> Vec<Candidate> {
+    pub fn failover_candidates(&self) -> Vec<Candidate> {
         self.durable
             .holder
             .as_ref()
@@ -358,16 +359,16 @@ impl Ranking<'_> {
             // Operators have chosen other data than the source's, as when they go back after an upgrade.
             .filter(|r| !report.vote.history_signed || r.data.system == report.data.system)
             .map(|r| major(&r.resource.version));
-        let is_newer_redis = self.cluster.engine == crate::model::DatabaseKind::Redis
+        let is_newer_redis = self.cluster.engine == quorate_model::DatabaseKind::Redis
             && from.is_some_and(|from| self.has_newer_redis(&node.node_id, from));
         let primarys = of_source.filter(|v| !v.is_empty() && !is_newer_redis);
         let same = primarys.as_ref().is_none_or(|theirs| *theirs == major(&resource.version));
         let version = Some(resource.version.clone()).filter(|v| !v.is_empty());
         measured(Finding::Version { runs: version, primarys }.check(same));
-        let score = crate::engine::evidence::health::usual_score(evidence, self.policy, self.now);
+        let score = crate::evidence::health::usual_score(evidence, self.policy, self.now);
         let least = self.policy.constraints.decision.target_at_least;
         let found = (runs && self.evidence().has_fresh_report(&node.node_id)).then_some(score);
-        let fit = crate::engine::evidence::health::is_fit(evidence.fit, score, least);
+        let fit = crate::evidence::health::is_fit(evidence.fit, score, least);
         measured(Finding::Health { found, runs, least }.check(fit));
         checks.extend(self.followed_check(&node.node_id));
         checks.push(self.limits().crash_loop_check(&node.node_id));
@@ -425,9 +426,10 @@ pub(crate) fn votes_check(report: &NodeReport) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, member, report, stepped_down};
-    use crate::model::Lsn;
-    use crate::model::topology::Strategy;
+    use crate::testing::World;
+    use quorate_model::Lsn;
+    use quorate_model::fixtures::{member, report, stepped_down};
+    use quorate_model::topology::Strategy;
 
     /// The predicted next primary must not change with every report.
     #[test]
@@ -466,7 +468,7 @@ mod tests {
     #[test]
     fn every_byte_of_a_redis_counts_once_its_primary_is_silent() {
         let mut world = World::steady(Strategy::Manual);
-        world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
+        world.engine.cluster.engine = quorate_model::DatabaseKind::Redis;
         let mut ahead = report("n3");
         ahead.resource.position.lsn = Lsn(5_000);
         for _ in 0..18 {
@@ -486,7 +488,7 @@ mod tests {
             let mut report = stepped_down(node);
             if is_proved {
                 let members = [member("n2")].into_iter().collect();
-                report.vote.history[0].sync = crate::model::SyncSet { members, k: 1 }.into();
+                report.vote.history[0].sync = quorate_model::SyncSet { members, k: 1 }.into();
             }
             report
         };

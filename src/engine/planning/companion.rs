@@ -1,18 +1,19 @@
 //! The Redis beside PostgreSQL: its part in a plan, a run and the cluster's state. The promoted
 //! node's agent decides whether Redis is promoted; this module forecasts and reports that.
 
-use crate::engine::Run;
-use crate::engine::handlers::RedisChecks;
-use crate::engine::procedure::StepStatus;
-use crate::model::NodeId;
-use crate::model::database::{Companion, Losses};
-use crate::model::finding::Code;
-use crate::model::loss::LossAccount;
-use crate::model::message::{Message, message};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::{Check, PlanKind};
-use crate::model::reason::Problem;
-use crate::model::words::{Basis, Finding, Part, Progress, Proof};
+use quorate_model::NodeId;
+use quorate_model::database::{Companion, Losses};
+use quorate_model::finding::Code;
+use quorate_model::loss::LossAccount;
+use quorate_model::message::{Message, message};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::{Check, PlanKind};
+use quorate_model::reason::Problem;
+use quorate_model::words::{Basis, Finding, Part, Progress, Proof};
+
+use crate::Run;
+use crate::handlers::RedisChecks;
+use crate::procedure::StepStatus;
 
 /// Why this replica's Redis could not take over; `None` if it could.
 fn unfit(redis: &Companion) -> Option<String> {
@@ -43,7 +44,7 @@ impl<'a> RedisChecks<'a> {
         &self,
         from: Option<&NodeId>,
         node: &NodeId,
-    ) -> Option<crate::model::Position> {
+    ) -> Option<quorate_model::Position> {
         let serves = |from: &NodeId| {
             self.evidence().has_fresh_report(from)
                 && self.companion(from).is_some_and(Companion::is_primary)
@@ -181,9 +182,10 @@ impl<'a> RedisChecks<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report};
-    use crate::model::topology::Strategy;
-    use crate::model::{Lsn, Position};
+    use crate::testing::World;
+    use quorate_model::fixtures::report;
+    use quorate_model::topology::Strategy;
+    use quorate_model::{Lsn, Position};
 
     #[test]
     fn the_newest_redis_ranks_first_once_the_primarys_has_stopped() {

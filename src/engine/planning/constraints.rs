@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::Fallen;
-use crate::engine::handlers::{Evidence, Limits};
-use crate::model::constraints::{Promotion, Resides};
-use crate::model::plan::{Check, PlanKind};
-use crate::model::topology::{Node, Strategy};
-use crate::model::view::Verdict;
-use crate::model::words::Finding;
-use crate::model::{Member, NodeId, Span, WallTime};
+use quorate_model::constraints::{Promotion, Resides};
+use quorate_model::plan::{Check, PlanKind};
+use quorate_model::topology::{Node, Strategy};
+use quorate_model::view::Verdict;
+use quorate_model::words::Finding;
+use quorate_model::{Member, NodeId, Span, WallTime};
+
+use crate::Fallen;
+use crate::handlers::{Evidence, Limits};
 
 /// An hour, in milliseconds.
 const HOUR_MS: i64 = 3_600_000;
@@ -111,7 +112,7 @@ impl Limits<'_> {
     /// The times of the automatic role changes since the last acknowledgement.
     fn automatic_role_changes(self, from: Option<&NodeId>) -> impl Iterator<Item = WallTime> {
         let acknowledged = self.durable.acknowledged;
-        let counts = move |m: &&crate::engine::Moved| {
+        let counts = move |m: &&crate::Moved| {
             m.by_itself && m.at > acknowledged && (from.is_none() || m.from.as_ref() == from)
         };
         self.durable.moves.iter().filter(counts).map(|m| m.at)
@@ -251,15 +252,15 @@ impl Evidence<'_> {
     /// The version and size of the newest voter set that a majority of its members reports, or else
     /// of the newest that is reported at all. `(0, 0)` if there is none.
     pub(crate) fn voter_set(&self) -> (u64, usize) {
-        let fresh = |m: &&crate::engine::evidence::node::NodeEvidence| {
+        let fresh = |m: &&crate::evidence::node::NodeEvidence| {
             m.age(self.now).is_some_and(|a| a < Span::secs(2))
         };
         // Nodes with a set from before an override were removed by it, however many of them are
         // reachable.
-        let overrides = |version: u64| crate::model::VoterSet::overrides_of(version);
+        let overrides = |version: u64| quorate_model::VoterSet::overrides_of(version);
         let reports = || self.nodes.values().filter_map(|m| m.report.as_ref());
         let newest = reports().map(|r| overrides(r.vote.voters_version)).max().unwrap_or(0);
-        let counts = |v: &&crate::model::observation::VoteFacts| {
+        let counts = |v: &&quorate_model::observation::VoteFacts| {
             v.voters > 0 && overrides(v.voters_version) == newest
         };
         let sets = self
@@ -307,13 +308,13 @@ impl Evidence<'_> {
             return self.nodes.keys().filter(|n| self.is_reachable(n)).count();
         }
         let (version, _) = self.voter_set();
-        let votes = |m: &crate::engine::evidence::node::NodeEvidence| {
+        let votes = |m: &crate::evidence::node::NodeEvidence| {
             m.report.as_ref().is_some_and(|r| r.vote.votes && r.vote.voters_version == version)
         };
         // A node that has just gone silent may be the failed one, so it does not count.
-        let speaks = |m: &&crate::engine::evidence::node::NodeEvidence| {
+        let speaks = |m: &&crate::evidence::node::NodeEvidence| {
             m.age(self.now).is_some_and(|a| a < Span::secs(2))
-                && m.detector.silence(self.now) <= crate::engine::evidence::detector::Silence::None
+                && m.detector.silence(self.now) <= crate::evidence::detector::Silence::None
         };
         self.nodes.values().filter(|m| speaks(m) && votes(m)).count()
     }

@@ -3,31 +3,32 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::ability::Aftermath;
+use quorate_model::avoidable_loss::AvoidableLoss;
+use quorate_model::cost::{Cost, Gap, Workload};
+use quorate_model::plan::Plan;
+use quorate_model::route::Route;
+use quorate_model::{ClusterId, DatabaseKind, NodeId};
+
 use super::footprint::{Destination, Footprint};
-use crate::engine::Engine;
-use crate::engine::handlers::Planner;
-use crate::model::ability::Aftermath;
-use crate::model::avoidable_loss::AvoidableLoss;
-use crate::model::cost::{Cost, Gap, Workload};
-use crate::model::plan::Plan;
-use crate::model::route::Route;
-use crate::model::{ClusterId, DatabaseKind, NodeId};
+use crate::Engine;
+use crate::handlers::Planner;
 
 /// The most sessions of one server that are named.
 const NAMED_MAX: usize = 3;
 
 /// What the plane has read outside the engine.
 #[derive(Clone, Copy)]
-pub(crate) struct Readings<'a> {
+pub struct Readings<'a> {
     /// The current workloads of the nodes that have answered.
-    pub(crate) workloads: &'a BTreeMap<NodeId, Result<Workload, String>>,
+    pub workloads: &'a BTreeMap<NodeId, Result<Workload, String>>,
     /// What each linked cluster, and this one, lacks to serve the other's clients.
-    pub(crate) lacks: &'a BTreeMap<ClusterId, Vec<String>>,
+    pub lacks: &'a BTreeMap<ClusterId, Vec<String>>,
 }
 
 impl Engine {
     /// Only the answers that matter. `readings` is `None` in a simulation, which has no workloads.
-    pub(crate) fn costs(&self, plan: &Plan, readings: Option<Readings<'_>>) -> Vec<Cost> {
+    pub fn costs(&self, plan: &Plan, readings: Option<Readings<'_>>) -> Vec<Cost> {
         let planner = self.planner();
         let procedure = self.evidence().procedure(plan);
         let footprint = procedure.footprint(&planner, plan);
@@ -42,7 +43,7 @@ impl Engine {
     }
 
     /// The nodes whose workloads bear on a plan, and whether their size does.
-    pub(crate) fn workloads_needed(&self, plan: &Plan) -> (Vec<NodeId>, bool) {
+    pub fn workloads_needed(&self, plan: &Plan) -> (Vec<NodeId>, bool) {
         let planner = self.planner();
         let footprint = self.evidence().procedure(plan).footprint(&planner, plan);
         let has_agents = planner.has_postgres() && self.evidence().supervisor().is_none();

@@ -2,20 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::backup::{BackupReport, Repository};
+use quorate_model::cost::{Cost, Gap, Work, WorkKind, Workload};
+use quorate_model::fixtures::{report, stepped_down};
+use quorate_model::link::Divert;
+use quorate_model::maintenance::{Maintenance, MaintenanceReport, Repair, Task};
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::{Plan, Proposal};
+use quorate_model::restore::RestoreRequest;
+use quorate_model::topology::Role;
+use quorate_model::upgrade::Upgrade;
+use quorate_model::writes::WriteRecord;
+use quorate_model::{NodeId, Span, WallTime};
+
 use super::costs::Readings;
 use super::plans::PlanRequest;
-use crate::engine::tests::{CLUSTER, World, report, stepped_down};
-use crate::model::backup::{BackupReport, Repository};
-use crate::model::cost::{Cost, Gap, Work, WorkKind, Workload};
-use crate::model::link::Divert;
-use crate::model::maintenance::{Maintenance, MaintenanceReport, Repair, Task};
-use crate::model::observation::NodeReport;
-use crate::model::plan::{Plan, Proposal};
-use crate::model::restore::RestoreRequest;
-use crate::model::topology::Role;
-use crate::model::upgrade::Upgrade;
-use crate::model::writes::WriteRecord;
-use crate::model::{NodeId, Span, WallTime};
+use crate::testing::{CLUSTER, World};
 
 const KEYS: &str = "backup: {stanza: s}
 links: [{name: a, peer: far, direction: both, conflicts: last_write_wins, database: d, tables: [t], hosts: ['h:1']}]";
@@ -94,7 +96,7 @@ fn proposal(kind: Kind) -> Proposal {
 
 fn add_route(world: &mut World, route: &str) {
     let text = format!("{CLUSTER}routes: [{route}]");
-    let declared = crate::config::cluster::parse("c".as_ref(), &text).unwrap();
+    let declared = quorate_config::cluster::parse("c".as_ref(), &text).unwrap();
     world.engine.cluster.routes.extend(declared.routes);
 }
 
@@ -133,7 +135,7 @@ impl Case {
         if state == State::Forbidden {
             engine.cluster.data_classes = vec!["home".into()];
             engine.policy =
-                crate::config::policy::parse("p".as_ref(), RESIDENCY, &engine.cluster).unwrap();
+                quorate_config::policy::parse("p".as_ref(), RESIDENCY, &engine.cluster).unwrap();
             engine.cluster.nodes[1..].iter_mut().for_each(|node| node.region = "far".into());
         }
         engine.policy.constraints.failback.healthy_for = Span::ZERO;

@@ -1,10 +1,11 @@
 //! The known defects of a standby. They rule no candidate out, but a sounder one of equal assessed loss
 //! comes first. What is unknown is no defect.
 
+use quorate_model::NodeId;
+use quorate_model::plan::{Candidate, Plan, PlanKind};
+
 use super::footprint::Footprint;
-use crate::engine::handlers::Ranking;
-use crate::model::NodeId;
-use crate::model::plan::{Candidate, Plan, PlanKind};
+use crate::handlers::Ranking;
 
 /// The lesser is the better successor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,13 +133,14 @@ impl Ranking<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::tests::{World, stepped_down};
-    use crate::model::Lsn;
-    use crate::model::observation::NodeReport;
-    use crate::model::topology::Strategy;
+    use crate::testing::World;
+    use quorate_model::Lsn;
+    use quorate_model::fixtures::stepped_down;
+    use quorate_model::observation::NodeReport;
+    use quorate_model::topology::Strategy;
 
     /// The plan after n1 has failed, where n2 has the higher priority and a little more WAL.
-    fn plan_after(change: fn(&mut NodeReport)) -> crate::model::plan::Plan {
+    fn plan_after(change: fn(&mut NodeReport)) -> quorate_model::plan::Plan {
         let mut world = World::steady(Strategy::Manual);
         world.engine.cluster.nodes[1].priority += 1;
         for _ in 0..10 {

@@ -1,12 +1,13 @@
 //! What a plan does to the servers and their data, as its procedure declares it, and what rules it out.
 //! `costs` derives from the same declaration what only deserves a warning.
 
-use crate::engine::handlers::Planner;
-use crate::model::error::ErrorKind;
-use crate::model::finding::Code;
-use crate::model::message::message;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::{ClusterId, NodeId, VoterSet};
+use quorate_model::error::ErrorKind;
+use quorate_model::finding::Code;
+use quorate_model::message::message;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::{ClusterId, NodeId, VoterSet};
+
+use crate::handlers::Planner;
 
 /// There is no default, so that every procedure answers every question.
 #[derive(Clone, Debug)]

@@ -1,14 +1,14 @@
 //! Delays a failover while the former primary could still supply commits that it may lose, or is about to
 //! resume with the unlogged tables that a switchover failed to move.
 
+use quorate_model::topology::Strategy;
+use quorate_model::view::Phase;
+use quorate_model::{NodeId, Span, rules};
+
 use super::plans::PlanRequest;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::evidence::observers;
-use crate::engine::handlers::{Automation, Evidence};
-use crate::engine::rules;
-use crate::model::topology::Strategy;
-use crate::model::view::Phase;
-use crate::model::{NodeId, Span};
+use crate::decision::DecisionBuilder;
+use crate::evidence::observers;
+use crate::handlers::{Automation, Evidence};
 
 /// The time for its crash recovery, which its agent begins within `reclaim_after_s`.
 const RECOVERY_MAX: Span = Span::secs(20);

@@ -3,18 +3,19 @@
 //! Such a primary still serves reads, and recovers if the volume does. So it is killed only if that
 //! failover is allowed now, and has a target whose own volumes work.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::Automation;
-use crate::engine::{Engine, rules};
-use crate::model::command::{Command, Order};
-use crate::model::outlook::Then;
-use crate::model::{NodeId, Span};
+use quorate_model::command::{Command, Order};
+use quorate_model::outlook::Then;
+use quorate_model::{NodeId, Span, rules};
+
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::Automation;
 
 const RESEND: Span = Span::secs(5);
 
 impl Engine {
     /// Whether the primary was just told to end its lease, so that a failover is about to follow.
-    pub(crate) fn is_ending_lease(&self) -> bool {
+    pub fn is_ending_lease(&self) -> bool {
         let ended = self.triggers.ended_lease_at.filter(|at| *at > self.last_primary.epoch_since);
         ended.is_some_and(|at| self.now.since(at) < RESEND + self.cluster.lease)
     }
@@ -59,13 +60,15 @@ impl Automation<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::tests::{World, report};
-    use crate::engine::{Input, PersonOrder};
-    use crate::model::Span;
-    use crate::model::observation::NodeReport;
-    use crate::model::strain::VolumeState::{Frozen, Slow, Stalled};
-    use crate::model::strain::{VolumeFault, VolumeState};
-    use crate::model::topology::Strategy;
+    use crate::Input;
+    use crate::testing::World;
+    use quorate_model::Span;
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::NodeReport;
+    use quorate_model::request::PersonOrder;
+    use quorate_model::strain::VolumeFault;
+    use quorate_model::strain::VolumeState::{self, Frozen, Slow, Stalled};
+    use quorate_model::topology::Strategy;
 
     fn volumes(state: VolumeState, is_tablespace: bool) -> Option<Vec<VolumeFault>> {
         Some(vec![VolumeFault { path: "/data".into(), is_tablespace, state }])

@@ -1,17 +1,18 @@
 //! The data-loss assessment before a role change, from the reports of the voters that could grant
 //! now. The candidate repeats the same computation with the actual grants.
 
+use quorate_lease::{Account, EpochSync, Testimony};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::{Candidate, PlanKind};
+use quorate_model::view::Verdict;
+use quorate_model::words::{Basis, Excluded};
+use quorate_model::{Member, NodeId, SyncStage, VoterSet};
+
 use super::candidates;
-use crate::engine::evidence::detector::Silence;
-use crate::engine::evidence::node::NodeEvidence;
-use crate::engine::handlers::Ranking;
-use crate::lease::{Account, EpochSync, Testimony};
-use crate::model::loss::LossAccount;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::{Candidate, PlanKind};
-use crate::model::view::Verdict;
-use crate::model::words::{Basis, Excluded};
-use crate::model::{Member, NodeId, SyncStage, VoterSet};
+use crate::evidence::detector::Silence;
+use crate::evidence::node::NodeEvidence;
+use crate::handlers::Ranking;
 
 impl Ranking<'_> {
     /// The expected data loss. The candidate computes it again from the grants, and refuses to

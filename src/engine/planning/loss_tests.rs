@@ -1,21 +1,23 @@
 //! Tests that the forecast of data loss matches what the candidate computes from the grants.
 
-use crate::engine::tests::{World, member, stepped_down, won};
-use crate::engine::*;
-use crate::model::Position;
-use crate::model::epoch_history::{EpochSync, ReleaseNotice};
-use crate::model::loss::LossAccount;
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
-use crate::model::outlook::Answer;
-use crate::model::plan::PlanKind;
-use crate::model::recovery::{Act, Keeps};
-use crate::model::topology::Strategy;
+use quorate_model::Position;
+use quorate_model::epoch_history::{EpochSync, ReleaseNotice};
+use quorate_model::fixtures::{member, stepped_down, won};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::{Blocked, NodeReport, ResourceState};
+use quorate_model::outlook::Answer;
+use quorate_model::plan::PlanKind;
+use quorate_model::recovery::{Act, Keeps};
+use quorate_model::topology::Strategy;
+
+use crate::testing::World;
+use crate::*;
 
 /// A report of a server that runs as a standby, detached from its upstream, with a known LSN.
 fn cut_off(node: &str, lsn: u64) -> NodeReport {
     let mut report = stepped_down(node);
     report.resource.state = ResourceState::Standby;
-    report.resource.position = Position { timeline: 2, lsn: crate::model::Lsn(lsn) };
+    report.resource.position = Position { timeline: 2, lsn: quorate_model::Lsn(lsn) };
     report.data.system = Some(1);
     report
 }
@@ -88,7 +90,7 @@ fn blocked_commits_are_not_explained_by_a_healthy_primary() {
     let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
         for node in ["n1", "n2", "n3"] {
-            let mut report = crate::engine::tests::report(node);
+            let mut report = quorate_model::fixtures::report(node);
             if node == "n1" {
                 report.resource.blocked =
                     Some(Blocked::ReadOnly { source: "/etc/x.conf:3".into() });
@@ -107,7 +109,7 @@ fn blocked_commits_are_not_explained_by_a_healthy_primary() {
     let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
         for node in ["n1", "n2"] {
-            world.receive(crate::engine::tests::report(node));
+            world.receive(quorate_model::fixtures::report(node));
         }
         world.pass(100);
     }
@@ -122,7 +124,7 @@ fn blocked_commits_are_not_explained_by_a_healthy_primary() {
 fn commits_under_a_durability_warning_are_not_all_reported_as_blocked() {
     let mut world = World::steady(Strategy::Manual);
     for _ in 0..20 {
-        let mut report = crate::engine::tests::report("n1");
+        let mut report = quorate_model::fixtures::report("n1");
         report.resource.standbys.clear();
         if let Some(holding) = &mut report.holding {
             holding.doubt.why = Some("synchronous_standby_names = ''".into());
@@ -160,8 +162,8 @@ fn a_plan_whose_proof_is_gone_is_not_executed() {
     let (loss, _) = play(&cut_off("n1", 120));
     assert!(matches!(loss, Some(LossAccount::None { .. })), "{loss:?}");
     let mut reinstalled = cut_off("n1", 0);
-    reinstalled.member = crate::model::Member::new("n1", "b");
-    reinstalled.vote = crate::model::observation::VoteFacts::default();
+    reinstalled.member = quorate_model::Member::new("n1", "b");
+    reinstalled.vote = quorate_model::observation::VoteFacts::default();
     reinstalled.resource.state = ResourceState::Starting;
     let (loss, shown) = play(&reinstalled);
     assert_eq!(loss, None);

@@ -11,10 +11,10 @@
 mod aftermath;
 mod avoidable_loss;
 mod blocked_port;
-pub(crate) mod candidates;
+pub mod candidates;
 mod companion;
 pub(super) mod constraints;
-pub(crate) mod costs;
+pub mod costs;
 #[cfg(test)]
 mod costs_tests;
 mod defects;
@@ -26,7 +26,7 @@ pub(super) mod loss;
 mod loss_tests;
 #[cfg(test)]
 mod pending_tests;
-pub(crate) mod plans;
+pub mod plans;
 pub(super) mod readiness;
 mod redis_primary;
 mod redis_versions;

@@ -1,14 +1,18 @@
 //! Tests of plans and configuration that become outdated while they wait.
 
-use crate::engine::execution::run::step_id;
-use crate::engine::tests::{World, armed, fail, member, report};
-use crate::engine::*;
-use crate::model::command::VoterOrder;
-use crate::model::constraints::Window;
-use crate::model::observation::{ArmedStage, Checkpoint};
-use crate::model::plan::{Proposal, StepKind};
-use crate::model::topology::Strategy;
-use crate::model::view::Outcome;
+use quorate_model::command::VoterOrder;
+use quorate_model::constraints::Window;
+use quorate_model::fixtures::{member, report};
+use quorate_model::observation::{ArmedStage, Checkpoint};
+use quorate_model::plan::{Proposal, StepKind};
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::Strategy;
+use quorate_model::view::Outcome;
+
+use crate::execution::run::step_id;
+use crate::testing::World;
+use crate::tests::{armed, fail};
+use crate::*;
 
 fn order(world: &mut World, order: PersonOrder) {
     world.input(Input::Person { who: "ann".into(), order });

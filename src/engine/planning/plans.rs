@@ -1,14 +1,15 @@
 //! Requests for plans, and the checks that the procedures share when they draft one.
 
-use crate::engine::decision::RuleId;
-use crate::engine::handlers::{Evidence, Limits, Planner, Ranking, Runner};
-use crate::engine::{procedure, rules};
-use crate::model::avoidable_loss::AvoidableLoss;
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::plan::{Candidate, Check, Plan, PlanKind, Proposal};
-use crate::model::topology::Strategy;
-use crate::model::words::{CheckName, Refusal};
-use crate::model::{Member, NodeId, plan};
+use quorate_model::avoidable_loss::AvoidableLoss;
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::plan::{self, Candidate, Check, Plan, PlanKind, Proposal};
+use quorate_model::rules::{self, RuleId};
+use quorate_model::topology::Strategy;
+use quorate_model::words::{CheckName, Refusal};
+use quorate_model::{Member, NodeId};
+
+use crate::handlers::{Evidence, Limits, Planner, Ranking, Runner};
+use crate::procedure;
 
 /// A request for a plan.
 #[derive(Clone, Debug)]
@@ -112,7 +113,7 @@ impl Evidence<'_> {
     }
 
     /// `accept_estimated_loss`, which applies only to automatic failovers.
-    pub(crate) fn lag_limits(&self) -> Option<crate::model::estimate::LagLimits> {
+    pub(crate) fn lag_limits(&self) -> Option<quorate_model::estimate::LagLimits> {
         self.cluster.accept_estimated_loss.filter(|_| self.policy.strategy != Strategy::Manual)
     }
 }
@@ -191,7 +192,7 @@ pub(crate) fn choose(table: &[Candidate], to: Option<&NodeId>) -> Result<NodeId,
 }
 
 /// A plan in one line.
-pub(crate) fn summary(plan: &Plan) -> String {
+pub fn summary(plan: &Plan) -> String {
     procedure::of(plan, None).summary(plan)
 }
 

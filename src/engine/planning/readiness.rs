@@ -1,15 +1,16 @@
 //! Checks that a candidate could serve as primary, apart from the WAL it has received: for example,
 //! its replay is not blocked, and the other nodes could replicate from it.
 
+use quorate_model::observation::{Blocked, Certificate, NodeReport, ResourceFacts};
+use quorate_model::plan::{Candidate, Check};
+use quorate_model::readiness::Serving;
+use quorate_model::reason::Problem;
+use quorate_model::topology::Role;
+use quorate_model::words::{CheckName, Finding};
+use quorate_model::{NodeId, Span, Timestamp};
+
 use super::candidates::FRESH;
-use crate::engine::handlers::Ranking;
-use crate::model::observation::{Blocked, Certificate, NodeReport, ResourceFacts};
-use crate::model::plan::{Candidate, Check};
-use crate::model::readiness::Serving;
-use crate::model::reason::Problem;
-use crate::model::topology::Role;
-use crate::model::words::{CheckName, Finding};
-use crate::model::{NodeId, Span, Timestamp};
+use crate::handlers::Ranking;
 
 /// A node is no candidate if its certificate expires within this, or within a twentieth of its
 /// lifetime if that is shorter.
@@ -129,10 +130,11 @@ impl Ranking<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report};
-    use crate::model::Lsn;
-    use crate::model::readiness::{Held, Reach, Slot};
-    use crate::model::topology::Strategy;
+    use crate::testing::World;
+    use quorate_model::Lsn;
+    use quorate_model::fixtures::report;
+    use quorate_model::readiness::{Held, Reach, Slot};
+    use quorate_model::topology::Strategy;
 
     #[test]
     fn blocked_or_lagging_replay_is_reported_with_a_hint() {
@@ -150,10 +152,10 @@ mod tests {
             (check.name.word(), check.passed, &*check.would_change),
             ("replays", false, "resume")
         );
-        assert!(super::super::candidates::is_waived_in_outage(&check));
+        assert!(crate::planning::candidates::is_waived_in_outage(&check));
         serving.held = Some(Held { fatal: true, ..held });
         let check = replays(&resource, &serving);
-        assert!(!super::super::candidates::is_waived_in_outage(&check), "its promotion ends it");
+        assert!(!crate::planning::candidates::is_waived_in_outage(&check), "its promotion ends it");
     }
 
     /// A connection that failed while a standby was restarting must not block the next switchover.

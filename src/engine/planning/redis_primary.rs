@@ -1,10 +1,11 @@
 //! A primary that keeps its lease while its Redis accepts no writes. Its agent does not kill a server
 //! whose data is in memory, so replacing it takes a switchover, which kills it if it does not respond.
 
-use crate::engine::handlers::RedisChecks;
-use crate::model::NodeId;
-use crate::model::message::{Message, message};
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
+use quorate_model::NodeId;
+use quorate_model::message::{Message, message};
+use quorate_model::observation::{Blocked, NodeReport, ResourceState};
+
+use crate::handlers::RedisChecks;
 
 impl<'a> RedisChecks<'a> {
     fn holding_report(&self, primary: &NodeId) -> Option<&'a NodeReport> {
@@ -56,14 +57,15 @@ impl<'a> RedisChecks<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report};
-    use crate::model::database::Companion;
-    use crate::model::loss::LossAccount;
-    use crate::model::observation::ResourceFacts;
-    use crate::model::recovery::Act;
-    use crate::model::topology::Strategy;
-    use crate::model::view::{ClusterState, ClusterView};
-    use crate::model::{DatabaseKind, WallTime};
+    use crate::testing::World;
+    use quorate_model::database::Companion;
+    use quorate_model::fixtures::report;
+    use quorate_model::loss::LossAccount;
+    use quorate_model::observation::ResourceFacts;
+    use quorate_model::recovery::Act;
+    use quorate_model::topology::Strategy;
+    use quorate_model::view::{ClusterState, ClusterView};
+    use quorate_model::{DatabaseKind, WallTime};
 
     /// The view after the primary's Redis has been in this condition for more than a lease.
     fn view(engine: DatabaseKind, opts_in: bool, change: fn(&mut ResourceFacts)) -> ClusterView {

@@ -1,8 +1,9 @@
 //! Redis servers of different versions. A replica can load the snapshot of an older primary, but not of a
 //! newer one, whose format may change with each minor version.
 
-use crate::engine::handlers::Ranking;
-use crate::model::NodeId;
+use quorate_model::NodeId;
+
+use crate::handlers::Ranking;
 
 impl Ranking<'_> {
     fn redis_release(&self, node: &NodeId) -> Option<(u32, u32)> {
@@ -25,13 +26,14 @@ impl Ranking<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::tests::{World, report};
-    use crate::model::topology::Strategy;
+    use crate::testing::World;
+    use quorate_model::fixtures::report;
+    use quorate_model::topology::Strategy;
 
     /// The eligible successors of n1, best first. n2 has the higher priority.
     fn successors(versions: [&str; 3]) -> Vec<String> {
         let mut world = World::steady(Strategy::Manual);
-        world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
+        world.engine.cluster.engine = quorate_model::DatabaseKind::Redis;
         world.engine.cluster.nodes[1].priority += 1;
         for (node, version) in ["n1", "n2", "n3"].into_iter().zip(versions) {
             let mut report = report(node);

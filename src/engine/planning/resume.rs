@@ -1,13 +1,14 @@
 //! Checks whether the former primary can resume. It flushed its own WAL before acknowledging any
 //! commit, so it loses nothing unless another node may have won an epoch since.
 
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::{Candidate, Check};
+use quorate_model::words::Finding;
+use quorate_model::{Member, NodeId};
+
 use super::candidates::{FRESH, freshness_check, supervisor_check, votes_check};
-use crate::engine::evidence::disk_space;
-use crate::engine::handlers::{Evidence, Ranking};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::{Candidate, Check};
-use crate::model::words::Finding;
-use crate::model::{Member, NodeId};
+use crate::evidence::disk_space;
+use crate::handlers::{Evidence, Ranking};
 
 impl<'a> Evidence<'a> {
     /// Whether the node's last report is fresh.

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::NodeId;
+use quorate_model::avoidable_loss::AvoidableLoss;
+use quorate_model::loss::LossAccount;
+use quorate_model::message::message;
+use quorate_model::plan::Plan;
+use quorate_model::readiness::Slot;
+use quorate_model::words::{Part, PartName, joined};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::Run;
-use crate::engine::handlers::Ranking;
-use crate::model::NodeId;
-use crate::model::avoidable_loss::AvoidableLoss;
-use crate::model::loss::LossAccount;
-use crate::model::message::message;
-use crate::model::plan::Plan;
-use crate::model::readiness::Slot;
-use crate::model::words::{Part, PartName, joined};
+use crate::Run;
+use crate::handlers::Ranking;
 
 /// The logical slots of a plan's source, each with whether its consumer is sure to miss nothing. They are
 /// noted before the role change, because a slot that is created afterwards has a gap.
@@ -134,9 +134,10 @@ impl<'a> Ranking<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report};
-    use crate::model::plan::{PlanKind, Proposal};
-    use crate::model::topology::Strategy;
+    use crate::testing::World;
+    use quorate_model::fixtures::report;
+    use quorate_model::plan::{PlanKind, Proposal};
+    use quorate_model::topology::Strategy;
 
     fn give_slot(world: &mut World, node: &str, failover: bool) {
         let slot = serde_json::json!({"name": "feed", "logical": true, "active": true, "holds": 0,
@@ -164,13 +165,13 @@ mod tests {
         let outcome = |kind, failover, (before, afterwards): (&str, &str)| {
             let mut world = World::steady(Strategy::Manual);
             ["n1", before].iter().for_each(|node| give_slot(&mut world, node, failover));
-            let accept_loss = vec![crate::model::avoidable_loss::LossKind::LogicalSlots];
+            let accept_loss = vec![quorate_model::avoidable_loss::LossKind::LogicalSlots];
             world.begin(Proposal { to: Some("n2".into()), accept_loss, ..Proposal::default() });
             let mut run = world.engine.snapshot().run.clone().unwrap();
             run.slots = world.engine.ranking().slots_before(&Plan { kind, ..run.plan.clone() });
             give_slot(&mut world, afterwards, failover);
             let part = world.engine.ranking().slots_part(&run, Some(&run.plan.loss)).unwrap();
-            format!("{} {}", crate::model::words::mark(&part), part.2)
+            format!("{} {}", quorate_model::words::mark(&part), part.2)
         };
         assert_eq!(outcome(PlanKind::Switchover, false, ("n2", "n2")), "✓ kept: feed");
         assert_eq!(outcome(PlanKind::Failover, true, ("n2", "n2")), "✓ kept: feed");

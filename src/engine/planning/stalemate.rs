@@ -7,16 +7,16 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::ArmedStage;
+use quorate_model::plan::Check;
+use quorate_model::words::Finding;
+use quorate_model::{NodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::candidates;
-use crate::engine::Run;
-use crate::engine::handlers::{Ranking, Runner};
-use crate::model::loss::LossAccount;
-use crate::model::observation::ArmedStage;
-use crate::model::plan::Check;
-use crate::model::words::Finding;
-use crate::model::{NodeId, Span, Timestamp};
+use crate::Run;
+use crate::handlers::{Ranking, Runner};
 
 /// The number of refusals on the same evidence after which retries stop.
 const EQUAL_MAX: u32 = 3;
@@ -42,34 +42,33 @@ impl Ranking<'_> {
     /// itself changes. The strings are journaled and compared, never shown.
     fn vote_evidence(&self) -> Vec<String> {
         let reach = |age: Option<Span>| age.is_some_and(|age| age <= candidates::FRESH);
-        let of =
-            |(node, node_evidence): (&NodeId, &crate::engine::evidence::node::NodeEvidence)| {
-                let reported = !node_evidence.verdict.is_suspect_or_failed()
-                    && reach(node_evidence.age(self.now));
-                let Some(report) = node_evidence.report.as_ref().filter(|_| reported) else {
-                    return format!("{node}: not in reach");
-                };
-                let peers: Vec<&str> = report
-                    .peers
-                    .iter()
-                    .filter(|p| reach(p.silence()))
-                    .map(|p| p.node.as_str())
-                    .collect();
-                format!(
-                    "{:?} {} line {} {:?} {} {} {} {} voters {} {} sees {}",
-                    report.member,
-                    report.resource.state.word(),
-                    report.resource.position.timeline,
-                    report.data_fault,
-                    report.vote.unplaced,
-                    report.resource.unsynced,
-                    report.vote.unproved_line,
-                    report.vote.history_signed,
-                    report.vote.voters_version,
-                    report.vote.votes,
-                    peers.join(" ")
-                )
+        let of = |(node, node_evidence): (&NodeId, &crate::evidence::node::NodeEvidence)| {
+            let reported =
+                !node_evidence.verdict.is_suspect_or_failed() && reach(node_evidence.age(self.now));
+            let Some(report) = node_evidence.report.as_ref().filter(|_| reported) else {
+                return format!("{node}: not in reach");
             };
+            let peers: Vec<&str> = report
+                .peers
+                .iter()
+                .filter(|p| reach(p.silence()))
+                .map(|p| p.node.as_str())
+                .collect();
+            format!(
+                "{:?} {} line {} {:?} {} {} {} {} voters {} {} sees {}",
+                report.member,
+                report.resource.state.word(),
+                report.resource.position.timeline,
+                report.data_fault,
+                report.vote.unplaced,
+                report.resource.unsynced,
+                report.vote.unproved_line,
+                report.vote.history_signed,
+                report.vote.voters_version,
+                report.vote.votes,
+                peers.join(" ")
+            )
+        };
         let mut evidence: Vec<String> = self.nodes.iter().map(of).collect();
         evidence.push(format!("acknowledged {}", self.durable.acknowledged.0));
         evidence
@@ -114,13 +113,11 @@ impl Runner<'_> {
         }
         // One more grant could have changed the result. A reachable voter that repeatedly withholds
         // it is left out for a while, and then counted on again.
-        let withheld =
-            |(node, node_evidence): (&NodeId, &crate::engine::evidence::node::NodeEvidence)| {
-                let votes = node_evidence.report.as_ref().is_some_and(|r| r.vote.votes);
-                let reported =
-                    node_evidence.age(self.now).is_some_and(|age| age <= candidates::FRESH);
-                (votes && reported && !armed.granted.contains(node)).then(|| node.clone())
-            };
+        let withheld = |(node, node_evidence): (&NodeId, &crate::evidence::node::NodeEvidence)| {
+            let votes = node_evidence.report.as_ref().is_some_and(|r| r.vote.votes);
+            let reported = node_evidence.age(self.now).is_some_and(|age| age <= candidates::FRESH);
+            (votes && reported && !armed.granted.contains(node)).then(|| node.clone())
+        };
         let missing: Vec<NodeId> = self.nodes.iter().filter_map(withheld).collect();
         self.attempts.withheld.retain(|node, _| missing.contains(node));
         for node in &missing {

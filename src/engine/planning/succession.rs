@@ -1,33 +1,24 @@
 //! What a successor lacks to serve as the primary does, although replication would never bring it. It is
 //! named in findings and in plans, and rules no candidate out.
 
-use crate::engine::Engine;
-use crate::engine::handlers::Limits;
-use crate::model::NodeId;
-use crate::model::drift::Difference;
-use crate::model::reason::Problem;
-use crate::model::route::{Method, Route};
+use quorate_model::NodeId;
+use quorate_model::drift::Difference;
+use quorate_model::reason::Problem;
+use quorate_model::route::{Method, Route};
 
-/// The most rules or users that are named.
-const NAMED_MAX: usize = 3;
-
-impl Difference {
-    pub(crate) fn named(&self) -> String {
-        let (first, rest) = self.lacking.split_at(self.lacking.len().min(NAMED_MAX));
-        first.join(", ") + if rest.is_empty() { "" } else { ", and more" }
-    }
-}
+use crate::Engine;
+use crate::handlers::Limits;
 
 impl Engine {
-    pub(crate) fn differences(&self) -> &[Difference] {
+    pub fn differences(&self) -> &[Difference] {
         &self.plane.differences
     }
 
-    pub(crate) fn missing_pooler(&self, node: &NodeId) -> Option<Problem> {
+    pub fn missing_pooler(&self, node: &NodeId) -> Option<Problem> {
         self.limits().missing_pooler(node)
     }
 
-    pub(crate) fn successor_lacks(&self, from: &NodeId, to: &NodeId) -> Vec<Problem> {
+    pub fn successor_lacks(&self, from: &NodeId, to: &NodeId) -> Vec<Problem> {
         self.limits().successor_lacks(from, to)
     }
 }

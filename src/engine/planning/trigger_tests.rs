@@ -1,11 +1,13 @@
 //! When the plane replaces a primary without an operator.
 
-use crate::engine::tests::{World, member, report, stepped_down};
-use crate::model::estimate::{LastRenewal, WalTrail};
-use crate::model::observation::{CheckTimes, NodeReport};
-use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::topology::Strategy;
-use crate::model::{Span, SyncSet};
+use quorate_model::estimate::{LastRenewal, WalTrail};
+use quorate_model::fixtures::{member, report, stepped_down};
+use quorate_model::observation::{CheckTimes, NodeReport};
+use quorate_model::plan::{Plan, PlanKind, StepKind};
+use quorate_model::topology::Strategy;
+use quorate_model::{Span, SyncSet};
+
+use crate::testing::World;
 
 /// The plan that starts within 20 s, while the primary's reports are changed like this.
 fn started(world: &mut World, change: impl Fn(&mut NodeReport)) -> Option<Plan> {
@@ -27,7 +29,7 @@ fn a_proposal_ends_with_its_cause_even_while_it_collects_approvals() {
     });
     let pending = world.engine.snapshot().pending.clone().unwrap();
     let expires = Some(pending.plan.made + Span::secs(600));
-    world.input(crate::engine::Input::Deadline { plan: pending.digest, expires });
+    world.input(crate::Input::Deadline { plan: pending.digest, expires });
     started(&mut world, |_| {});
     assert!(world.engine.snapshot().pending.is_none());
 }
@@ -100,7 +102,7 @@ fn a_primary_with_a_full_disk_is_switched_over_without_a_checkpoint_if_that_is_s
     let plan = started(&mut World::steady(Strategy::Automatic), fill).unwrap();
     assert_eq!((plan.kind, plan.steps[0].kind), (PlanKind::Switchover, StepKind::Arm));
     let mut world = World::steady(Strategy::Automatic);
-    world.engine.cluster.engine = crate::model::DatabaseKind::Redis;
+    world.engine.cluster.engine = quorate_model::DatabaseKind::Redis;
     assert_eq!(started(&mut world, fill), None);
     assert!(world.engine.triggers.refusal.contains("could be lost"));
     let mut world = World::steady(Strategy::Automatic);
@@ -114,7 +116,7 @@ fn a_primary_with_a_full_disk_is_switched_over_without_a_checkpoint_if_that_is_s
 
 #[test]
 fn in_a_fleet_a_late_evaluation_starts_no_failover_that_the_plane_has_not_foreseen() {
-    use crate::engine::Input;
+    use crate::Input;
     let mut world = World::steady(Strategy::Automatic);
     world.input(Input::Fleet(String::new()));
     // The plane is behind, and passes on 5 s of the standbys' reports at once.

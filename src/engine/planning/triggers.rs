@@ -1,21 +1,21 @@
 //! When a role change starts: the primary has failed, is unhealthy, or is not the preferred node.
 //! Also records why a needed role change is blocked, and expires pending plans.
 
+use quorate_model::constraints::DecisionClass;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::{self, Plan, PlanKind, Proposal};
+use quorate_model::record::shape;
+use quorate_model::rules::{self, RuleId};
+use quorate_model::topology::Strategy;
+use quorate_model::view::{ClusterState, Phase, Verdict};
+use quorate_model::words::{self, joined};
+use quorate_model::{Digest, NodeId, Span};
+
 use super::plans;
-use crate::engine::decision::{DecisionBuilder, RuleId};
-use crate::engine::evidence::{detector, health};
-use crate::engine::handlers::{Automation, Evidence, Phases, Planner, Recovery};
-use crate::engine::{
-    Engine, Fallen, GATHER_MAX, Pending, RETRY_AFTER, RETRY_PLANNED, remember, rules,
-};
-use crate::model::constraints::DecisionClass;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::{Plan, PlanKind, Proposal};
-use crate::model::record::shape;
-use crate::model::topology::Strategy;
-use crate::model::view::{ClusterState, Phase, Verdict};
-use crate::model::words::joined;
-use crate::model::{Digest, NodeId, Span, plan, words};
+use crate::decision::DecisionBuilder;
+use crate::evidence::{detector, health};
+use crate::handlers::{Automation, Evidence, Phases, Planner, Recovery};
+use crate::{Engine, Fallen, GATHER_MAX, Pending, RETRY_AFTER, RETRY_PLANNED, remember};
 
 /// A pending plan is invalidated only by a change that lasts this long, not by a late report or a
 /// brief dip in a score.
@@ -43,7 +43,7 @@ enum Trigger {
 
 impl Engine {
     /// The preferred node, if it is a standby that has been healthy long enough for a failback.
-    pub(crate) fn failback_ready(&self) -> Option<NodeId> {
+    pub fn failback_ready(&self) -> Option<NodeId> {
         let primary = self.evidence().primary().filter(|_| !self.evidence().shares_traffic())?;
         self.ranking()
             .preferred()
@@ -205,7 +205,7 @@ impl Automation<'_> {
     /// declared share.
     fn failback_due_to(&self, primary: &NodeId) -> Option<NodeId> {
         if self.evidence().shares_traffic() {
-            let lacking = |n: &&crate::model::topology::Node| {
+            let lacking = |n: &&quorate_model::topology::Node| {
                 self.sharing().declared(n) > self.sharing().units(&n.node_id)
                     && !self.sharing().is_left_out(n)
             };
@@ -555,7 +555,7 @@ impl Automation<'_> {
             let suspect = |n: &NodeId| {
                 self.sharing().units(n) > 0 && self.nodes[n].verdict == Verdict::Suspect
             };
-            return self.now.since(since) < crate::engine::sharing::GATHER_MAX
+            return self.now.since(since) < crate::sharing::GATHER_MAX
                 && self.nodes.keys().any(suspect);
         }
         if self.now.since(since) >= GATHER_MAX || !self.evidence().is_released() {

@@ -1,16 +1,17 @@
 //! Whether a role change moves the unlogged tables, on which terms, and what became of them.
 
-use crate::engine::Run;
-use crate::engine::handlers::{Evidence, Ranking};
-use crate::model::avoidable_loss::{LossKind, Unlogged, UnloggedPolicy};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::protection::{MOVES_LATE_UNLOGGED, MOVES_UNLOGGED};
-use crate::model::size::Size;
-use crate::model::unlogged::{Files, Obstacle, TimeLimit, Transfer, TransferFacts};
-use crate::model::view::{StepState, StepView};
-use crate::model::words::{Part, PartName};
-use crate::model::{NodeId, Span};
+use quorate_model::avoidable_loss::{LossKind, Unlogged, UnloggedPolicy};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::{Plan, PlanKind, StepKind};
+use quorate_model::protection::{MOVES_LATE_UNLOGGED, MOVES_UNLOGGED};
+use quorate_model::size::Size;
+use quorate_model::unlogged::{Files, Obstacle, TimeLimit, Transfer, TransferFacts};
+use quorate_model::view::{StepState, StepView};
+use quorate_model::words::{Part, PartName};
+use quorate_model::{NodeId, Span};
+
+use crate::Run;
+use crate::handlers::{Evidence, Ranking};
 
 /// Assumed until the target has measured its speed. They are low, so that only small tables move without that.
 const UNMEASURED_BYTES_PER_SECOND: u64 = 2 << 20;

@@ -1,16 +1,19 @@
 //! When a role change moves the unlogged tables, and what follows if that fails.
 
-use crate::engine::planning::plans::PlanRequest;
-use crate::engine::tests::{CLUSTER, World, armed, report, stepped_down};
-use crate::model::Span;
-use crate::model::avoidable_loss::{AvoidableLoss, LossKind, Unlogged, UnloggedPolicy};
-use crate::model::observation::{ArmedStage, NodeReport, Room};
-use crate::model::plan::{Plan, Proposal, StepKind};
-use crate::model::protection::PROTOCOL;
-use crate::model::topology::Strategy;
-use crate::model::unlogged::{Files, Obstacle, Speed, TimeLimit, TransferFacts};
-use crate::model::view::StepState;
-use crate::model::words::Refusal;
+use quorate_model::Span;
+use quorate_model::avoidable_loss::{AvoidableLoss, LossKind, Unlogged, UnloggedPolicy};
+use quorate_model::fixtures::{report, stepped_down};
+use quorate_model::observation::{ArmedStage, NodeReport, Room};
+use quorate_model::plan::{Plan, Proposal, StepKind};
+use quorate_model::protection::PROTOCOL;
+use quorate_model::topology::Strategy;
+use quorate_model::unlogged::{Files, Obstacle, Speed, TimeLimit, TransferFacts};
+use quorate_model::view::StepState;
+use quorate_model::words::Refusal;
+
+use super::plans::PlanRequest;
+use crate::testing::{CLUSTER, World};
+use crate::tests::armed;
 
 const GIB: u64 = 1 << 30;
 
@@ -123,7 +126,7 @@ fn a_switchover_that_cannot_move_them_is_refused() {
 fn the_poolers_pause_limits_the_transfer() {
     let route = "routes: [{name: pool, nodes: [n1], client: {address: 'h:1'}, \
         pgbouncer: {file: f, databases: {d: ''}, pause_limit_s: 5}}]";
-    let cluster = crate::config::cluster::parse("c".as_ref(), &format!("{CLUSTER}{route}"));
+    let cluster = quorate_config::cluster::parse("c".as_ref(), &format!("{CLUSTER}{route}"));
     let mut world = World::steady(Strategy::Automatic);
     world.engine.cluster.routes = cluster.unwrap().routes;
     receive(&mut world, with_tables(report));

@@ -13,17 +13,19 @@ mod supervised;
 mod traffic_shift;
 pub(super) mod upgrade;
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Evidence, Planner, Runner};
-use crate::engine::planning::footprint::Footprint;
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{RuleId, Run};
-use crate::model::loss::LossAccount;
-use crate::model::plan::{Plan, Proposal, StepKind};
-use crate::model::supervised::Tool;
-use crate::model::view::{Outcome, Verdict};
-use crate::model::words::{Begun, Moved, Part, Progress};
-use crate::model::{Member, Span, Timestamp};
+use quorate_model::loss::LossAccount;
+use quorate_model::plan::{Plan, Proposal, StepKind};
+use quorate_model::rules::RuleId;
+use quorate_model::supervised::Tool;
+use quorate_model::view::{Outcome, Verdict};
+use quorate_model::words::{Begun, Moved, Part, Progress};
+use quorate_model::{Member, Span, Timestamp};
+
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Evidence, Planner, Runner};
+use crate::planning::footprint::Footprint;
+use crate::planning::plans::{NoPlan, PlanRequest};
 
 const NO_LEASE: &str = "the new primary no longer reports that it holds the lease";
 

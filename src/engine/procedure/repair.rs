@@ -1,19 +1,20 @@
 //! A repair that destroys something on one node: dropping a slot, rebuilding a standby, or finishing a prepared
 //! transaction. It is approved as any plan is, and reaches the agent through the stages of a change of settings.
 
+use quorate_model::maintenance::{Maintenance, Repair, Task};
+use quorate_model::observation::ResourceState;
+use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::view::Outcome;
+use quorate_model::words::{Begun, Moved, PartName, Refusal};
+use quorate_model::{Member, Span, Timestamp, rules};
+
 use super::maintenance::{RollingChange, STEP_MAX};
 use super::{Ending, Procedure, StepStatus, Verification};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
-use crate::engine::{Run, rules};
-use crate::model::maintenance::{Maintenance, Repair, Task};
-use crate::model::observation::ResourceState;
-use crate::model::plan::{Plan, PlanKind, Step, StepKind};
-use crate::model::view::Outcome;
-use crate::model::words::{Begun, Moved, PartName, Refusal};
-use crate::model::{Member, Span, Timestamp};
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest, in_place};
 
 pub(super) struct NodeRepair;
 
@@ -245,11 +246,12 @@ impl Procedure for NodeRepair {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report};
-    use crate::model::observation::NodeReport;
-    use crate::model::readiness::Slot;
-    use crate::model::topology::Strategy;
-    use crate::model::writes::WriteRecord;
+    use crate::testing::World;
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::NodeReport;
+    use quorate_model::readiness::Slot;
+    use quorate_model::topology::Strategy;
+    use quorate_model::writes::WriteRecord;
 
     fn refusal(node: &str, task: Task, change: fn(&mut NodeReport)) -> String {
         let mut world = World::steady(Strategy::Manual);
@@ -281,7 +283,7 @@ mod tests {
     #[test]
     fn a_prepared_transaction_is_finished_on_the_primary_and_hidden_from_older_readers() {
         let finish =
-            crate::model::maintenance::Finish { gid: "a\nb".into(), xid: 7, commits: true };
+            quorate_model::maintenance::Finish { gid: "a\nb".into(), xid: 7, commits: true };
         let task = Task::Finish(finish);
         assert_eq!(refusal("n1", task.clone(), |_| {}), "");
         assert!(refusal("n2", task.clone(), |_| {}).contains("not the primary"));
@@ -292,7 +294,7 @@ mod tests {
 
     #[test]
     fn a_repair_that_its_agent_may_have_made_is_not_called_aborted() {
-        use crate::model::maintenance::{Finish, MaintenanceReport, Stage};
+        use quorate_model::maintenance::{Finish, MaintenanceReport, Stage};
         let outcome = |last: Stage, is_unrepaired: bool| {
             let mut world = World::steady(Strategy::Manual);
             let n1 = |maintenance| {
@@ -303,7 +305,7 @@ mod tests {
             world.receive(n1(Some(MaintenanceReport::default())));
             let task = Task::Finish(Finish { gid: "a".into(), xid: 7, commits: true });
             let maintenance = Some(Box::new(Repair { node: "n1".into(), task }.maintenance()));
-            world.begin(crate::model::plan::Proposal { maintenance, ..Default::default() });
+            world.begin(quorate_model::plan::Proposal { maintenance, ..Default::default() });
             let digest = world.engine.snapshot().run.as_ref().unwrap().digest.clone();
             for stage in [Stage::Checked].into_iter().chain([last; 400]) {
                 let plan = Some((digest.clone(), stage));
@@ -335,7 +337,7 @@ mod tests {
             n2.resource.serving.get_or_insert_default();
             n2.resource.state = ResourceState::Starting;
             n2.resource.setback = (0..3).fold(None, |before, _| {
-                Some(crate::model::observation::Setback::after(before, error, n2.sent))
+                Some(quorate_model::observation::Setback::after(before, error, n2.sent))
             });
             [n1, n2].into_iter().for_each(|own| world.receive(own));
             admit(&world.engine.planner(), &Repair { node: "n2".into(), task: Task::Rebuild })

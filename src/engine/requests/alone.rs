@@ -1,16 +1,17 @@
 //! The request to let a primary commit without a standby.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::Requests;
-use crate::engine::{Engine, rules};
-use crate::model::NotDone;
-use crate::model::command::{AloneOrder, Command, Order};
-use crate::model::plan::Approval;
-use crate::model::reason::StateReason;
+use quorate_model::command::{AloneOrder, Command, Order};
+use quorate_model::plan::Approval;
+use quorate_model::reason::StateReason;
+use quorate_model::{NotDone, rules};
+
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::Requests;
 
 impl Engine {
     /// Checks that commits are waiting for standbys, as when the request was signed.
-    pub(crate) fn would_commit_alone(&self, order: &AloneOrder) -> Result<(), NotDone> {
+    pub fn would_commit_alone(&self, order: &AloneOrder) -> Result<(), NotDone> {
         let refused = |why: &str| Err(NotDone::new("synchronous standbys", why));
         self.needs_agents(&order.words())?;
         let Some(stage) = self.evidence().fresh_reports().find_map(|report| report.sync_stage())
@@ -50,11 +51,13 @@ impl Requests<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report};
-    use crate::model::observation::Blocked;
-    use crate::model::topology::Strategy;
-    use crate::model::writes::Writes;
-    use crate::model::{Epoch, NodeId, Span};
+    use crate::testing::World;
+    use quorate_health::Assessed as _;
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::Blocked;
+    use quorate_model::topology::Strategy;
+    use quorate_model::writes::Writes;
+    use quorate_model::{Epoch, NodeId, Span};
 
     #[test]
     fn standbys_that_stream_but_acknowledge_nothing_block_commits() {

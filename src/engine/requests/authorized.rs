@@ -1,13 +1,14 @@
 //! The pending plan's side of approvals: its deadline, and its execution by an operator.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Automation, Evidence, Requests};
-use crate::engine::planning::plans::PlanRequest;
-use crate::engine::{Engine, rules};
-use crate::model::approval::Authority;
-use crate::model::plan::{Approval, PlanKind, Proposal};
-use crate::model::words::Refusal;
-use crate::model::{Digest, NotDone, Span};
+use quorate_model::approval::Authority;
+use quorate_model::plan::{Approval, PlanKind, Proposal};
+use quorate_model::words::Refusal;
+use quorate_model::{Digest, NotDone, Span, rules};
+
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Automation, Evidence, Requests};
+use crate::planning::plans::PlanRequest;
 
 /// After a restart, agents reconnect and a dead node is declared failed within this time. Until
 /// then a plan looks outdated only because the evidence for it is missing.
@@ -15,21 +16,17 @@ const EVIDENCE_WITHIN: Span = Span::secs(30);
 
 impl Engine {
     /// How long the pending plan has until it expires.
-    pub(crate) fn plan_time_left(&self) -> Option<Span> {
+    pub fn plan_time_left(&self) -> Option<Span> {
         self.evidence().plan_time_left()
     }
 
     /// The kind of plan that a proposal would yield now; `None` if it would be refused.
-    pub(crate) fn would_plan(&self, who: &str, what: &Proposal) -> Option<PlanKind> {
+    pub fn would_plan(&self, who: &str, what: &Proposal) -> Option<PlanKind> {
         self.would_draft(who, what).map(|plan| plan.kind)
     }
 
     /// The same with the whole plan.
-    pub(crate) fn would_draft(
-        &self,
-        who: &str,
-        what: &Proposal,
-    ) -> Option<crate::model::plan::Plan> {
+    pub fn would_draft(&self, who: &str, what: &Proposal) -> Option<quorate_model::plan::Plan> {
         self.planner().draft(&PlanRequest::of(who, what.clone())).ok()
     }
 
@@ -37,7 +34,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check, with the windows.
-    pub(crate) fn check_window(&self) -> Result<(), NotDone> {
+    pub fn check_window(&self) -> Result<(), NotDone> {
         let check = self.limits().window_check();
         if check.passed || self.policy.constraints.windows.is_empty() {
             return Ok(());

@@ -1,26 +1,27 @@
 //! Dismissing a plan that is pending, or that is running but has not changed anything yet.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Admission, Requests};
-use crate::engine::procedure::Ending;
-use crate::engine::procedure::upgrade::request_abort;
-use crate::engine::{Engine, Run, rules};
-use crate::model::plan::StepKind;
-use crate::model::view::{Outcome, Phase};
-use crate::model::words::Refusal;
-use crate::model::{Digest, NotDone};
+use quorate_model::plan::StepKind;
+use quorate_model::view::{Outcome, Phase};
+use quorate_model::words::Refusal;
+use quorate_model::{Digest, NotDone, rules};
+
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Admission, Requests};
+use crate::procedure::Ending;
+use crate::procedure::upgrade::request_abort;
+use crate::{Engine, Run};
 
 impl Engine {
     /// Checks that the plan can be dismissed.
     ///
     /// # Errors
     /// The reason why it cannot.
-    pub(crate) fn would_dismiss(&self, plan: &Digest) -> Result<(), NotDone> {
+    pub fn would_dismiss(&self, plan: &Digest) -> Result<(), NotDone> {
         self.admission().would_dismiss(plan)
     }
 
     /// The running plan, if it is automatic.
-    pub(crate) fn run_by_policy(&self) -> Option<&Digest> {
+    pub fn run_by_policy(&self) -> Option<&Digest> {
         self.admission().run_by_policy()
     }
 }
@@ -162,10 +163,12 @@ impl Requests<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, stepped_down};
-    use crate::engine::{Input, PersonOrder};
-    use crate::model::Span;
-    use crate::model::topology::Strategy;
+    use crate::Input;
+    use crate::testing::World;
+    use quorate_model::Span;
+    use quorate_model::fixtures::stepped_down;
+    use quorate_model::request::PersonOrder;
+    use quorate_model::topology::Strategy;
 
     fn order(world: &mut World, order: PersonOrder) {
         world.input(Input::Person { who: "ann".into(), order });

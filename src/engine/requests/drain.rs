@@ -1,17 +1,18 @@
 //! Draining a node before its host is stopped. A drained node keeps its vote and its data but is
 //! not a promotion target, and the other nodes must be enough without it.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Admission, Ranking, Requests, Status};
-use crate::engine::{Engine, rules};
-use crate::model::command::{Command, Order};
-use crate::model::event::EventFacts;
-use crate::model::observation::StandbyFacts;
-use crate::model::plan::{Candidate, Check};
-use crate::model::reason::NodeReason;
-use crate::model::view::{Drained, Verdict};
-use crate::model::words::{Finding, Refusal};
-use crate::model::{NodeId, NotDone};
+use quorate_model::command::{Command, Order};
+use quorate_model::event::EventFacts;
+use quorate_model::observation::StandbyFacts;
+use quorate_model::plan::{Candidate, Check};
+use quorate_model::reason::NodeReason;
+use quorate_model::view::{Drained, Verdict};
+use quorate_model::words::{Finding, Refusal};
+use quorate_model::{NodeId, NotDone, rules};
+
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Admission, Ranking, Requests, Status};
 
 impl Engine {
     /// Checks that the node can be drained (or undrained, if `drain` is false): it is not primary,
@@ -19,16 +20,16 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub(crate) fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
+    pub fn would_drain(&self, node: &NodeId, drain: bool) -> Result<(), NotDone> {
         self.admission().would_drain(node, drain)
     }
 
-    pub(crate) fn would_restart(&self, node: &NodeId) -> Result<(), NotDone> {
+    pub fn would_restart(&self, node: &NodeId) -> Result<(), NotDone> {
         self.admission().would_restart(node)
     }
 
     /// Whether commits would wait while this standby is out.
-    pub(crate) fn needs_standby(&self, node: &NodeId) -> bool {
+    pub fn needs_standby(&self, node: &NodeId) -> bool {
         self.planner().would_block_commits(node)
     }
 }

@@ -1,22 +1,23 @@
 //! Holds: an operator suspends automatic role changes for a time, for example during network or
 //! storage maintenance. Manual role changes still work, and the former primary can still resume.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Admission, Evidence, Requests};
-use crate::engine::{Engine, rules};
-use crate::model::constraints::AutomationOff;
-use crate::model::words::Refusal;
-use crate::model::{NotDone, Span, WallTime};
+use quorate_model::constraints::AutomationOff;
+use quorate_model::words::Refusal;
+use quorate_model::{NotDone, Span, WallTime, rules};
+
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Admission, Evidence, Requests};
 
 /// The longest hold, so that a forgotten one cannot disable failover indefinitely.
-pub(crate) const HOLD_MAX: Span = Span::secs(7 * 24 * 3_600);
+pub const HOLD_MAX: Span = Span::secs(7 * 24 * 3_600);
 
 impl Engine {
     /// Checks that a hold of this duration can be set, or released if `lasts` is `None`.
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub(crate) fn would_hold(&self, lasts: Option<Span>) -> Result<(), NotDone> {
+    pub fn would_hold(&self, lasts: Option<Span>) -> Result<(), NotDone> {
         self.admission().would_hold(lasts)
     }
 }
@@ -108,10 +109,12 @@ impl Requests<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, member};
-    use crate::engine::{Input, PersonOrder};
-    use crate::model::plan::PlanKind;
-    use crate::model::topology::Strategy;
+    use crate::Input;
+    use crate::testing::World;
+    use quorate_model::fixtures::member;
+    use quorate_model::plan::PlanKind;
+    use quorate_model::request::PersonOrder;
+    use quorate_model::topology::Strategy;
 
     #[test]
     fn automatic_role_changes_are_suspended_until_the_hold_ends() {

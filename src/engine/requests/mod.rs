@@ -9,6 +9,6 @@ mod alone;
 pub(super) mod authorized;
 pub(super) mod dismiss;
 pub(super) mod drain;
-pub(crate) mod hold;
+pub mod hold;
 pub(super) mod orders;
 pub(super) mod refused;

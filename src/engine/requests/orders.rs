@@ -1,22 +1,23 @@
 //! Handling of agents' reports and operators' requests. A refusal names the check that failed.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Admission, Assessor, Planner, Requests};
-use crate::engine::input::PersonOrder;
-use crate::engine::planning::plans::PlanRequest;
-use crate::engine::{Engine, Pending, rules};
-use crate::model::command::{Command, HistoryOrder, Order, OverrideOrder, VoterOrder};
-use crate::model::observation::NodeReport;
-use crate::model::plan::{Plan, Proposal};
-use crate::model::words::{Moved, Refusal};
-use crate::model::{Digest, Member, NodeId, NotDone};
+use quorate_model::command::{Command, HistoryOrder, Order, OverrideOrder, VoterOrder};
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::{Plan, Proposal};
+use quorate_model::request::PersonOrder;
+use quorate_model::words::{Moved, Refusal};
+use quorate_model::{Digest, Member, NodeId, NotDone, rules};
+
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Admission, Assessor, Planner, Requests};
+use crate::planning::plans::PlanRequest;
+use crate::{Engine, Pending};
 
 impl Engine {
     /// Checks that the proposal would yield a plan.
     ///
     /// # Errors
     /// The failed check, and an eligible alternative target.
-    pub(crate) fn would_propose(&self, who: &str, what: &Proposal) -> Result<(), NotDone> {
+    pub fn would_propose(&self, who: &str, what: &Proposal) -> Result<(), NotDone> {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
@@ -38,7 +39,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub(crate) fn would_execute(&self, plan: &Digest, demoted: &str) -> Result<(), NotDone> {
+    pub fn would_execute(&self, plan: &Digest, demoted: &str) -> Result<(), NotDone> {
         self.admission().would_execute(plan, demoted)
     }
 
@@ -46,7 +47,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub(crate) fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
+    pub fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
         self.admission().would_change_voters(order)
     }
 
@@ -55,7 +56,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub(crate) fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
+    pub fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
         self.admission().would_take_history(order)
     }
 
@@ -64,7 +65,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub(crate) fn no_lease_runs(&self) -> Result<(), NotDone> {
+    pub fn no_lease_runs(&self) -> Result<(), NotDone> {
         self.admission().no_lease_runs()
     }
 
@@ -73,7 +74,7 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub(crate) fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
+    pub fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
         self.admission().would_override(order)
     }
 
@@ -158,7 +159,7 @@ impl<'a> Admission<'a> {
             // A new voter that is reachable will grant the lease too.
             let answers = self.nodes.get(&add.node).is_some_and(|m| {
                 m.report.as_ref().is_some_and(|r| r.member == *add)
-                    && m.age(self.now).is_some_and(|a| a < crate::model::Span::secs(2))
+                    && m.age(self.now).is_some_and(|a| a < quorate_model::Span::secs(2))
             });
             let granted =
                 report.holding.as_ref().map_or(0, |h| h.promised_by.len()) + usize::from(answers);
@@ -190,8 +191,8 @@ impl<'a> Admission<'a> {
         if let Some(holder) = self.live_lease_holder() {
             return Err(Refusal::HolderIsHistory { node: holder.member.node.clone() }.into());
         }
-        let fresh = |m: &&crate::engine::evidence::node::NodeEvidence| {
-            m.age(self.now).is_some_and(|a| a < crate::model::Span::secs(2))
+        let fresh = |m: &&crate::evidence::node::NodeEvidence| {
+            m.age(self.now).is_some_and(|a| a < quorate_model::Span::secs(2))
         };
         let mut reported = self.nodes.values().filter(fresh).filter_map(|m| m.report.as_ref());
         if let Some(sound) = reported
@@ -212,12 +213,12 @@ impl<'a> Admission<'a> {
     }
 
     pub(crate) fn no_lease_runs(&self) -> Result<(), NotDone> {
-        let left = |m: &crate::engine::evidence::node::NodeEvidence| {
+        let left = |m: &crate::evidence::node::NodeEvidence| {
             let vote = &m.report.as_ref().filter(|r| !r.vote.released)?.vote;
             vote.lease_left.0.checked_sub(m.age(self.now)?.0).filter(|left| *left > 0)
         };
         let Some(left) = self.nodes.values().filter_map(left).max() else { return Ok(()) };
-        Err(Refusal::LeaseRuns { left: crate::model::Span(left) }.into())
+        Err(Refusal::LeaseRuns { left: quorate_model::Span(left) }.into())
     }
 
     pub(crate) fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
@@ -225,12 +226,12 @@ impl<'a> Admission<'a> {
             return Err(Refusal::NoNeedToOverride.into());
         }
         // A reinstalled node reports under the same name, but is a different member.
-        let is = |m: &Member, evidence: &crate::engine::evidence::node::NodeEvidence| {
+        let is = |m: &Member, evidence: &crate::evidence::node::NodeEvidence| {
             evidence.report.as_ref().is_none_or(|r| r.member == *m)
         };
         let reported = |m: &&Member| {
             self.nodes.get(&m.node).is_some_and(|n| {
-                is(m, n) && n.age(self.now).is_some_and(|a| a < crate::model::Span::secs(10))
+                is(m, n) && n.age(self.now).is_some_and(|a| a < quorate_model::Span::secs(10))
             })
         };
         if let Some(alive) = order.remove.iter().find(reported) {
@@ -239,9 +240,9 @@ impl<'a> Admission<'a> {
         let fresh = self
             .nodes
             .values()
-            .filter(|m| m.age(self.now).is_some_and(|a| a < crate::model::Span::secs(2)));
+            .filter(|m| m.age(self.now).is_some_and(|a| a < quorate_model::Span::secs(2)));
         for report in fresh.filter_map(|m| m.report.as_ref()) {
-            let lately = |age: crate::model::Span| age < crate::model::Span::secs(5);
+            let lately = |age: quorate_model::Span| age < quorate_model::Span::secs(5);
             let named = |node: &NodeId| {
                 let removed = order.remove.iter().find(|r| r.node == *node);
                 removed.is_some_and(|r| self.nodes.get(node).is_none_or(|n| is(r, n)))
@@ -292,7 +293,7 @@ impl Requests<'_> {
                         let text = format!(
                             "{who} requested plan {}: {}",
                             digest.short(),
-                            crate::engine::planning::plans::summary(&plan)
+                            crate::planning::plans::summary(&plan)
                         );
                         let before =
                             self.durable.pending.as_ref().map(|p| p.digest.short().to_owned());

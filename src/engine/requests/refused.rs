@@ -1,11 +1,11 @@
 //! Auditing of refused requests. Each request of a known user is recorded. Those of unknown
 //! identities are counted and recorded in batches, so that outsiders cannot fill the audit log.
 
+use quorate_model::{WallTime, rules};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::handlers::Requests;
-use crate::engine::{DecisionBuilder, rules};
-use crate::model::WallTime;
+use crate::DecisionBuilder;
+use crate::handlers::Requests;
 
 /// The shortest interval between two records about unknown identities.
 const UNKNOWN_IDENTITY_INTERVAL_MS: i64 = 600_000;
@@ -14,24 +14,24 @@ const UNKNOWN_IDENTITY_INTERVAL_MS: i64 = 600_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedRequest {
     /// The name in the caller's certificate.
-    pub(crate) who: String,
+    pub who: String,
     /// Whether the name is an unknown identity, with no permissions here.
-    pub(crate) stranger: bool,
+    pub stranger: bool,
     /// What was requested, as a noun phrase.
-    pub(crate) asked: String,
+    pub asked: String,
     /// Which check refused it, and why.
-    pub(crate) why: String,
+    pub why: String,
 }
 
 /// Refused requests from unknown identities that are not in the audit log yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Strangers {
     /// The number of requests.
-    pub count: u64,
+    pub(crate) count: u64,
     /// The caller and subject of the latest request; empty if there is none.
-    pub last: String,
+    pub(crate) last: String,
     /// When the previous batch was recorded; `None` if never.
-    pub recorded: Option<WallTime>,
+    pub(crate) recorded: Option<WallTime>,
 }
 
 impl Requests<'_> {

@@ -2,19 +2,19 @@
 //! rollback, a drain, an undrain; and the return of a recovered service node. Each is an ordinary plan of the policy, except that the limits on
 //! automatic failovers neither block nor count it.
 
+use quorate_model::plan::{self, Plan};
+use quorate_model::rollout::{Declared, Rollout};
+use quorate_model::share::ShareChange;
+use quorate_model::topology::{Node, Strategy};
+use quorate_model::view::{Outcome, Phase, Verdict};
+use quorate_model::words::Refusal;
+use quorate_model::{NodeId, NotDone, Timestamp, rules};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Automation, Planner, Rollouts, Sharing};
-use crate::engine::planning::plans::{PlanRequest, summary};
-use crate::engine::{Engine, RETRY_PLANNED, Run, rules};
-use crate::model::plan::Plan;
-use crate::model::rollout::{Declared, Rollout};
-use crate::model::share::ShareChange;
-use crate::model::topology::{Node, Strategy};
-use crate::model::view::{Outcome, Phase, Verdict};
-use crate::model::words::Refusal;
-use crate::model::{NodeId, NotDone, Timestamp, plan};
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Automation, Planner, Rollouts, Sharing};
+use crate::planning::plans::{PlanRequest, summary};
+use crate::{Engine, RETRY_PLANNED, Run};
 
 /// What operators have asked of the traffic shares.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -31,14 +31,14 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    pub(in crate::engine) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
 impl Engine {
     /// The reserve node that would get more traffic if this node of a service were drained.
-    pub(crate) fn reserve_replacing(&self, drained: &NodeId) -> Option<&NodeId> {
+    pub fn reserve_replacing(&self, drained: &NodeId) -> Option<&NodeId> {
         let after = (self.evidence().is_service() && self.sharing().units(drained) > 0)
             .then(|| self.planner().without(std::slice::from_ref(drained)))?;
         let gains = |node: &&Node| {
@@ -63,7 +63,7 @@ impl Sharing<'_> {
     }
 
     /// The share that a node should have: that of the last rollout, or else that of `cluster.yaml`.
-    pub(in crate::engine) fn declared(&self, node: &Node) -> u64 {
+    pub(crate) fn declared(&self, node: &Node) -> u64 {
         self.rollout()
             .map_or(node.share, |rollout| rollout.shares().get(&node.node_id).copied().unwrap_or(0))
     }
@@ -71,18 +71,14 @@ impl Sharing<'_> {
 
 impl Rollouts<'_> {
     /// Has the shares computed again. A pending plan of this kind is out of date.
-    pub(in crate::engine) fn direct_shares(&mut self, reason: String) {
+    pub(crate) fn direct_shares(&mut self, reason: String) {
         if self.durable.pending.as_ref().is_some_and(|pending| pending.plan.directed) {
             self.phases().drop_pending("is no longer valid", &reason);
         }
         (self.durable.traffic.due, self.triggers.planned_at) = (Some(reason), self.now);
     }
 
-    pub(in crate::engine) fn begin_directed(
-        &mut self,
-        decision: &mut DecisionBuilder,
-        plan: &Plan,
-    ) {
+    pub(crate) fn begin_directed(&mut self, decision: &mut DecisionBuilder, plan: &Plan) {
         if plan.directed {
             self.durable.traffic.due = None;
             self.start_rollout(decision, plan);
@@ -90,7 +86,7 @@ impl Rollouts<'_> {
     }
 
     /// A plan whose shares did not come into force is made again.
-    pub(in crate::engine) fn end_directed(
+    pub(crate) fn end_directed(
         &mut self,
         decision: &mut DecisionBuilder,
         run: &Run,
@@ -112,7 +108,7 @@ impl Rollouts<'_> {
 
 impl Planner<'_> {
     /// Checks that the others can take a node's share.
-    pub(in crate::engine) fn would_drain_share(&self, node: &NodeId) -> Result<(), NotDone> {
+    pub(crate) fn would_drain_share(&self, node: &NodeId) -> Result<(), NotDone> {
         if self
             .sharing()
             .rollout()
@@ -162,7 +158,7 @@ impl Automation<'_> {
     }
 
     /// Makes the plan that is due, and starts it unless the strategy is manual.
-    pub(in crate::engine) fn consider_directed(&mut self, decision: &mut DecisionBuilder) {
+    pub(crate) fn consider_directed(&mut self, decision: &mut DecisionBuilder) {
         self.return_shares();
         let is_manual = self.policy.strategy == Strategy::Manual;
         let waits =

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::NodeId;
+use quorate_model::NodeId;
 
 /// A node that could carry load.
 #[derive(Clone, Debug)]

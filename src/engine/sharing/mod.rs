@@ -18,18 +18,19 @@ mod verification;
 
 pub(crate) use directed::Traffic;
 
-use crate::engine::Verdict;
-use crate::engine::evidence::detector::Silence;
-use crate::engine::evidence::health;
-use crate::engine::evidence::node::NodeEvidence;
-use crate::engine::handlers::{Assessor, Evidence, Health, Planner, Sharing};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::outlook::{Gain, Then};
-use crate::model::reason::{Problem, StateReason};
-use crate::model::share::{Pattern, Shares};
-use crate::model::topology::Node;
-use crate::model::view::ClusterState;
-use crate::model::{NodeId, Span};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::outlook::{Gain, Then};
+use quorate_model::reason::{Problem, StateReason};
+use quorate_model::share::{Pattern, Shares};
+use quorate_model::topology::Node;
+use quorate_model::view::ClusterState;
+use quorate_model::{NodeId, Span};
+
+use crate::Verdict;
+use crate::evidence::detector::Silence;
+use crate::evidence::health;
+use crate::evidence::node::NodeEvidence;
+use crate::handlers::{Assessor, Evidence, Health, Planner, Sharing};
 
 /// The longest that a plan for a failed node waits for the verdicts of nodes that went silent with
 /// it.

@@ -1,23 +1,24 @@
 //! Runs a rollout: it counts how long the gates have held, and decides on the next stage or the rollback.
 //! `directed` then changes the shares.
 
+use quorate_model::plan::Plan;
+use quorate_model::rollout::{Declared, Gates, Rollout, RolloutState, Schedule};
+use quorate_model::rules::{self, RuleId};
+use quorate_model::topology::Strategy;
+use quorate_model::words::joined;
+use quorate_model::{DatabaseKind, NotDone, Span};
 use serde_json::json;
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Rollouts, Sharing};
-use crate::engine::{Engine, RuleId, Verdict, rules};
-use crate::model::plan::Plan;
-use crate::model::rollout::{Declared, Gates, Rollout, RolloutState, Schedule};
-use crate::model::topology::Strategy;
-use crate::model::words::joined;
-use crate::model::{DatabaseKind, NotDone, Span};
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Rollouts, Sharing};
+use crate::{Engine, Verdict};
 
 /// A longer gap between two evaluations does not count as observed.
 const COUNTED_MAX: Span = Span::secs(2);
 
 impl Engine {
     /// The current or last rollout.
-    pub(crate) fn rollout(&self) -> Option<&Rollout> {
+    pub fn rollout(&self) -> Option<&Rollout> {
         self.sharing().rollout()
     }
 
@@ -25,7 +26,7 @@ impl Engine {
     ///
     /// # Errors
     /// If none is running.
-    pub(crate) fn would_abort_rollout(&self) -> Result<(), NotDone> {
+    pub fn would_abort_rollout(&self) -> Result<(), NotDone> {
         match self.rollout().map(|rollout| rollout.state) {
             Some(RolloutState::Running) => Ok(()),
             Some(RolloutState::Promoted) => Err(NotDone::new(
@@ -152,12 +153,7 @@ impl Rollouts<'_> {
     }
 
     /// Does nothing unless a rollout is running. Its nodes are no longer used as a reserve.
-    pub(in crate::engine) fn roll_back(
-        &mut self,
-        decision: &mut DecisionBuilder,
-        who: &str,
-        why: &str,
-    ) {
+    pub(crate) fn roll_back(&mut self, decision: &mut DecisionBuilder, who: &str, why: &str) {
         let Some(rollout) = self.running_rollout() else { return };
         (rollout.state, rollout.why) = (RolloutState::RollingBack, why.to_owned());
         let nodes = rollout.schedule.to.clone();
@@ -167,12 +163,12 @@ impl Rollouts<'_> {
         self.direct_shares(reason);
     }
 
-    pub(in crate::engine) fn receive_gates(&mut self, gates: Gates) {
+    pub(crate) fn receive_gates(&mut self, gates: Gates) {
         self.running_rollout().into_iter().for_each(|rollout| rollout.gates = gates.clone());
     }
 
     /// Called in every evaluation, also while a plan runs.
-    pub(in crate::engine) fn advance_rollout(&mut self, decision: &mut DecisionBuilder) {
+    pub(crate) fn advance_rollout(&mut self, decision: &mut DecisionBuilder) {
         let Some(mut rollout) = self.sharing().rollout().cloned() else { return };
         if self.durable.traffic.file != self.sharing().shares_in_file() {
             self.record_rollout(

@@ -1,13 +1,14 @@
 //! What differs for a service behind HAProxy: its data is not quorate's concern, its sessions are counted by
 //! the proxies, and the shares take effect when those have their weights.
 
-use crate::engine::handlers::{Evidence, Sharing};
-use crate::model::DatabaseKind;
-use crate::model::route::RouteState;
-use crate::model::words::joined;
+use quorate_model::DatabaseKind;
+use quorate_model::route::RouteState;
+use quorate_model::words::joined;
+
+use crate::handlers::{Evidence, Sharing};
 
 impl Evidence<'_> {
-    pub(in crate::engine) fn is_service(&self) -> bool {
+    pub(crate) fn is_service(&self) -> bool {
         self.cluster.engine == DatabaseKind::Service
     }
 }

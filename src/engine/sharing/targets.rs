@@ -1,15 +1,16 @@
 //! The shares that the nodes would get after a failure, a drain or a stage of a rollout.
 
+use quorate_model::NodeId;
+use quorate_model::plan::Candidate;
+use quorate_model::rollout::Schedule;
+use quorate_model::topology::{Node, Role};
+use quorate_model::words::Refusal;
+
 use super::distribute::{Carrier, Distribution, distribute};
 use super::units_of;
-use crate::engine::Verdict;
-use crate::engine::handlers::{Planner, Sharing};
-use crate::engine::planning::plans::NoPlan;
-use crate::model::NodeId;
-use crate::model::plan::Candidate;
-use crate::model::rollout::Schedule;
-use crate::model::topology::{Node, Role};
-use crate::model::words::Refusal;
+use crate::Verdict;
+use crate::handlers::{Planner, Sharing};
+use crate::planning::plans::NoPlan;
 
 impl Planner<'_> {
     /// The distribution of the load without `away` and without failed or drained nodes.
@@ -26,7 +27,7 @@ impl Planner<'_> {
 
 impl Sharing<'_> {
     /// Whether an operator has drained the node, or a rollout to it has failed.
-    pub(in crate::engine) fn is_left_out(&self, node: &Node) -> bool {
+    pub(crate) fn is_left_out(&self, node: &Node) -> bool {
         self.durable.drained.contains(&node.node_id)
             || self.durable.draining.contains_key(&node.node_id)
     }

@@ -1,14 +1,14 @@
 //! Verification of the current traffic shares.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::execution::verification::RECENT;
-use crate::engine::handlers::{Requests, Verifier};
-use crate::engine::rules;
-use crate::model::NodeId;
-use crate::model::command::{Command, Order};
-use crate::model::observation::{NodeReport, WriteProof};
-use crate::model::share::Shares;
-use crate::model::words::{Part, Proof};
+use quorate_model::command::{Command, Order};
+use quorate_model::observation::{NodeReport, WriteProof};
+use quorate_model::share::Shares;
+use quorate_model::words::{Part, Proof};
+use quorate_model::{NodeId, rules};
+
+use crate::decision::DecisionBuilder;
+use crate::execution::verification::RECENT;
+use crate::handlers::{Requests, Verifier};
 
 impl<'a> Verifier<'a> {
     /// The agents that have stored these shares.
@@ -18,7 +18,7 @@ impl<'a> Verifier<'a> {
     }
 
     /// Verifies the current shares.
-    pub(in crate::engine) fn verify_shares(&self) -> Vec<Part> {
+    pub(crate) fn verify_shares(&self) -> Vec<Part> {
         let shares = self.sharing().shares();
         let serving: Vec<&NodeId> =
             shares.of.iter().filter(|(_, units)| **units > 0).map(|(n, _)| n).collect();
@@ -69,7 +69,7 @@ impl<'a> Verifier<'a> {
 
 impl Requests<'_> {
     /// Handles an operator's request for a test write on every serving node.
-    pub(in crate::engine) fn verify_everywhere(
+    pub(crate) fn verify_everywhere(
         &mut self,
         decision: &mut DecisionBuilder,
         who: &str,

@@ -1,16 +1,17 @@
 //! The answer to `quorate why`, built from the same checks that the engine decides by.
 
-use crate::engine::Engine;
-use crate::engine::handlers::Status;
-use crate::model::NodeId;
-use crate::model::outlook::Answer;
-use crate::model::plan::Candidate;
-use crate::model::topology::Strategy;
-use crate::model::view::{ClusterState, Explanation, Phase, StepState, Verdict};
+use quorate_model::NodeId;
+use quorate_model::outlook::Answer;
+use quorate_model::plan::Candidate;
+use quorate_model::topology::Strategy;
+use quorate_model::view::{ClusterState, Explanation, Phase, StepState, Verdict};
+
+use crate::Engine;
+use crate::handlers::Status;
 
 impl Engine {
     /// Explains the current state. The caller adds recent audit records from the store.
-    pub(crate) fn explain(&self) -> Explanation {
+    pub fn explain(&self) -> Explanation {
         let view = self.view();
         let holder = self.durable.holder.as_ref();
         let (constraints, candidates) =
@@ -51,7 +52,7 @@ impl Status<'_> {
             && report.is_some_and(|r| {
                 self.durable.holder.as_ref() == Some(&r.member)
                     && r.data_fault.is_none()
-                    && !crate::engine::planning::candidates::is_empty(&r.resource.state)
+                    && !crate::planning::candidates::is_empty(&r.resource.state)
             })
     }
 
@@ -65,7 +66,7 @@ impl Status<'_> {
             };
         }
         if let Some(pending) = &self.durable.pending {
-            let what = crate::engine::planning::plans::summary(&pending.plan);
+            let what = crate::planning::plans::summary(&pending.plan);
             return Answer::Waits { plan: pending.digest.clone(), what };
         }
         let evidence = &self.nodes[&primary];

@@ -9,4 +9,4 @@ pub(super) mod explain;
 pub(super) mod recovery_options;
 mod resilience;
 pub(super) mod view;
-pub(crate) mod without_plane;
+pub mod without_plane;

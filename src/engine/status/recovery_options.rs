@@ -1,20 +1,21 @@
 //! Recovery options: what an operator can do about an unhealthy cluster. A request is offered only
 //! if it would be accepted now. Otherwise the option names the manual action and the reason for it.
 
-use crate::engine::Engine;
-use crate::engine::evidence::detector;
-use crate::engine::handlers::Recovery;
-use crate::engine::planning::plans::{PlanRequest, summary};
-use crate::model::command::{HistoryOrder, OverrideOrder, VoterOrder};
-use crate::model::loss::LossAccount;
-use crate::model::observation::{Blocked, NodeReport, ResourceState};
-use crate::model::plan::{Plan, PlanKind, Proposal};
-use crate::model::reason::{NodeReason, StateReason};
-use crate::model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
-use crate::model::topology::{Role, Strategy};
-use crate::model::view::{ClusterState, Phase, Verdict};
-use crate::model::words::{Basis, CheckName, Refusal, joined};
-use crate::model::{Member, NodeId, NotDone, VoterSet};
+use quorate_model::command::{HistoryOrder, OverrideOrder, VoterOrder};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::{Blocked, NodeReport, ResourceState};
+use quorate_model::plan::{Plan, PlanKind, Proposal};
+use quorate_model::reason::{NodeReason, StateReason};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
+use quorate_model::topology::{Role, Strategy};
+use quorate_model::view::{ClusterState, Phase, Verdict};
+use quorate_model::words::{Basis, CheckName, Refusal, joined};
+use quorate_model::{Member, NodeId, NotDone, VoterSet};
+
+use crate::Engine;
+use crate::evidence::detector;
+use crate::handlers::Recovery;
+use crate::planning::plans::{PlanRequest, summary};
 
 /// The placeholder requester of draft plans. Permissions are checked when a user makes the request.
 const DRAFT_REQUESTER: &str = "a person";
@@ -32,7 +33,7 @@ impl Engine {
     ///
     /// # Errors
     /// Why it would be refused.
-    pub(crate) fn would_take(&self, option: &WayOut) -> Result<(), String> {
+    pub fn would_take(&self, option: &WayOut) -> Result<(), String> {
         let message = |r: Result<(), NotDone>| r.map_err(|refused| refused.to_string());
         match &option.act {
             Act::Propose(what) => {
@@ -209,7 +210,7 @@ impl Recovery<'_> {
         let waits = plan.kind == PlanKind::Failover
             && !self.evidence().is_released()
             && !self.evidence().lease_is_over();
-        let grant_duration = crate::lease::Terms::for_duration(self.cluster.lease).promise();
+        let grant_duration = quorate_lease::Terms::for_duration(self.cluster.lease).promise();
         Some(Needs {
             quorum: self.evidence().quorum(),
             reachable: self.evidence().reachable_voters(),
@@ -241,7 +242,7 @@ impl Recovery<'_> {
         });
         options.extend(moves);
         let table = self.ranking().resume_table(&holder);
-        let only_crashes = |c: &&crate::model::plan::Candidate| {
+        let only_crashes = |c: &&quorate_model::plan::Candidate| {
             let mut failing = c.failing().peekable();
             failing.peek().is_some() && failing.all(|k| k.name == CheckName::CrashLoop)
         };
@@ -263,9 +264,7 @@ impl Recovery<'_> {
             }
             // An empty node needs no action.
             let report = self.nodes.get(&candidate.node).and_then(|m| m.report.as_ref());
-            if report
-                .is_some_and(|r| crate::engine::planning::candidates::is_empty(&r.resource.state))
-            {
+            if report.is_some_and(|r| crate::planning::candidates::is_empty(&r.resource.state)) {
                 empty.push(candidate.node.clone());
                 continue;
             }
@@ -522,7 +521,7 @@ impl Recovery<'_> {
             if self.reports_normally(node) && unhealthy(node) && !message {
                 options.push(
                     match (
-                        crate::engine::evidence::state::connection_refusal(report),
+                        crate::evidence::state::connection_refusal(report),
                         &report.resource.state,
                     ) {
                         (Some(message), _) => {

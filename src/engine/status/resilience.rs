@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::Engine;
-use crate::engine::handlers::Status;
-use crate::engine::planning::footprint::Footprint;
-use crate::lease::Terms;
-use crate::model::ability::Aftermath;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::PlanKind;
-use crate::model::protection::Domain;
-use crate::model::resilience::{DomainLoss, Hint, Lost, Places, Returns};
-use crate::model::topology::Strategy;
-use crate::model::words::CheckName;
-use crate::model::{NodeId, Span};
+use quorate_lease::Terms;
+use quorate_model::ability::Aftermath;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::PlanKind;
+use quorate_model::protection::Domain;
+use quorate_model::resilience::{DomainLoss, Hint, Lost, Places, Returns};
+use quorate_model::topology::Strategy;
+use quorate_model::words::CheckName;
+use quorate_model::{NodeId, Span};
+
+use crate::Engine;
+use crate::handlers::Status;
+use crate::planning::footprint::Footprint;
 
 /// The time allowed for a promotion, or for a change of the synchronous set.
 const CHANGE_TAKES: Span = Span::millis(500);
@@ -22,7 +23,7 @@ const CHANGE_TAKES: Span = Span::millis(500);
 impl Engine {
     /// One row for each node, site and region. Empty without a primary, during a plan, and for clusters
     /// that agents do not fail over by lease.
-    pub(crate) fn domain_losses(&self, places: &Places) -> Vec<DomainLoss> {
+    pub fn domain_losses(&self, places: &Places) -> Vec<DomainLoss> {
         let is_assessed = self.supervisor().is_none()
             && !self.evidence().shares_traffic()
             && self.durable.run.is_none();
@@ -137,7 +138,7 @@ impl Status<'_> {
         }
         match self.cluster.protection.allows_fallback_to(standbys.len()) {
             true => {
-                row.takes(crate::model::protection::stall_limit(self.cluster.lease) + CHANGE_TAKES)
+                row.takes(quorate_model::protection::stall_limit(self.cluster.lease) + CHANGE_TAKES)
             }
             false => row.needs(Returns::Operator, Hint::CommitsWait),
         }

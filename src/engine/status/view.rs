@@ -1,21 +1,22 @@
 //! Builds the `ClusterView` that users see from the engine's state.
 
-use crate::engine::handlers::{Evidence, Planner, Status};
-use crate::engine::{Engine, sharing};
-use crate::model::database::Losses;
-use crate::model::message::Message;
-use crate::model::observation::ResourceState;
-use crate::model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
-use crate::model::plan::{Candidate, PlanKind};
-use crate::model::reason::StateReason;
-use crate::model::record::ChainVerdict;
-use crate::model::topology::{Cluster, Detection, Policy, Role, Strategy};
-use crate::model::view::{
+use quorate_model::database::Losses;
+use quorate_model::message::Message;
+use quorate_model::observation::ResourceState;
+use quorate_model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
+use quorate_model::plan::{Candidate, PlanKind};
+use quorate_model::reason::StateReason;
+use quorate_model::record::ChainVerdict;
+use quorate_model::topology::{Cluster, Detection, Policy, Role, Strategy};
+use quorate_model::view::{
     AtDeadline, ClusterState, ClusterView, Maker, NodeView, Owner, Phase, PhaseView, RunView,
     StepState, Verdict,
 };
-use crate::model::words::{CheckName, Finding};
-use crate::model::{Epoch, NodeId, Span, WallTime};
+use quorate_model::words::{CheckName, Finding};
+use quorate_model::{Epoch, NodeId, Span, WallTime};
+
+use crate::handlers::{Evidence, Planner, Status};
+use crate::{Engine, sharing};
 
 /// If the observers have not reached a verdict within this, they will not without an operator.
 const STUCK_AFTER: Span = Span::secs(4);
@@ -91,7 +92,7 @@ pub(crate) fn blank(cluster: &Cluster, policy: &Policy, made: WallTime) -> Clust
 
 impl Engine {
     /// What became of the previous pending plan, if it ended recently; otherwise empty.
-    pub(crate) fn plan_news(&self) -> String {
+    pub fn plan_news(&self) -> String {
         self.status().plan_news()
     }
 }
@@ -107,7 +108,7 @@ impl Status<'_> {
             .any(|r| r.resource.is_simulated());
         view.say(*self.state, self.state_why.clone());
         view.epoch = self.durable.epoch;
-        let grant_duration = crate::lease::Terms::for_duration(self.cluster.lease).promise();
+        let grant_duration = quorate_lease::Terms::for_duration(self.cluster.lease).promise();
         let holding = primary
             .as_ref()
             .and_then(|p| self.nodes.get(p))
@@ -149,7 +150,7 @@ impl Status<'_> {
         view
     }
 
-    fn draw_node(&self, node: &crate::model::topology::Node) -> NodeView {
+    fn draw_node(&self, node: &quorate_model::topology::Node) -> NodeView {
         let evidence = &self.nodes[&node.node_id];
         // Only a fresh report describes the current state.
         let reported = evidence.age(self.now).is_some_and(|age| age < Span::secs(2));
@@ -186,13 +187,13 @@ impl Status<'_> {
             address: node.address_for(self.cluster.engine),
             redis_port: node
                 .redis_port
-                .filter(|_| self.cluster.engine == crate::model::DatabaseKind::PostgresRedis),
+                .filter(|_| self.cluster.engine == quorate_model::DatabaseKind::PostgresRedis),
             verdict: evidence.verdict,
             why: reason.message(),
             reason,
             phi_milli: evidence.phi_milli(self.now),
             heartbeat_age: evidence.age(self.now),
-            votes: crate::engine::evidence::observers::votes(
+            votes: crate::evidence::observers::votes(
                 self.cluster,
                 self.nodes,
                 &node.node_id,
@@ -211,7 +212,7 @@ impl Status<'_> {
             lag_history: evidence.lag_history(self.now),
             server: None,
             interval: evidence.detector.interval(),
-            health: Some(crate::engine::evidence::health::view(evidence, self.policy, self.now)),
+            health: Some(crate::evidence::health::view(evidence, self.policy, self.now)),
             share: self.evidence().shares_traffic().then(|| self.sharing().units(&node.node_id)),
             capacity: self.evidence().shares_traffic().then(|| sharing::units_of(node)),
             drained: self.durable.draining.get(&node.node_id).cloned(),
@@ -298,7 +299,7 @@ impl Status<'_> {
                 | Phase::Routing
                 | Phase::Verifying,
                 None,
-            ) => (Owner::Plane, Some(crate::engine::JUDGE_INTERVAL), Some(AtDeadline::Ends)),
+            ) => (Owner::Plane, Some(crate::JUDGE_INTERVAL), Some(AtDeadline::Ends)),
         };
         let ways_out = self.recovery().recovery_options();
         let at_deadline = then.map_or("", AtDeadline::words).to_owned();
@@ -418,11 +419,7 @@ impl Status<'_> {
             Phase::NeedsPerson => {
                 let left =
                     Some(self.now.until(self.triggers.retry_at)).filter(|left| *left > Span::ZERO);
-                Next::Sought {
-                    every: crate::engine::RETRY_AFTER,
-                    left,
-                    why: self.triggers.refusal.clone(),
-                }
+                Next::Sought { every: crate::RETRY_AFTER, left, why: self.triggers.refusal.clone() }
             }
             Phase::Stabilising => Next::Stabilises,
             Phase::Aborted | Phase::RolledBack
@@ -483,7 +480,7 @@ impl Planner<'_> {
             loss: self.redis().with_redis_of_lost_host(loss),
             slots: self.ranking().slots_lost(primary, &best.node),
             measured: self.attempts.outages.back().copied(),
-            bound: crate::lease::Terms::for_duration(self.cluster.lease).promise(),
+            bound: quorate_lease::Terms::for_duration(self.cluster.lease).promise(),
         }
     }
 }

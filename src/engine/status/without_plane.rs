@@ -1,22 +1,21 @@
 //! The view that an agent gives when no control plane is reachable: its own and its peers' reports
 //! with their ages, and no conclusions beyond what the lease grants prove.
 
-use crate::model::message::{Message, message};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::outlook::{Death, IfDied, Next, Outlook, Then};
-use crate::model::readiness::Serving;
-use crate::model::reason::{Chore, NodeReason, StateReason};
-use crate::model::record::ChainVerdict;
-use crate::model::recovery::{Act, Brings, Ground, Keeps, WayOut};
-use crate::model::residency;
-use crate::model::route::{Route, RouteState, RouteStatus};
-use crate::model::topology::{Cluster, Policy, Role, Strategy};
-use crate::model::view::{ClusterState, ClusterView, Maker, NodeView, Owner, PhaseView, Verdict};
-use crate::model::{Epoch, NodeId, Span, WallTime};
+use quorate_model::message::{Message, message};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::outlook::{Death, IfDied, Next, Outlook, Then};
+use quorate_model::readiness::Serving;
+use quorate_model::reason::{Chore, NodeReason, StateReason};
+use quorate_model::record::ChainVerdict;
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, WayOut};
+use quorate_model::route::{Route, RouteState, RouteStatus};
+use quorate_model::topology::{Cluster, Policy, Role, Strategy};
+use quorate_model::view::{ClusterState, ClusterView, Maker, NodeView, Owner, PhaseView, Verdict};
+use quorate_model::{Epoch, NodeId, Span, WallTime, residency};
 
 /// A report and how old it is.
 #[derive(Clone, Debug)]
-pub(crate) struct Heard {
+pub struct Heard {
     /// The node's state, as its agent reported it.
     pub report: NodeReport,
     /// The time since the report was received.
@@ -24,7 +23,7 @@ pub(crate) struct Heard {
 }
 
 /// Reports older than this do not describe the current state.
-pub(crate) const STALE: Span = crate::model::freshness::PEER;
+pub const STALE: Span = quorate_model::freshness::PEER;
 
 /// Only a plane compares the routes with the primary.
 fn unknown_route(route: &Route) -> RouteStatus {
@@ -38,7 +37,7 @@ fn unknown_route(route: &Route) -> RouteStatus {
 }
 
 /// Builds the view of the agent on node `me`.
-pub(crate) fn from_agents(
+pub fn from_agents(
     cluster: &Cluster,
     policy: &Policy,
     me: &NodeId,
@@ -83,7 +82,7 @@ pub(crate) fn from_agents(
                 address: node.address_for(cluster.engine),
                 redis_port: node
                     .redis_port
-                    .filter(|_| cluster.engine == crate::model::DatabaseKind::PostgresRedis),
+                    .filter(|_| cluster.engine == quorate_model::DatabaseKind::PostgresRedis),
                 verdict,
                 why: reason.message(),
                 reason,
@@ -167,7 +166,7 @@ pub(crate) fn from_agents(
 }
 
 /// Adds why the planes that the agent reaches have no leader.
-pub(crate) fn explain(view: &mut ClusterView, why: String) {
+pub fn explain(view: &mut ClusterView, why: String) {
     let primary = view
         .primary
         .as_ref()
@@ -315,7 +314,7 @@ fn maintenance_notes(report: &NodeReport) -> NodeReason {
     if list.is_empty() { NodeReason::Well } else { NodeReason::Chores { list } }
 }
 
-pub(crate) fn chores(node: &NodeId, runs: &str, serving: &Serving) -> Vec<Chore> {
+pub fn chores(node: &NodeId, runs: &str, serving: &Serving) -> Vec<Chore> {
     let mut list: Vec<Chore> = serving.archive.iter().cloned().map(Chore::Archive).collect();
     list.extend(serving.slots.iter().filter(|s| s.is_left()).cloned().map(Chore::Slot));
     list.extend(serving.owed.clone().map(Chore::Owes));

@@ -1,12 +1,13 @@
 //! The checks of a supervised cluster: its candidates, constraints and current state.
 
-use crate::engine::Engine;
-use crate::engine::handlers::Planner;
-use crate::model::NotDone;
-use crate::model::plan::{Candidate, Check};
-use crate::model::supervised::{Observation, Server, Tool};
-use crate::model::view::{ClusterState, Verdict};
-use crate::model::words::{Finding, Part, PartName, Refusal};
+use quorate_model::NotDone;
+use quorate_model::plan::{Candidate, Check};
+use quorate_model::supervised::{Observation, Server, Tool};
+use quorate_model::view::{ClusterState, Verdict};
+use quorate_model::words::{Finding, Part, PartName, Refusal};
+
+use crate::Engine;
+use crate::handlers::Planner;
 
 fn tool_check(obstacles: &[String]) -> Check {
     Finding::Obstacles { list: obstacles.to_vec() }.check(obstacles.is_empty())
@@ -17,7 +18,7 @@ impl Engine {
     ///
     /// # Errors
     /// That refusal.
-    pub(crate) fn needs_agents(&self, request: &str) -> Result<(), NotDone> {
+    pub fn needs_agents(&self, request: &str) -> Result<(), NotDone> {
         let refusal = |tool: Tool| {
             let why = match tool {
                 Tool::Postgres => "this cluster is only observed".into(),

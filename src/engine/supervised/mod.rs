@@ -9,13 +9,12 @@ pub(super) mod state;
 
 use std::collections::BTreeMap;
 
+use quorate_model::supervised::{Attempt, Event, Observation, Tool};
+use quorate_model::{Digest, NodeId, Timestamp, freshness};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::Engine;
-use crate::engine::handlers::{Assessor, Evidence, Planner};
-use crate::model::freshness;
-use crate::model::supervised::{Attempt, Event, Observation, Tool};
-use crate::model::{Digest, NodeId, Timestamp};
+use crate::Engine;
+use crate::handlers::{Assessor, Evidence, Planner};
 
 /// What the tool reported last.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,7 +37,7 @@ impl Supervision {
 
 impl Engine {
     /// The tool that runs the cluster; `None` if quorate's agents do.
-    pub(crate) fn supervisor(&self) -> Option<Tool> {
+    pub fn supervisor(&self) -> Option<Tool> {
         self.evidence().supervisor()
     }
 }

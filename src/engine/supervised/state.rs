@@ -1,18 +1,18 @@
 //! The verdicts, the cluster's state and the view of a supervised cluster.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::evidence::node::NodeEvidence;
-use crate::engine::handlers::{Assessor, Planner, Status};
-use crate::engine::{Engine, rules};
-use crate::model::event::EventFacts;
-use crate::model::message::{Message, message};
-use crate::model::outlook::{Answer, IfDied, Next, Outlook};
-use crate::model::reason::{NodeReason, StateReason};
-use crate::model::supervised::Slots;
-use crate::model::supervised::{Observation, Server, SupervisorView, Tool};
-use crate::model::topology::{Node, Role};
-use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
-use crate::model::{Epoch, Member, NodeId};
+use quorate_model::event::EventFacts;
+use quorate_model::message::{Message, message};
+use quorate_model::outlook::{Answer, IfDied, Next, Outlook};
+use quorate_model::reason::{NodeReason, StateReason};
+use quorate_model::supervised::{Observation, Server, Slots, SupervisorView, Tool};
+use quorate_model::topology::{Node, Role};
+use quorate_model::view::{ClusterState, ClusterView, Phase, Verdict};
+use quorate_model::{Epoch, Member, NodeId, rules};
+
+use crate::Engine;
+use crate::decision::DecisionBuilder;
+use crate::evidence::node::NodeEvidence;
+use crate::handlers::{Assessor, Planner, Status};
 
 /// The most members that are shown.
 const NODES_MAX: usize = 64;
@@ -56,8 +56,7 @@ impl Engine {
 
 impl Assessor<'_> {
     fn drop_overtaken_plan(&mut self, decision: &mut DecisionBuilder) {
-        let is_overtaken =
-            |pending: &mut crate::engine::Pending| pending.plan.epoch != self.durable.epoch;
+        let is_overtaken = |pending: &mut crate::Pending| pending.plan.epoch != self.durable.epoch;
         let mut pending = self.durable.pending.clone();
         if let Some(overtaken) = pending.take_if(is_overtaken) {
             let text = format!(
@@ -202,7 +201,7 @@ impl Status<'_> {
         view.primary = observation.and_then(|observation| observation.leader.clone());
         (view.votes, view.voters, view.quorum) = match &self.supervision.observed {
             Some((last, _)) => (
-                if age < Some(crate::model::freshness::SUPERVISOR) { last.votes } else { 0 },
+                if age < Some(quorate_model::freshness::SUPERVISOR) { last.votes } else { 0 },
                 last.voters,
                 last.quorum,
             ),

@@ -1,11 +1,13 @@
 //! A supervised switchover is sent once, and judged by what the cluster shows afterwards.
 
-use crate::engine::{Effect, Engine, Input, PersonOrder};
-use crate::model::outlook::Next;
-use crate::model::plan::{Approval, Proposal};
-use crate::model::supervised::{Attempt, Event, Observation, Server, Setting};
-use crate::model::view::{ClusterState, Outcome, Verdict};
-use crate::model::{Digest, NodeId, Span, Timestamp, WallTime};
+use quorate_model::outlook::Next;
+use quorate_model::plan::{Approval, Proposal};
+use quorate_model::request::PersonOrder;
+use quorate_model::supervised::{Attempt, Event, Observation, Server, Setting};
+use quorate_model::view::{ClusterState, Outcome, Verdict};
+use quorate_model::{Digest, NodeId, Span, Timestamp, WallTime};
+
+use crate::{Effect, Engine, Input};
 
 /// The timeline that stands for a standby cluster.
 const STANDBY_TIMELINE: u64 = 9;
@@ -16,8 +18,8 @@ impl Plane {
     fn new() -> Self {
         let text = "cluster_id: c\nname: C\nregions: [r]\nsupervisor: {tool: patroni, endpoints: ['http://a']}\n\
                     nodes: [{node_id: a, hostname: a, role: primary, region: r, site: s}]";
-        let cluster = crate::config::cluster::parse("cluster.yaml".as_ref(), text).unwrap();
-        let policy = crate::config::policy::of_observer(&cluster).unwrap();
+        let cluster = quorate_config::cluster::parse("cluster.yaml".as_ref(), text).unwrap();
+        let policy = quorate_config::policy::of_observer(&cluster).unwrap();
         let mut plane =
             Self(Engine::new(cluster, policy, Timestamp(0), WallTime(0)), Timestamp(0), vec![]);
         plane.sees("a", 1);
@@ -27,7 +29,7 @@ impl Plane {
     fn feed(&mut self, after: Span, input: Input) {
         self.1 = self.1 + after;
         let decision = self.0.handle(self.1, WallTime(0), input);
-        self.2.extend(decision.release(&crate::engine::tests::Receipt(self.1)));
+        self.2.extend(decision.release(&crate::testing::Receipt(self.1)));
     }
 
     fn sees(&mut self, leader: &str, epoch: u64) {

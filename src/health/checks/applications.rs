@@ -3,22 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_engine::regions::{after_regional_failover, primary_region};
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::link::{LinkState, LinkStatus};
+use quorate_model::message::{Message, message};
+use quorate_model::notification::Severity;
+use quorate_model::pooler_access::Gap;
+use quorate_model::probe::ProbeState;
+use quorate_model::resilience::first_unsurvived;
+use quorate_model::route::{Route, RouteState, RouteStatus, Unverified};
+use quorate_model::view::{ClusterState, NodeView};
+use quorate_model::words::joined;
+use quorate_model::writes::Writes;
+use quorate_model::{Span, WallTime, freshness, residency};
+
 use super::Case;
-use crate::engine::regions::{after_regional_failover, primary_region};
-use crate::health::answers::{Answers, Fresh, Missing};
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::link::{LinkState, LinkStatus};
-use crate::model::message::{Message, message};
-use crate::model::notification::Severity;
-use crate::model::pooler_access::Gap;
-use crate::model::probe::ProbeState;
-use crate::model::resilience::first_unsurvived;
-use crate::model::route::{Route, RouteState, RouteStatus, Unverified};
-use crate::model::view::{ClusterState, NodeView};
-use crate::model::words::joined;
-use crate::model::writes::Writes;
-use crate::model::{Span, WallTime, freshness, residency};
+use crate::answers::{Answers, Fresh, Missing};
 
 /// An agent resumes its pooler this soon after a plan is aborted.
 const RESUMED_WITHIN: Span = Span::secs(3);
@@ -253,7 +254,7 @@ fn failed_route(
     let error = error.unwrap_or_else(|| ServerError::of_text(&route.why));
     let found = if error.kind == ErrorKind::Paused {
         let node = route.node.as_ref().map_or("its host", |node| node.as_str());
-        let resume = |node: &crate::model::NodeId| Action::ResumePooler {
+        let resume = |node: &quorate_model::NodeId| Action::ResumePooler {
             node: node.clone(),
             route: name.to_string(),
         };

@@ -1,13 +1,14 @@
 //! What the vitals show of a server's readers, consumers, subscriptions and settings.
 
+use quorate_model::finding::{Code, Finding};
+use quorate_model::observation::{ResourceFacts, ResourceState};
+use quorate_model::size::Size;
+use quorate_model::text::counted;
+use quorate_model::vitals::{INTERVAL, Vital};
+use quorate_model::{NodeId, Span};
+
 use super::Case;
-use crate::health::trends::Trend;
-use crate::model::finding::{Code, Finding};
-use crate::model::observation::{ResourceFacts, ResourceState};
-use crate::model::size::Size;
-use crate::model::text::counted;
-use crate::model::vitals::{INTERVAL, Vital};
-use crate::model::{NodeId, Span};
+use crate::trends::Trend;
 
 const LOCK_WAIT_MAX: Span = Span::secs(5);
 /// An active slot may retain this many times `max_wal_size`, as it does during a bulk load.

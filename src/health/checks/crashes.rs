@@ -1,10 +1,11 @@
 //! The crashes of server processes. A failover ends the outage, and leaves the cause in place.
 
+use quorate_model::Span;
+use quorate_model::event::{ServerChange, ServerEvent};
+use quorate_model::finding::{Code, Finding};
+use quorate_model::observation::NodeReport;
+
 use super::Case;
-use crate::model::Span;
-use crate::model::event::{ServerChange, ServerEvent};
-use crate::model::finding::{Code, Finding};
-use crate::model::observation::NodeReport;
 
 /// A second crash within this time is taken for a repetition, on whichever node.
 const REPEATS_WITHIN: Span = Span::secs(3_600);

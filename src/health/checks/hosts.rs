@@ -1,21 +1,21 @@
 //! What each host has beside its server's role: the archive, slots, certificates, disks and configuration.
 
+use quorate_engine::evidence::{certificates, disk_space};
+use quorate_engine::status::without_plane::chores;
+use quorate_model::encryption::Encryption;
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::message::{Message, message};
+use quorate_model::observation::{Certificate, NodeReport, ResourceFacts, ResourceState, Room};
+use quorate_model::readiness::Serving;
+use quorate_model::reason::{Chore, NodeReason, Problem};
+use quorate_model::text::shortened;
+use quorate_model::view::{NodeView, Verdict};
+use quorate_model::writes::Writes;
+use quorate_model::{DatabaseKind, NodeId, Span, WallTime, freshness, revision};
+
 use super::Case;
-use crate::engine::evidence::{certificates, disk_space};
-use crate::engine::status::without_plane::chores;
-use crate::health::answers::{Answers, Evidence, Fresh, Missing};
-use crate::model::encryption::Encryption;
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::message::{Message, message};
-use crate::model::observation::NodeReport;
-use crate::model::observation::{Certificate, ResourceFacts, ResourceState, Room};
-use crate::model::readiness::Serving;
-use crate::model::reason::{Chore, NodeReason, Problem};
-use crate::model::text::shortened;
-use crate::model::view::{NodeView, Verdict};
-use crate::model::writes::Writes;
-use crate::model::{DatabaseKind, NodeId, Span, WallTime, freshness, revision};
+use crate::answers::{Answers, Evidence, Fresh, Missing};
 
 /// A file system with fewer free bytes counts as full.
 const FULL_BELOW: u64 = 1 << 20;
@@ -366,11 +366,13 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Assessed as _;
 
     #[test]
     fn a_host_with_a_shorter_revocation_list_is_a_finding() {
-        use crate::engine::tests::{World, report};
-        let mut world = World::steady(crate::model::topology::Strategy::Manual);
+        use quorate_engine::testing::World;
+        use quorate_model::fixtures::report;
+        let mut world = World::steady(quorate_model::topology::Strategy::Manual);
         // The agent of n2 is older, and reports no count.
         for (node, revoked) in [("n1", Some(2)), ("n2", None), ("n3", Some(1))] {
             let own = revision::RevisionState {
@@ -379,7 +381,7 @@ mod tests {
                 problem: None,
                 revoked,
             };
-            world.receive(crate::model::observation::NodeReport {
+            world.receive(quorate_model::observation::NodeReport {
                 revision: Some(own),
                 ..report(node)
             });

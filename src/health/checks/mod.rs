@@ -19,24 +19,26 @@ mod supervised;
 mod upstream;
 mod writes;
 
+pub use resources::NEARLY_FULL;
+
 use std::collections::BTreeMap;
 
-pub(crate) use self::nodes::role;
-pub(super) use self::queried::by_hand;
-pub(crate) use self::resources::NEARLY_FULL;
-pub(super) use self::strain::add_strain;
-pub(super) use self::writes::failing_since;
-use super::answers::{Answers, Evidence, Fresh, Missing};
-use super::trends::Trend;
-use super::{Facts, History, Sources, Trends};
-use crate::engine::Engine;
-use crate::model::finding::{Code, Concern, Finding, Part};
-use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
-use crate::model::queried::{Gap, Queried, QueriedServers};
-use crate::model::reason::NodeReason;
-use crate::model::view::{ClusterView, NodeView, RunView};
-use crate::model::vitals::Vitals;
-use crate::model::{NodeId, Span, WallTime, freshness};
+pub use nodes::role;
+pub(super) use queried::by_hand;
+use quorate_engine::Engine;
+use quorate_model::finding::{Code, Concern, Finding, Part};
+use quorate_model::observation::{NodeReport, ResourceFacts, ResourceState};
+use quorate_model::queried::{Gap, Queried, QueriedServers};
+use quorate_model::reason::NodeReason;
+use quorate_model::view::{ClusterView, NodeView, RunView};
+use quorate_model::vitals::Vitals;
+use quorate_model::{NodeId, Span, WallTime, freshness};
+pub(super) use strain::add_strain;
+pub(super) use writes::failing_since;
+
+use crate::answers::{Answers, Evidence, Fresh, Missing};
+use crate::trends::Trend;
+use crate::{Facts, History, Sources, Trends};
 
 /// The most nodes named in one sentence.
 const NAMED_MAX: usize = 3;
@@ -94,7 +96,7 @@ pub(super) fn ask(part: Part, case: &Case<'_>, answers: &mut Answers) {
         case.concerns.iter().filter(|one| one.code.part() == part)
     {
         let finding = match code {
-            Code::NotProtectedYet => code.about(subject).by(crate::model::finding::Action::Wait),
+            Code::NotProtectedYet => code.about(subject).by(quorate_model::finding::Action::Wait),
             _ => code.about(subject),
         };
         let is_specific =

@@ -1,17 +1,18 @@
 //! Whether each agent reports, and whether its server works.
 
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::message::{Kind, Message, message};
+use quorate_model::notification::Severity;
+use quorate_model::observation::{NodeReport, ResourceState, VoteFacts};
+use quorate_model::reason::NodeReason;
+use quorate_model::text::counted;
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::{Span, freshness};
+
 use super::{Case, own_reason, upstream};
-use crate::health::answers::{Answers, Fresh, Missing};
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::message::{Kind, Message, message};
-use crate::model::notification::Severity;
-use crate::model::observation::{NodeReport, ResourceState, VoteFacts};
-use crate::model::reason::NodeReason;
-use crate::model::text::counted;
-use crate::model::topology::Role;
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{Span, freshness};
+use crate::answers::{Answers, Fresh, Missing};
 
 /// A primary lists a lost standby for up to this long (`wal_sender_timeout`).
 const SENDER_TIMEOUT: Span = Span::secs(10);
@@ -23,7 +24,7 @@ const REJOINS_WITHIN: Span = Span::secs(10);
 const RECOVERY_STILL_MAX: Span = Span::secs(120);
 
 /// The node's role: `primary`, `standby`, `witness`, `candidate` or `ex-primary`.
-pub(crate) fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
+pub fn role<'a>(view: &ClusterView, node: &'a NodeView) -> &'a str {
     if view.supervisor.is_some() {
         return node.server.as_ref().map_or("unknown", |server| &server.role);
     }
@@ -137,7 +138,7 @@ fn newest_vote<'a>(case: &Case<'a>) -> Option<&'a VoteFacts> {
 fn is_removed(case: &Case<'_>, node: &NodeView) -> bool {
     !node.non_voting
         && newest_vote(case).is_some_and(|vote| {
-            crate::model::VoterSet::overrides_of(vote.voters_version) > 0
+            quorate_model::VoterSet::overrides_of(vote.voters_version) > 0
                 && vote.members.iter().all(|voter| voter.node != node.node)
         })
 }
@@ -271,20 +272,20 @@ fn not_voting(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<F
 }
 
 /// A small copy is complete before the agent next looks for damage.
-fn is_just_rebuilt(case: &Case<'_>, node: &crate::model::NodeId) -> bool {
-    use crate::model::maintenance::Task;
+fn is_just_rebuilt(case: &Case<'_>, node: &quorate_model::NodeId) -> bool {
+    use quorate_model::maintenance::Task;
     case.view.run.iter().any(|run| {
         run.body.repair().is_some_and(|one| one.node == *node && one.task == Task::Rebuild)
-            && run.outcome == Some(crate::model::view::Outcome::Verified)
-            && run.ended.is_some_and(|at| at.until(case.view.made) < crate::model::Span::secs(15))
+            && run.outcome == Some(quorate_model::view::Outcome::Verified)
+            && run.ended.is_some_and(|at| at.until(case.view.made) < quorate_model::Span::secs(15))
     })
 }
 
 /// Whether another node is a sound primary. A Redis is refilled without an operator.
-fn may_rebuild(case: &Case<'_>, node: &crate::model::NodeId) -> bool {
+fn may_rebuild(case: &Case<'_>, node: &quorate_model::NodeId) -> bool {
     let is_source =
         |own: &NodeReport| own.member.node != *node && own.resource.corruption.is_none();
-    case.view.engine != crate::model::DatabaseKind::Redis
+    case.view.engine != quorate_model::DatabaseKind::Redis
         && case.primary().is_some_and(|primary| is_source(primary.get()))
 }
 
@@ -429,7 +430,7 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         NodeReason::TurnsAway { said } if server.busy => {
             let busy = super::resources::busy(id, server).because(said);
             return Some(if report.holding.is_some() {
-                busy.writes(crate::model::writes::Writes::Unknown)
+                busy.writes(quorate_model::writes::Writes::Unknown)
             } else {
                 busy
             });
@@ -443,10 +444,12 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::tests::{World, report};
-    use crate::model::observation::{ResourceFacts, ResourceState, StopEvidence, VoteFacts};
-    use crate::model::topology::Strategy;
-    use crate::model::{Member, WallTime};
+    use crate::Assessed as _;
+    use quorate_engine::testing::World;
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::{ResourceFacts, ResourceState, StopEvidence, VoteFacts};
+    use quorate_model::topology::Strategy;
+    use quorate_model::{Member, WallTime};
 
     /// A node follows the primary only as a voter, so an empty one would wait for ever.
     #[test]

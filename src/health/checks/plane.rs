@@ -1,14 +1,15 @@
 //! The control plane's own parts: the other planes, the store, the audit log, channels and credentials.
 
+use quorate_engine::status::without_plane::STALE;
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::leader::PlaneRole;
+use quorate_model::message::message;
+use quorate_model::notification::ChannelState;
+use quorate_model::view::Maker;
+
 use super::Case;
-use crate::engine::status::without_plane::STALE;
-use crate::health::Budget;
-use crate::health::answers::{Answers, Missing};
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::leader::PlaneRole;
-use crate::model::message::message;
-use crate::model::notification::ChannelState;
-use crate::model::view::Maker;
+use crate::Budget;
+use crate::answers::{Answers, Missing};
 
 /// The most clusters with which a plane is known to work; see `docs/reference/benchmarks.md`.
 const CLUSTERS_MEASURED: usize = 500;

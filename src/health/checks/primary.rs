@@ -1,21 +1,22 @@
 //! Whether there is a primary, and whether it commits. What the lease shows is the engine's conclusion;
 //! this check adds the cause.
 
+use quorate_model::finding::{Action, Answer, Code, Finding, Part};
+use quorate_model::notification::Severity;
+use quorate_model::observation::{ResourceState, StandbyFacts};
+use quorate_model::reason::{LastLease, LastWrites, NodeReason, StateReason};
+use quorate_model::rollout::RolloutState;
+use quorate_model::size::Size;
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterState, Maker, NodeView, Verdict};
+use quorate_model::vitals::Vital;
+use quorate_model::words::CheckName;
+use quorate_model::writes::Writes;
+use quorate_model::{DatabaseKind, NodeId, Span};
+
 use super::nodes::{lost_region, streams_without_agent};
 use super::{Case, named_are, own_reason};
-use crate::health::answers::{Answers, Missing};
-use crate::model::finding::{Action, Answer, Code, Finding, Part};
-use crate::model::notification::Severity;
-use crate::model::observation::{ResourceState, StandbyFacts};
-use crate::model::reason::{LastLease, LastWrites, NodeReason, StateReason};
-use crate::model::rollout::RolloutState;
-use crate::model::size::Size;
-use crate::model::topology::Role;
-use crate::model::view::{ClusterState, Maker, NodeView, Verdict};
-use crate::model::vitals::Vital;
-use crate::model::words::CheckName;
-use crate::model::writes::Writes;
-use crate::model::{DatabaseKind, NodeId, Span};
+use crate::answers::{Answers, Missing};
 
 pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
     let view = case.view;
@@ -263,7 +264,7 @@ fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
             let summary = format!("a process of {server} on {node} was killed (out of memory?)");
             return found.saying(summary).adding(cause);
         }
-        return found.ending(&format!(": {}", crate::model::text::shortened(cause, 120)));
+        return found.ending(&format!(": {}", quorate_model::text::shortened(cause, 120)));
     }
     if report.is_some_and(|report| report.is_blank()) {
         let summary = format!("primary {node} was reinstalled, and has no vote or data");

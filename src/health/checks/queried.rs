@@ -1,15 +1,16 @@
 //! What is particular to servers that are known only through SQL. The other checks judge their facts as they
 //! do an agent's.
 
+use quorate_model::NodeId;
+use quorate_model::error::ErrorKind;
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::link::sql::{identifier, literal};
+use quorate_model::queried::{Gap, Need, Unread};
+use quorate_model::view::{ClusterState, NodeView, Verdict};
+use quorate_model::writes::Writes;
+
 use super::Case;
-use crate::health::answers::{Answers, Missing};
-use crate::model::NodeId;
-use crate::model::error::ErrorKind;
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::link::sql::{identifier, literal};
-use crate::model::queried::{Gap, Need, Unread};
-use crate::model::view::{ClusterState, NodeView, Verdict};
-use crate::model::writes::Writes;
+use crate::answers::{Answers, Missing};
 
 /// Whether there is a primary, where no tool names one.
 pub(super) fn primary(case: &Case<'_>, answers: &mut Answers) {
@@ -112,7 +113,7 @@ fn of_gap(node: &NodeView, gap: &Gap, is_primary: bool) -> Option<Finding> {
 }
 
 /// Replaces a remedy that an agent would carry out with what the operator can do.
-pub(in crate::health) fn by_hand(finding: Finding) -> Finding {
+pub(crate) fn by_hand(finding: Finding) -> Finding {
     const SETTING: &str = "default_transaction_read_only";
     let remedy = match &finding.action {
         Action::TerminateSession { node, pid } => {

@@ -1,17 +1,18 @@
 //! Whether the standbys keep up, whether commits have their protection, and whether a successor could serve.
 
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::observation::{NodeReport, ResourceFacts, ResourceState};
+use quorate_model::protection::Domain;
+use quorate_model::reason::{Chore, NodeReason, Problem, Unaccounted};
+use quorate_model::resilience::Hint;
+use quorate_model::size::Size;
+use quorate_model::topology::Role;
+use quorate_model::view::{NodeView, Verdict};
+use quorate_model::{DatabaseKind, Span, freshness};
+
 use super::{Case, own_reason, upstream};
-use crate::health::answers::{Answers, Fresh, Missing};
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::observation::{NodeReport, ResourceFacts, ResourceState};
-use crate::model::protection::Domain;
-use crate::model::reason::{Chore, NodeReason, Problem, Unaccounted};
-use crate::model::resilience::Hint;
-use crate::model::size::Size;
-use crate::model::topology::Role;
-use crate::model::view::{NodeView, Verdict};
-use crate::model::{DatabaseKind, Span, freshness};
+use crate::answers::{Answers, Fresh, Missing};
 
 /// A standby that is this far behind, and applies nothing for this long, stands still. Less may be the start
 /// of a record that is still being written.
@@ -59,7 +60,7 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         holding.map(|holding| &holding.doubt).zip(case.view.primary.as_ref())
         && let Some(why) = doubt.why.clone()
     {
-        let is_cancelled = why.is(crate::model::message::Kind::CancelledWait);
+        let is_cancelled = why.is(quorate_model::message::Kind::CancelledWait);
         let found = Code::DurabilityWarning
             .about(node)
             .quoting(Unaccounted { node: node.clone(), why }.message());
@@ -308,7 +309,7 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
         let (owner, reason) = (&off.owner, &off.reason);
         let summary = format!(
             "automatic failover is on hold by {owner} ({})",
-            crate::model::text::shortened(reason, 24)
+            quorate_model::text::shortened(reason, 24)
         );
         let detail = format!(
             "automatic failover is on hold by {owner} until {}: {reason}",

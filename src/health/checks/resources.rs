@@ -1,22 +1,23 @@
 //! What runs out, and what is overloaded, by the vitals. A warning has the figure, the time left and the
 //! largest known consumer.
 
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::finding::{Action, Code, Finding, Part};
+use quorate_model::message::Message;
+use quorate_model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
+use quorate_model::readiness::Slot;
+use quorate_model::size::Size;
+use quorate_model::text::counted;
+use quorate_model::view::{NodeView, Verdict};
+use quorate_model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, Vitals, can_evict, percent};
+use quorate_model::{NodeId, Span, freshness};
+
 use super::{Case, sessions, statements};
-use crate::health::answers::{Answers, Fresh, Missing};
-use crate::health::trends::Trend;
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::{Action, Code, Finding, Part};
-use crate::model::message::Message;
-use crate::model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
-use crate::model::readiness::Slot;
-use crate::model::size::Size;
-use crate::model::text::counted;
-use crate::model::view::{NodeView, Verdict};
-use crate::model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, Vitals, can_evict, percent};
-use crate::model::{NodeId, Span, freshness};
+use crate::answers::{Answers, Fresh, Missing};
+use crate::trends::Trend;
 
 /// A resource warns at this percentage, and from the lower one if it will run out soon.
-pub(crate) const NEARLY_FULL: u64 = 90;
+pub const NEARLY_FULL: u64 = 90;
 const FILLING: u64 = 70;
 const SOON: Span = Span::secs(3_600);
 /// A disk warns from this percentage, if it fills so fast that it lasts only minutes.
@@ -109,7 +110,7 @@ fn runs_out(trend: &Trend, vital: Vital, label: &str, limit: u64) -> bool {
 /// The fullest sequence, unless its error is known already.
 fn sequence(node: &NodeId, server: &ResourceFacts, trend: &Trend) -> Option<Finding> {
     let error = server.writes.as_ref().and_then(|writes| writes.client_error.as_deref());
-    let has_failed = error.is_some_and(crate::model::client_errors::is_of_range);
+    let has_failed = error.is_some_and(quorate_model::client_errors::is_of_range);
     let filling = trend.now.each(Vital::SequenceUsed).filter_map(|(name, used)| {
         let limit = trend.now.of(Vital::SequenceLimit, name)?;
         let share = percent(used, limit).min(100);
@@ -121,7 +122,7 @@ fn sequence(node: &NodeId, server: &ResourceFacts, trend: &Trend) -> Option<Find
     Some(match left {
         0 => found
             .saying(format!("sequence {name} has run out"))
-            .writes(crate::model::writes::Writes::Partly),
+            .writes(quorate_model::writes::Writes::Partly),
         _ => found
             .saying(format!(
                 "sequence {name} is {share}% used{}",

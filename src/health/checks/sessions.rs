@@ -1,12 +1,13 @@
 //! Who holds a server's connections, or those of its pool.
 
+use quorate_model::finding::{Action, Code, Finding};
+use quorate_model::sessions::{Doing, Owner};
+use quorate_model::text::counted;
+use quorate_model::vitals::{Vital, Vitals, percent};
+use quorate_model::{NodeId, Span};
+
 use super::Case;
 use super::resources::NEARLY_FULL;
-use crate::model::finding::{Action, Code, Finding};
-use crate::model::sessions::{Doing, Owner};
-use crate::model::text::counted;
-use crate::model::vitals::{Vital, Vitals, percent};
-use crate::model::{NodeId, Span};
 
 /// An application is blamed for the connections if it has this share of them.
 const BLAMED_PERCENT: u64 = 25;

@@ -1,11 +1,12 @@
 //! The command with which work outside quorate begins, and the host to run it on.
 
+use quorate_model::error::ErrorKind;
+use quorate_model::finding::{Action, Code, Finding, Shell};
+use quorate_model::link::sql::literal;
+use quorate_model::vitals::{Vital, percent};
+use quorate_model::{DatabaseKind, NodeId};
+
 use super::Case;
-use crate::model::error::ErrorKind;
-use crate::model::finding::{Action, Code, Finding, Shell};
-use crate::model::link::sql::literal;
-use crate::model::vitals::{Vital, percent};
-use crate::model::{DatabaseKind, NodeId};
 
 /// It suits any shell, and is shorter than a quoted word if the statement has no special character.
 fn psql(statement: &str) -> String {
@@ -50,7 +51,7 @@ fn fullest_volume(case: &Case<'_>, node: &NodeId) -> Option<String> {
 
 fn failed_route(case: &Case<'_>, name: &str) -> Option<Shell> {
     let mut own = case.view.routes.iter().filter(|route| route.name == name);
-    let route = own.find(|route| route.state == crate::model::route::RouteState::Failed)?;
+    let route = own.find(|route| route.state == quorate_model::route::RouteState::Failed)?;
     let unit = ["pgbouncer", "haproxy"].into_iter().find(|unit| route.kind.as_str() == *unit)?;
     Some(Shell {
         host: route.node.as_ref()?.to_string(),
@@ -59,7 +60,7 @@ fn failed_route(case: &Case<'_>, name: &str) -> Option<Shell> {
 }
 
 /// `None` if the console does the work, or no one command fits.
-pub(in crate::health) fn of(case: &Case<'_>, finding: &Finding) -> Option<Shell> {
+pub(crate) fn of(case: &Case<'_>, finding: &Finding) -> Option<Shell> {
     use Code::*;
     let on = |host: &dyn ToString, command: &str| {
         Some(Shell { host: host.to_string(), command: command.into() })
@@ -93,7 +94,7 @@ pub(in crate::health) fn of(case: &Case<'_>, finding: &Finding) -> Option<Shell>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::sessions::{Doing, Owner};
+    use quorate_model::sessions::{Doing, Owner};
 
     #[test]
     fn an_applications_name_stays_text_in_the_shell_and_in_sql() {

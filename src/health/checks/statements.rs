@@ -1,11 +1,12 @@
 //! The jumps in the time of clients' statements, and in their errors. `model::statements` finds them beside the server.
 
+use quorate_model::client_errors::UNKNOWN_STATE;
+use quorate_model::finding::{Code, Finding};
+use quorate_model::observation::ResourceFacts;
+use quorate_model::vitals::{Vital, Vitals};
+use quorate_model::{NodeId, Span};
+
 use super::Case;
-use crate::model::client_errors::UNKNOWN_STATE;
-use crate::model::finding::{Code, Finding};
-use crate::model::observation::ResourceFacts;
-use crate::model::vitals::{Vital, Vitals};
-use crate::model::{NodeId, Span};
 
 /// A jump has lasted at least this long when it is found.
 const LASTED: Span = Span::secs(20);

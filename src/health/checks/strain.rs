@@ -1,16 +1,17 @@
 //! A frozen volume, a slow disk, a heavy load or an endless script makes many checks fail. This adds the
 //! finding that explains them.
 
-use super::{Case, resources};
-use crate::health::causes;
-use crate::model::error::ErrorKind;
-use crate::model::finding::{Action, Code, Finding};
-use crate::model::notification::Severity;
-use crate::model::observation::NodeReport;
-use crate::model::strain::VolumeState;
-use crate::model::writes::Writes;
+use quorate_model::error::ErrorKind;
+use quorate_model::finding::{Action, Code, Finding};
+use quorate_model::notification::Severity;
+use quorate_model::observation::NodeReport;
+use quorate_model::strain::VolumeState;
+use quorate_model::writes::Writes;
 
-pub(in crate::health) fn add_strain(case: &Case<'_>, findings: &mut Vec<Finding>) {
+use super::{Case, resources};
+use crate::causes;
+
+pub(crate) fn add_strain(case: &Case<'_>, findings: &mut Vec<Finding>) {
     for node in &case.view.nodes {
         let Some(report) = case.fresh(node).map(|fresh| fresh.get()) else { continue };
         let is_primary = case.view.primary.as_ref() == Some(&node.node);
@@ -68,12 +69,14 @@ fn storage(report: &NodeReport, is_primary: bool) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::tests::{World, report};
-    use crate::model::Span;
-    use crate::model::finding::{Action, Code, Finding};
-    use crate::model::observation::{LockWaits, NodeReport};
-    use crate::model::strain::{VolumeFault, VolumeState};
-    use crate::model::topology::Strategy;
+    use crate::Assessed as _;
+    use quorate_engine::testing::World;
+    use quorate_model::Span;
+    use quorate_model::finding::{Action, Code, Finding};
+    use quorate_model::fixtures::report;
+    use quorate_model::observation::{LockWaits, NodeReport};
+    use quorate_model::strain::{VolumeFault, VolumeState};
+    use quorate_model::topology::Strategy;
 
     /// The causes, and all findings.
     fn findings(change: impl Fn(&mut [NodeReport; 3])) -> (Vec<Finding>, Vec<Finding>) {
@@ -121,7 +124,7 @@ mod tests {
             all[0].resource.standbys.clear();
             for standby in &mut all[1..] {
                 standby.resource.receiving_from = None;
-                standby.resource.state = crate::model::observation::ResourceState::Hung;
+                standby.resource.state = quorate_model::observation::ResourceState::Hung;
             }
         });
         assert!(all.iter().any(|one| one.is(Code::ServerHung)), "{all:#?}");

@@ -1,14 +1,15 @@
 //! The members of a cluster that another tool runs, as that tool reports them.
 
+use quorate_model::finding::{Code, Concern, Finding, Part};
+use quorate_model::notification::Severity;
+use quorate_model::supervised::{Server, Slots, Tool};
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterState, NodeView, Verdict};
+use quorate_model::writes::Writes;
+use quorate_model::{Span, freshness};
+
 use super::Case;
-use crate::health::answers::{Answers, Evidence, Fresh, Missing};
-use crate::model::finding::{Code, Concern, Finding, Part};
-use crate::model::notification::Severity;
-use crate::model::supervised::{Server, Slots, Tool};
-use crate::model::topology::Role;
-use crate::model::view::{ClusterState, NodeView, Verdict};
-use crate::model::writes::Writes;
-use crate::model::{Span, freshness};
+use crate::answers::{Answers, Evidence, Fresh, Missing};
 
 /// A standby leader that does not stream may restore from an archive, which brings a segment this often.
 const RESTORE_INTERVAL_MAX: Span = Span::secs(300);

@@ -1,10 +1,11 @@
 //! Why a node cannot follow the primary, by the kind of its error.
 
+use quorate_model::DatabaseKind;
+use quorate_model::error::{ErrorKind, ServerError};
+use quorate_model::finding::{Action, Finding};
+use quorate_model::observation::ResourceFacts;
+
 use super::Case;
-use crate::model::DatabaseKind;
-use crate::model::error::{ErrorKind, ServerError};
-use crate::model::finding::{Action, Finding};
-use crate::model::observation::ResourceFacts;
 
 /// Rewords `found` if the node cannot connect to its upstream, or the fault is on that host.
 pub(super) fn of_error(case: &Case<'_>, found: &Finding, error: &ServerError) -> Option<Finding> {

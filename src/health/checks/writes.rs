@@ -1,16 +1,17 @@
 //! Whether writes complete on a primary that has the lease. The effect comes from its record of test writes,
 //! and the cause is named only where it is known.
 
+use quorate_model::error::is_of_redis_login;
+use quorate_model::finding::{Action, Code, Finding};
+use quorate_model::message::Kind;
+use quorate_model::observation::{Blocked, LockWaits, ResourceFacts};
+use quorate_model::reason::StateReason;
+use quorate_model::text::{counted, shortened};
+use quorate_model::vitals::Vital;
+use quorate_model::writes::{WriteRecord, Writes};
+use quorate_model::{NodeId, Span, WallTime, client_errors};
+
 use super::{Case, resources};
-use crate::model::error::is_of_redis_login;
-use crate::model::finding::{Action, Code, Finding};
-use crate::model::message::Kind;
-use crate::model::observation::{Blocked, LockWaits, ResourceFacts};
-use crate::model::reason::StateReason;
-use crate::model::text::{counted, shortened};
-use crate::model::vitals::Vital;
-use crate::model::writes::{WriteRecord, Writes};
-use crate::model::{NodeId, Span, WallTime, client_errors};
 
 /// A test write that has waited this long is overdue.
 const OVERDUE: Span = Span::secs(5);
@@ -56,7 +57,7 @@ pub(super) fn check(case: &Case<'_>, node: &NodeId, server: &ResourceFacts) -> V
 }
 
 /// When the last write completed, if those of the primary fail.
-pub(in crate::health) fn failing_since(case: &Case<'_>) -> Option<WallTime> {
+pub(crate) fn failing_since(case: &Case<'_>) -> Option<WallTime> {
     let report = case.primary()?.get();
     let redis = report.resource.companion.as_ref().map(|redis| &redis.facts);
     let records = [&report.resource].into_iter().chain(redis).filter_map(|own| own.writes.as_ref());
@@ -183,8 +184,9 @@ fn locks(case: &Case<'_>, node: &NodeId, waits: &LockWaits) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report};
-    use crate::model::topology::Strategy;
+    use quorate_engine::testing::World;
+    use quorate_model::fixtures::report;
+    use quorate_model::topology::Strategy;
 
     #[test]
     fn a_refusal_of_the_agents_own_login_says_nothing_about_clients() {
@@ -198,9 +200,8 @@ mod tests {
             world.receive(primary);
             world.pass(1);
             let mut view = world.engine.view().clone();
-            let sources =
-                crate::health::Sources { engine: Some(&world.engine), ..Default::default() };
-            crate::health::assess(&mut view, sources);
+            let sources = crate::Sources { engine: Some(&world.engine), ..Default::default() };
+            crate::assess(&mut view, sources);
             assert_eq!(view.writes(), expected, "{code}");
         }
     }

@@ -1,22 +1,22 @@
 //! The typed facts of an audit record, which people and code read instead of its sentence.
 
-pub(crate) mod objects;
+pub mod objects;
 mod old_records;
 mod server;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub(crate) use server::ServerChange;
-pub(crate) use server::ServerEvent;
+pub use server::ServerChange;
+pub use server::ServerEvent;
 
-use super::backup::BackupTask;
-use super::loss::LossAccount;
-use super::notification::EventKind;
-use super::plan::PlanKind;
-use super::record::Record;
-use super::view::{ClusterState, Verdict};
-use super::{NodeId, WallTime};
+use crate::backup::BackupTask;
+use crate::loss::LossAccount;
+use crate::notification::EventKind;
+use crate::plan::PlanKind;
+use crate::record::Record;
+use crate::view::{ClusterState, Verdict};
+use crate::{NodeId, WallTime};
 
 /// The key of the facts in a record's `data`.
 const KEY: &str = "facts";
@@ -24,7 +24,7 @@ const KEY: &str = "facts";
 /// What a record says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub(crate) enum EventFacts {
+pub enum EventFacts {
     NodeChanged {
         node: NodeId,
         from: Verdict,
@@ -93,29 +93,29 @@ pub(crate) enum EventFacts {
 
 /// The result of a plan. Only a verification measures the outage and the loss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlanEnd {
-    pub(crate) kind: PlanKind,
-    pub(crate) outage_ms: Option<u64>,
+pub struct PlanEnd {
+    pub kind: PlanKind,
+    pub outage_ms: Option<u64>,
     /// The outage began before this plane led.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) outage_is_lower_bound: bool,
-    pub(crate) loss: Loss,
+    pub outage_is_lower_bound: bool,
+    pub loss: Loss,
     /// What became of the logical slots, unless all were kept.
-    pub(crate) slots: Option<String>,
-    pub(crate) confidence: Option<u64>,
+    pub slots: Option<String>,
+    pub confidence: Option<u64>,
 }
 
 /// A data-loss assessment without its proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Loss {
+pub enum Loss {
     None,
     AtMostBytes(u64),
     Unknown,
 }
 
 impl Loss {
-    pub(crate) fn of(assessment: Option<&LossAccount>) -> Self {
+    pub fn of(assessment: Option<&LossAccount>) -> Self {
         match assessment {
             Some(LossAccount::None { .. }) => Self::None,
             Some(LossAccount::AtMost { bytes, .. }) => Self::AtMostBytes(*bytes),
@@ -127,7 +127,7 @@ impl Loss {
 /// The refused requests that a drill tells apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum RefusedKind {
+pub enum RefusedKind {
     RoleChange,
     /// A runbook's task was marked done before its condition held.
     UnfinishedTask,
@@ -136,20 +136,20 @@ pub(crate) enum RefusedKind {
 
 /// An alert that was raised or cleared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AlertFacts {
-    pub(crate) kind: EventKind,
+pub struct AlertFacts {
+    pub kind: EventKind,
     /// The code of its finding, if that is known.
-    pub(crate) code: Option<String>,
-    pub(crate) subject: String,
+    pub code: Option<String>,
+    pub subject: String,
     /// The finding's summary; `None` if the alert was cleared.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
     /// Another finding explained it when it was raised.
-    pub(crate) is_consequence: bool,
+    pub is_consequence: bool,
 }
 
 impl EventFacts {
     /// The facts of a record. One of an earlier release has them only in its sentence.
-    pub(crate) fn read(kind: &str, actor: &str, text: &str, data: &Value) -> Option<Self> {
+    pub fn read(kind: &str, actor: &str, text: &str, data: &Value) -> Option<Self> {
         let facts = match data.get(KEY) {
             // A later release may know more kinds.
             Some(facts) => Self::deserialize(facts).ok(),
@@ -159,18 +159,18 @@ impl EventFacts {
     }
 
     /// `data`, which is an object or null, with these facts.
-    pub(crate) fn added_to(&self, mut data: Value) -> Value {
+    pub fn added_to(&self, mut data: Value) -> Value {
         data[KEY] = serde_json::json!(self);
         data
     }
 }
 
 impl Record {
-    pub(crate) fn facts(&self) -> Option<EventFacts> {
+    pub fn facts(&self) -> Option<EventFacts> {
         EventFacts::read(&self.kind, &self.actor, &self.text, &self.data)
     }
 
-    pub(crate) fn set_facts(&mut self, facts: &EventFacts) {
+    pub fn set_facts(&mut self, facts: &EventFacts) {
         self.data = facts.added_to(self.data.take());
     }
 }

@@ -12,7 +12,7 @@ const ROWS_ALWAYS: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum ObjectKind {
+pub enum ObjectKind {
     Database,
     #[default]
     Table,
@@ -23,30 +23,30 @@ pub(crate) enum ObjectKind {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct ObjectName {
-    pub(crate) kind: ObjectKind,
-    pub(crate) name: String,
+pub struct ObjectName {
+    pub kind: ObjectKind,
+    pub name: String,
     /// The database or the role of a setting.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) owner: String,
+    pub owner: String,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Object {
-    pub(crate) oid: i64,
+pub struct Object {
+    pub oid: i64,
     /// The table of an index.
-    pub(crate) table: i64,
+    pub table: i64,
     /// A table's file, or else a digest of the object's attributes.
-    pub(crate) version: i64,
+    pub version: i64,
     /// `reltuples`, and the statistics' count of live rows.
-    pub(crate) estimate: i64,
-    pub(crate) live: i64,
+    pub estimate: i64,
+    pub live: i64,
     /// Both include rollbacks.
-    pub(crate) inserted: i64,
-    pub(crate) deleted: i64,
+    pub inserted: i64,
+    pub deleted: i64,
 }
 
-pub(crate) type Objects = BTreeMap<ObjectName, Object>;
+pub type Objects = BTreeMap<ObjectName, Object>;
 
 /// The most destructive come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -61,14 +61,14 @@ pub(crate) enum Verb {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct ObjectChange {
+pub struct ObjectChange {
     pub(crate) verb: Verb,
     #[serde(flatten)]
-    pub(crate) object: ObjectName,
+    pub object: ObjectName,
 }
 
 impl ObjectChange {
-    pub(crate) fn loses_rows(&self) -> bool {
+    pub fn loses_rows(&self) -> bool {
         self.verb < Verb::Renamed && self.object.kind <= ObjectKind::Table
     }
 }
@@ -114,7 +114,7 @@ fn lost_rows(old: &Object, new: &Object) -> Option<Verb> {
 }
 
 /// The changes, most destructive first, without those that another implies.
-pub(crate) fn changes(old: &Objects, new: &Objects) -> Vec<ObjectChange> {
+pub fn changes(old: &Objects, new: &Objects) -> Vec<ObjectChange> {
     use ObjectKind::{Database, Index, Role, Setting, Table};
     let oids = |all: &Objects| BTreeSet::from_iter(all.values().map(|object| object.oid));
     let (old_oids, new_oids) = (oids(old), oids(new));

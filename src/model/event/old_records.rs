@@ -5,9 +5,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{EventFacts, Loss, PlanEnd, RefusedKind};
-use crate::model::NodeId;
-use crate::model::backup::BackupTask;
-use crate::model::plan::PlanKind;
+use crate::NodeId;
+use crate::backup::BackupTask;
+use crate::plan::PlanKind;
 
 pub(super) fn parse(kind: &str, actor: &str, text: &str, data: &Value) -> Option<EventFacts> {
     // As in "node-1: healthy → failed: the reason".

@@ -3,26 +3,26 @@
 use serde::{Deserialize, Serialize};
 
 use super::objects::ObjectChange;
-use crate::model::observation::Found;
-use crate::model::words::joined;
-use crate::model::{NodeId, WallTime};
+use crate::observation::Found;
+use crate::words::joined;
+use crate::{NodeId, WallTime};
 
 /// A reload, a restart or a crash of a server, or a change of its synchronous standbys or its objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerEvent {
     /// When the agent noticed it, by the node's clock.
-    pub(crate) noticed: WallTime,
+    pub noticed: WallTime,
     /// For a change of objects, a time shortly before it.
-    pub(crate) at: WallTime,
-    pub(crate) change: ServerChange,
+    pub at: WallTime,
+    pub change: ServerChange,
     /// For a crash that ended the server: what its log says of the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cause: Option<String>,
+    pub cause: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-pub(crate) enum ServerChange {
+pub enum ServerChange {
     /// The server loaded these changed files, which are named without their directories.
     Reloaded {
         files: Vec<String>,
@@ -47,12 +47,12 @@ pub(crate) enum ServerChange {
 }
 
 impl ServerEvent {
-    pub(crate) fn facts(&self, node: NodeId, is_planned: bool) -> super::EventFacts {
+    pub fn facts(&self, node: NodeId, is_planned: bool) -> super::EventFacts {
         super::EventFacts::Server { node, at: self.at, change: self.change.clone(), is_planned }
     }
 
     /// The event in the words of the audit log; `None` if its kind is unknown.
-    pub(crate) fn found(&self) -> Option<Found> {
+    pub fn found(&self) -> Option<Found> {
         let at = self.at.seconds();
         let (what, done) = match &self.change {
             ServerChange::Reloaded { files } => {

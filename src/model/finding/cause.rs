@@ -5,34 +5,34 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Effect, Finding};
-use crate::model::view::ClusterView;
+use crate::view::ClusterView;
 
 /// Names one finding of the same view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FindingId {
-    pub(crate) code: Cow<'static, str>,
-    pub(crate) subject: String,
+pub struct FindingId {
+    pub code: Cow<'static, str>,
+    pub subject: String,
 }
 
 /// A finding that no other explains, and all that lead to it.
-pub(crate) struct Cause<'a> {
+pub struct Cause<'a> {
     /// That finding under its title, with the worst severity and effect of all members.
-    pub(crate) finding: Finding,
+    pub finding: Finding,
     /// Worst first, and including it.
-    pub(crate) members: Vec<&'a Finding>,
+    pub members: Vec<&'a Finding>,
 }
 
 impl Finding {
-    pub(crate) fn id(&self) -> FindingId {
+    pub fn id(&self) -> FindingId {
         FindingId { code: self.code.clone(), subject: self.subject.clone() }
     }
 
-    pub(crate) fn has_id(&self, id: &FindingId) -> bool {
+    pub fn has_id(&self, id: &FindingId) -> bool {
         self.code == id.code && self.subject == id.subject
     }
 
     /// This finding, and then each that the last one links to.
-    pub(crate) fn chain<'a>(&'a self, all: &'a [Finding]) -> impl Iterator<Item = &'a Finding> {
+    pub fn chain<'a>(&'a self, all: &'a [Finding]) -> impl Iterator<Item = &'a Finding> {
         let next = |last: &&'a Finding| {
             let id = last.caused_by.as_ref().or(last.part_of.as_ref())?;
             all.iter().find(|one| one.is_problem() && one.has_id(id))
@@ -44,7 +44,7 @@ impl Finding {
 
 impl<'a> Cause<'a> {
     /// A finding without regard to the others.
-    pub(crate) fn alone(finding: &'a Finding) -> Self {
+    pub fn alone(finding: &'a Finding) -> Self {
         Self { finding: finding.clone(), members: vec![finding] }
     }
 
@@ -66,19 +66,19 @@ impl<'a> Cause<'a> {
         Self { finding, members }
     }
 
-    pub(crate) fn consequences(&self) -> impl Iterator<Item = &'a Finding> {
+    pub fn consequences(&self) -> impl Iterator<Item = &'a Finding> {
         self.members.iter().copied().filter(|one| one.caused_by.is_some())
     }
 
     /// Whether the engine's recovery options are meant for it, or for one of its consequences.
-    pub(crate) fn has_recovery_options(&self) -> bool {
+    pub fn has_recovery_options(&self) -> bool {
         self.members.iter().any(|one| one.action == Action::Recover)
     }
 }
 
 impl ClusterView {
     /// The causes of its problems. That of the worst effect is the first.
-    pub(crate) fn causes(&self) -> Vec<Cause<'_>> {
+    pub fn causes(&self) -> Vec<Cause<'_>> {
         let mut all: Vec<(&Finding, Vec<&Finding>)> = vec![];
         for problem in self.problems() {
             let root = problem.chain(&self.findings).last().unwrap_or(problem);
@@ -91,7 +91,7 @@ impl ClusterView {
     }
 
     /// The cause of its worst effect.
-    pub(crate) fn cause(&self) -> Option<Cause<'_>> {
+    pub fn cause(&self) -> Option<Cause<'_>> {
         self.causes().into_iter().next()
     }
 }

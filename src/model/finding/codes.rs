@@ -6,20 +6,20 @@
 
 use super::DataEffect::{AtRisk, Backups};
 use super::rule::{Rule, advice, critical, info, warning};
-use crate::model::ability::Ability;
-use crate::model::notification::EventKind::*;
-use crate::model::writes::Writes::{Partly, Unknown};
+use crate::ability::Ability;
+use crate::notification::EventKind::*;
+use crate::writes::Writes::{Partly, Unknown};
 
 macro_rules! parts {
     ($($name:ident $word:literal,)*) => {
         /// A source of evidence. Each that is configured has to answer.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Part { $($name,)* }
+        pub enum Part { $($name,)* }
 
         impl Part {
-            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+            pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            pub(crate) fn word(self) -> &'static str {
+            pub fn word(self) -> &'static str {
                 match self { $(Self::$name => $word,)* }
             }
         }
@@ -57,7 +57,7 @@ parts! {
 
 impl Part {
     /// Whether its subjects are nodes, regions or the plane.
-    pub(crate) fn is_of_hosts(self) -> bool {
+    pub fn is_of_hosts(self) -> bool {
         use Part::*;
         matches!(
             self,
@@ -79,31 +79,31 @@ macro_rules! codes {
     ($($name:ident $word:literal $part:ident [$($ability:ident)*] => $rule:expr,)*) => {
         /// A kind of finding.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum Code { $($name,)* }
+        pub enum Code { $($name,)* }
 
         impl Code {
-            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
+            pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            pub(crate) const WORDS: &[&str] = &[$($word),*];
+            pub const WORDS: &[&str] = &[$($word),*];
 
-            pub(crate) fn named(word: &str) -> Option<Self> {
+            pub fn named(word: &str) -> Option<Self> {
                 match word { $($word => Some(Self::$name),)* _ => None }
             }
 
-            pub(crate) fn word(self) -> &'static str {
+            pub fn word(self) -> &'static str {
                 match self { $(Self::$name => $word,)* }
             }
 
-            pub(crate) fn part(self) -> Part {
+            pub fn part(self) -> Part {
                 match self { $(Self::$name => Part::$part,)* }
             }
 
             /// What it keeps its node from doing until an operator acts.
-            pub(crate) fn keeps_from(self) -> &'static [Ability] {
+            pub fn keeps_from(self) -> &'static [Ability] {
                 match self { $(Self::$name => &[$(Ability::$ability),*],)* }
             }
 
-            pub(crate) fn rule(self) -> &'static Rule {
+            pub fn rule(self) -> &'static Rule {
                 match self { $(Self::$name => &const { $rule },)* }
             }
         }
@@ -409,10 +409,10 @@ codes! {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Alert, Answer};
     use super::*;
-    use crate::model::Span;
-    use crate::model::notification::Severity;
+    use crate::Span;
+    use crate::finding::{Alert, Answer};
+    use crate::notification::Severity;
 
     const HEADING: &str = "# Finding codes\n";
 
@@ -437,7 +437,7 @@ mod tests {
     /// `UPDATE_GOLDEN=1` writes the table again.
     #[test]
     fn the_manual_has_the_table() {
-        let path = "docs/reference/finding-codes.md";
+        let path = "../../docs/reference/finding-codes.md";
         let stored = std::fs::read_to_string(path).unwrap();
         let (start, _) =
             stored.split_once("| Code |").filter(|_| stored.contains(HEADING)).unwrap();

@@ -6,6 +6,7 @@
 
 mod cause;
 mod codes;
+mod draft;
 mod rule;
 
 use std::borrow::Cow;
@@ -13,17 +14,18 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::cause::{Cause, FindingId};
-pub(crate) use self::codes::{Code, Part};
-pub(crate) use self::rule::{Alert, Rule};
-use super::error::ServerError;
-use super::notification::Severity;
-use super::reason::Problem;
-use super::sessions::{Doing, Owner};
-use super::view::{ClusterState, ClusterView};
-use super::words::joined;
-use super::writes::Writes;
-use super::{NodeId, WallTime};
+use crate::error::ServerError;
+use crate::notification::Severity;
+use crate::reason::Problem;
+use crate::sessions::{Doing, Owner};
+use crate::view::{ClusterState, ClusterView};
+use crate::words::joined;
+use crate::writes::Writes;
+use crate::{NodeId, WallTime};
+pub use cause::{Cause, FindingId};
+pub use codes::{Code, Part};
+pub use rule::Alert;
+pub(crate) use rule::Rule;
 
 /// The most findings in a one-line status.
 const CAUSES_MAX: usize = 3;
@@ -35,73 +37,73 @@ pub struct Finding {
     pub code: Cow<'static, str>,
     /// What it is about: a node, a region, a route, a link, `plane` or `cluster`.
     pub subject: String,
-    pub(crate) part: Cow<'static, str>,
+    pub part: Cow<'static, str>,
     /// `Info` leaves the cluster's state as it is.
-    pub(crate) severity: Severity,
-    pub(crate) answer: Answer,
+    pub severity: Severity,
+    pub answer: Answer,
     /// When it was first seen; `None` in a view that was made without memory.
-    pub(crate) since: Option<WallTime>,
+    pub since: Option<WallTime>,
     /// One short line.
-    pub(crate) summary: String,
+    pub summary: String,
     /// The whole message, which does not need the summary.
-    pub(crate) detail: String,
+    pub detail: String,
     /// What the detail adds to the summary and the remedy; `None` if that is all of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) evidence: Option<String>,
-    pub(crate) effect: Effect,
-    pub(crate) action: Action,
+    pub evidence: Option<String>,
+    pub effect: Effect,
+    pub action: Action,
     /// The action as an instruction.
-    pub(crate) remedy: String,
+    pub remedy: String,
     /// The permission in `rbac.yaml` that the action needs; `None` if it is done outside quorate.
-    pub(crate) permission: Option<String>,
+    pub permission: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) shell: Option<Shell>,
+    pub shell: Option<Shell>,
     /// The policy's reason for silencing it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) silenced: Option<String>,
+    pub silenced: Option<String>,
     /// The error of a server or a tool that it rests on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<ServerError>,
+    pub error: Option<ServerError>,
     /// The statement that it is about. Only the node's agent has the text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) query_id: Option<String>,
+    pub query_id: Option<String>,
     /// The same for an error of clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) sqlstate: Option<String>,
+    pub sqlstate: Option<String>,
     /// The finding that explains it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) caused_by: Option<FindingId>,
+    pub caused_by: Option<FindingId>,
     /// The finding that stands for it: an equal one on another node, or one that says more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) part_of: Option<FindingId>,
+    pub part_of: Option<FindingId>,
     /// The summary of this finding and of its equals on other nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) title: Option<String>,
+    pub title: Option<String>,
     /// The summary without what may change while the problem lasts.
     #[serde(skip)]
-    pub(crate) stem: Option<String>,
+    pub stem: Option<String>,
     /// The summary for several nodes, whose names replace `{}`.
     #[serde(skip)]
-    pub(crate) plural: Option<String>,
+    pub plural: Option<String>,
     /// Its own evidence names a cause, so no other finding explains it.
     #[serde(skip)]
-    pub(crate) has_own_cause: bool,
+    pub has_own_cause: bool,
     /// It has not lasted long enough to count.
     #[serde(skip)]
-    pub(crate) is_tentative: bool,
+    pub is_tentative: bool,
 }
 
 /// The command with which work outside quorate begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Shell {
-    pub(crate) host: String,
-    pub(crate) command: String,
+pub struct Shell {
+    pub host: String,
+    pub command: String,
 }
 
 /// What the evidence says about a part. The order is from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Answer {
+pub enum Answer {
     Good,
     /// Good, but it could be set up better.
     Advice,
@@ -111,16 +113,16 @@ pub(crate) enum Answer {
 
 /// What a finding means for applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Effect {
+pub struct Effect {
     /// Whether they could write if this were the only finding.
-    pub(crate) writes: Writes,
-    pub(crate) data: DataEffect,
-    pub(crate) failover: FailoverEffect,
+    pub writes: Writes,
+    pub data: DataEffect,
+    pub failover: FailoverEffect,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum DataEffect {
+pub enum DataEffect {
     None,
     /// A restore might lack commits.
     Backups,
@@ -130,7 +132,7 @@ pub(crate) enum DataEffect {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum FailoverEffect {
+pub enum FailoverEffect {
     None,
     /// There are fewer successors, or one would serve worse.
     Weakened,
@@ -140,7 +142,7 @@ pub(crate) enum FailoverEffect {
 /// What to do about a finding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub(crate) enum Action {
+pub enum Action {
     /// quorate is dealing with it.
     Wait,
     /// Take the best of the view's recovery options.
@@ -214,7 +216,7 @@ pub(crate) enum Action {
 
 impl Action {
     /// The command that carries it out, if quorate has one.
-    pub(crate) fn command(&self) -> Option<String> {
+    pub fn command(&self) -> Option<String> {
         Some(match self {
             Self::RestartServer { node } => format!("quorate node restart {node}"),
             Self::Undrain { node } => format!("quorate node undrain {node}"),
@@ -256,50 +258,50 @@ impl Action {
 
 impl Finding {
     /// `None` for a code of a later release.
-    pub(crate) fn rule(&self) -> Option<&'static Rule> {
+    pub fn rule(&self) -> Option<&'static Rule> {
         Code::named(&self.code).map(Code::rule)
     }
 
-    pub(crate) fn is(&self, code: Code) -> bool {
+    pub fn is(&self, code: Code) -> bool {
         self.code == code.word()
     }
 
     /// Whether its query id or its SQLSTATE is one of Redis, which are words.
-    pub(crate) fn is_of_redis(&self, view: &ClusterView) -> bool {
+    pub fn is_of_redis(&self, view: &ClusterView) -> bool {
         let is_word = |id: &String| id != "other" && !id.contains(|c: char| c.is_ascii_digit());
-        view.engine == super::DatabaseKind::Redis
+        view.engine == crate::DatabaseKind::Redis
             || self.query_id.iter().chain(&self.sqlstate).any(is_word)
     }
 
     /// What the detail adds to the summary and the remedy; empty if nothing.
-    pub(crate) fn evidence(&self) -> &str {
+    pub fn evidence(&self) -> &str {
         let whole = if self.detail == self.summary { "" } else { &self.detail };
         self.evidence.as_deref().unwrap_or(whole)
     }
 
     /// Whether it makes the cluster's state worse than healthy.
-    pub(crate) fn degrades(&self) -> bool {
+    pub fn degrades(&self) -> bool {
         self.severity > Severity::Info
     }
 
     /// Whether it is more than advice, and not silenced.
-    pub(crate) fn is_problem(&self) -> bool {
+    pub fn is_problem(&self) -> bool {
         self.answer != Answer::Advice && self.silenced.is_none()
     }
 
     /// Whether it will degrade the cluster if it lasts.
-    pub(crate) fn is_watched(&self) -> bool {
+    pub fn is_watched(&self) -> bool {
         let is_lowered = self.rule().is_some_and(|rule| rule.severity > Severity::Info);
         is_lowered && !self.degrades() && self.is_problem()
     }
 
     /// Whether some applications are known to be unable to write because of it.
-    pub(crate) fn stops_writes(&self) -> bool {
+    pub fn stops_writes(&self) -> bool {
         matches!(self.effect.writes, Writes::No | Writes::Partly)
     }
 
     /// The cluster's state if this were the only finding.
-    pub(crate) fn state(&self) -> ClusterState {
+    pub fn state(&self) -> ClusterState {
         match (self.severity, self.answer) {
             (Severity::Info, _) => ClusterState::Healthy,
             (Severity::Warning, _) => ClusterState::Degraded,
@@ -313,50 +315,50 @@ impl Finding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assessment {
     /// The state that the engine decides by.
-    pub(crate) engine_state: ClusterState,
-    pub(crate) writes: Writes,
+    pub engine_state: ClusterState,
+    pub writes: Writes,
     /// The same for a client that uses no route.
-    pub(crate) database_writes: Writes,
+    pub database_writes: Writes,
     /// The worst answer of each configured part.
-    pub(crate) parts: BTreeMap<Cow<'static, str>, Answer>,
+    pub parts: BTreeMap<Cow<'static, str>, Answer>,
     /// How far a restore could get when the backup repository was last read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) restorable_until: Option<WallTime>,
+    pub restorable_until: Option<WallTime>,
     /// Since when `engine_state` has been degraded.
     #[serde(skip)]
-    pub(crate) degraded_since: Option<WallTime>,
+    pub degraded_since: Option<WallTime>,
     /// When the last write completed, while the primary's fail.
     #[serde(skip)]
-    pub(crate) failing_since: Option<WallTime>,
+    pub failing_since: Option<WallTime>,
     /// The current vitals of each node that has sent them lately.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) vitals: BTreeMap<NodeId, super::vitals::Vitals>,
+    pub vitals: BTreeMap<NodeId, crate::vitals::Vitals>,
     /// What the pending plan would cost now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) costs: Option<super::cost::Costs>,
+    pub costs: Option<crate::cost::Costs>,
     /// The subjects that gave no fresh evidence; `None` stands for all of a part's.
     #[serde(skip)]
-    pub(crate) unknown: Vec<(Part, Option<String>)>,
+    pub unknown: Vec<(Part, Option<String>)>,
 }
 
 /// A policy's decision that a finding about one subject only shows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Silence {
-    pub(crate) code: String,
-    pub(crate) subject: String,
-    pub(crate) reason: String,
+pub struct Silence {
+    pub code: String,
+    pub subject: String,
+    pub reason: String,
 }
 
 /// A problem that only the engine can see, because it takes the checks of a failover.
 #[derive(Clone, Debug)]
-pub(crate) struct Concern {
-    pub(crate) code: Code,
-    pub(crate) subject: String,
-    pub(crate) problem: Problem,
+pub struct Concern {
+    pub code: Code,
+    pub subject: String,
+    pub problem: Problem,
 }
 
 impl Code {
-    pub(crate) fn concern(self, subject: impl ToString, problem: Problem) -> Concern {
+    pub fn concern(self, subject: impl ToString, problem: Problem) -> Concern {
         Concern { code: self, subject: subject.to_string(), problem }
     }
 }
@@ -369,12 +371,12 @@ impl ClusterView {
     }
 
     /// The findings that are more than advice, and not silenced; worst first.
-    pub(crate) fn problems(&self) -> impl Iterator<Item = &Finding> {
+    pub fn problems(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| finding.is_problem())
     }
 
     /// The messages of the worst findings that degrade the cluster, each after its cause, or else why it is healthy.
-    pub(crate) fn messages(&self) -> String {
+    pub fn messages(&self) -> String {
         let roots = self.causes().into_iter().filter(|cause| cause.finding.degrades());
         let shown = roots.flat_map(|cause| {
             let others = cause.members.into_iter().filter(|one| one.degrades());
@@ -392,20 +394,20 @@ impl ClusterView {
         }
     }
 
-    pub(crate) fn finding(&self, code: Code) -> Option<&Finding> {
+    pub fn finding(&self, code: Code) -> Option<&Finding> {
         self.problems().find(|finding| finding.is(code))
     }
 
-    pub(crate) fn vitals(&self) -> impl Iterator<Item = (&NodeId, &super::vitals::Vitals)> {
+    pub fn vitals(&self) -> impl Iterator<Item = (&NodeId, &crate::vitals::Vitals)> {
         self.assessment.iter().flat_map(|found| &found.vitals)
     }
 
-    pub(crate) fn primary_vitals(&self) -> Option<&super::vitals::Vitals> {
+    pub fn primary_vitals(&self) -> Option<&crate::vitals::Vitals> {
         self.assessment.as_ref()?.vitals.get(self.primary.as_ref()?)
     }
 
     /// A part's worst answer; `None` if it is not configured.
-    pub(crate) fn answer(&self, part: Part) -> Option<Answer> {
+    pub fn answer(&self, part: Part) -> Option<Answer> {
         self.assessment.as_ref()?.parts.get(part.word()).copied()
     }
 }

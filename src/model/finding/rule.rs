@@ -1,13 +1,13 @@
 //! What follows from a kind of finding. The table of all kinds is in `codes`.
 
 use super::{Answer, DataEffect, Effect, FailoverEffect};
-use crate::model::Span;
-use crate::model::notification::{EventKind, Severity};
-use crate::model::writes::Writes;
+use crate::Span;
+use crate::notification::{EventKind, Severity};
+use crate::writes::Writes;
 
 /// How a finding reaches the notification channels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Alert {
+pub enum Alert {
     /// As an event of the kind `finding`, unless a change of the engine's state has announced it.
     General,
     /// As an event of this kind, with this subject or else the finding's.
@@ -18,25 +18,25 @@ pub(crate) enum Alert {
 
 /// The defaults of a finding, and how its readers treat it. `{}` in a text stands for the subject.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rule {
-    pub(crate) summary: &'static str,
-    pub(crate) remedy: &'static str,
+pub struct Rule {
+    pub summary: &'static str,
+    pub remedy: &'static str,
     pub(crate) severity: Severity,
-    pub(crate) answer: Answer,
-    pub(crate) effect: Effect,
+    pub answer: Answer,
+    pub effect: Effect,
     /// Until it has lasted this long, it only shows.
-    pub(crate) grace: Span,
-    pub(crate) alert: Alert,
+    pub grace: Span,
+    pub alert: Alert,
     /// The engine's own state reflects it.
-    pub(crate) is_engines: bool,
+    pub is_engines: bool,
     /// It opens an incident if it lasts, and keeps one open.
-    pub(crate) is_incident: bool,
+    pub is_incident: bool,
     /// It is a failure of its subject, which may come and go.
-    pub(crate) is_failure: bool,
+    pub is_failure: bool,
     /// It is also listed in the view's `warnings`.
-    pub(crate) is_warning: bool,
+    pub is_warning: bool,
     /// It names no cause, so the cause is unknown unless another finding explains it.
-    pub(crate) is_symptom: bool,
+    pub is_symptom: bool,
 }
 
 pub(super) const fn warning(summary: &'static str, remedy: &'static str) -> Rule {
@@ -137,7 +137,7 @@ impl Rule {
 
 impl Effect {
     /// Whether writes or acknowledged commits are at stake, so that no policy may silence the finding.
-    pub(crate) fn is_vital(self) -> bool {
+    pub fn is_vital(self) -> bool {
         self.writes != Writes::Yes || self.data == DataEffect::AtRisk
     }
 }

@@ -2,56 +2,56 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::route::Pause;
-use crate::model::topology::Cluster;
-use crate::model::{ClusterId, Digest, Span};
+use crate::route::Pause;
+use crate::topology::Cluster;
+use crate::{ClusterId, Digest, Span};
 
 /// A request for a diversion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divert {
-    pub(crate) back: bool,
+    pub back: bool,
     /// Do not wait for the links, because the cluster that has the clients is lost.
-    pub(crate) skips_drain: bool,
+    pub skips_drain: bool,
 }
 
 /// Where a cluster's poolers lead. Each agent stores the newest that it has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Diversion {
     /// The time of its plan in milliseconds, or one more than the last; 0 if there never was one.
-    pub(crate) version: u64,
+    pub version: u64,
     /// `None` for the cluster's own primary.
-    pub(crate) to: Option<ClusterId>,
+    pub to: Option<ClusterId>,
     /// The peer that had the clients before, if the cluster has two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) from: Option<ClusterId>,
+    pub from: Option<ClusterId>,
     /// No user has signed it, so a pooler follows it only if its own agent finds no primary either.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_automatic: bool,
+    pub is_automatic: bool,
 }
 
 /// What the plane tells a cluster's engine about the other active-active clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peers {
     /// With `divert_after_s`, the peer that would get the clients, or why none would.
-    pub(crate) target: Option<Result<ClusterId, String>>,
+    pub target: Option<Result<ClusterId, String>>,
     /// With `divert_after_s`, the peers that were beyond a link's `max_lag` when this cluster last knew.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) lagging: Vec<ClusterId>,
+    pub lagging: Vec<ClusterId>,
     /// The reachable poolers of other clusters that lead to this one.
-    pub(crate) poolers: Vec<PeerPooler>,
+    pub poolers: Vec<PeerPooler>,
     /// The last plan of the peer that has this cluster's clients, and whether it needs them paused.
-    pub(crate) pause: Option<(Digest, bool)>,
+    pub pause: Option<(Digest, bool)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PeerPooler {
-    pub(crate) name: String,
-    pub(crate) pause_budget: Span,
-    pub(crate) pause: Option<(Digest, Pause)>,
+pub struct PeerPooler {
+    pub name: String,
+    pub pause_budget: Span,
+    pub pause: Option<(Digest, Pause)>,
 }
 
 impl Diversion {
-    pub(crate) fn is_unused(&self) -> bool {
+    pub fn is_unused(&self) -> bool {
         self.version == 0
     }
 }
@@ -67,7 +67,7 @@ impl std::fmt::Display for Diversion {
 
 impl Cluster {
     /// Why some clients would stay behind, or reach a database that is not linked.
-    pub(crate) fn undivertible_route(&self) -> Option<String> {
+    pub fn undivertible_route(&self) -> Option<String> {
         let is_linked = |name: &str, settings: &str| {
             let named = settings.split_whitespace().find_map(|pair| pair.strip_prefix("dbname="));
             self.active_active()

@@ -8,8 +8,8 @@
 //! it applies, or an update could arrive before its insert. The triggers skip what a cluster already has.
 
 mod diversion;
-pub(crate) mod schema;
-pub(crate) mod sql;
+pub mod schema;
+pub mod sql;
 mod status;
 
 use std::collections::BTreeSet;
@@ -17,57 +17,57 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::plan::digest_of;
-use super::{ClusterId, Digest, Span};
+use crate::plan::digest_of;
+use crate::{ClusterId, Digest, Span};
 
-pub(crate) use diversion::PeerPooler;
-pub(crate) use diversion::{Diversion, Divert, Peers};
-pub(crate) use status::{Incoming, LinkReport, LinkState, Outgoing};
-pub(crate) use status::{LinkStatus, PeerFacts};
+pub use diversion::PeerPooler;
+pub use diversion::{Diversion, Divert, Peers};
+pub use status::{Incoming, LinkReport, LinkState, Outgoing};
+pub use status::{LinkStatus, PeerFacts};
 
 /// A link, as one of its clusters declares it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    pub(crate) name: String,
-    pub(crate) own: ClusterId,
-    pub(crate) peer: ClusterId,
+    pub name: String,
+    pub own: ClusterId,
+    pub peer: ClusterId,
     /// The remaining cluster of a link of three.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) third: Option<ClusterId>,
-    pub(crate) publishes: bool,
-    pub(crate) subscribes: bool,
-    pub(crate) database: String,
+    pub third: Option<ClusterId>,
+    pub publishes: bool,
+    pub subscribes: bool,
+    pub database: String,
     /// Each as `schema.table`, sorted.
-    pub(crate) tables: Vec<String>,
+    pub tables: Vec<String>,
     /// Tables that a diversion may leave behind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) local_tables: Vec<String>,
+    pub local_tables: Vec<String>,
     /// The peer's servers.
-    pub(crate) hosts: Vec<(String, u16)>,
-    pub(crate) user: String,
-    pub(crate) passfile: Option<PathBuf>,
-    pub(crate) ca: Option<PathBuf>,
+    pub hosts: Vec<(String, u16)>,
+    pub user: String,
+    pub passfile: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// Set for `last_write_wins` and `first_write_wins`.
-    pub(crate) versioning: Option<Versioning>,
-    pub(crate) max_retained_bytes: u64,
-    pub(crate) max_lag: Span,
+    pub versioning: Option<Versioning>,
+    pub max_retained_bytes: u64,
+    pub max_lag: Span,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) divert_after: Option<Span>,
+    pub divert_after: Option<Span>,
 }
 
 /// The columns that order the versions of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Versioning {
-    pub(crate) timestamp: String,
-    pub(crate) tie_breaker: String,
+pub struct Versioning {
+    pub timestamp: String,
+    pub tie_breaker: String,
     /// For `first_write_wins`, the same two for the row's creation. They are compared first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) creation: Option<(String, String)>,
+    pub creation: Option<(String, String)>,
 }
 
 impl Versioning {
     /// Each column with its type.
-    pub(crate) fn columns(&self) -> impl Iterator<Item = (&String, &'static str)> {
+    pub fn columns(&self) -> impl Iterator<Item = (&String, &'static str)> {
         let creation = self.creation.iter().flat_map(|(at, by)| [at, by]);
         let types = ["timestamp with time zone NOT NULL", "text NOT NULL"].into_iter().cycle();
         [&self.timestamp, &self.tie_breaker].into_iter().chain(creation).zip(types)
@@ -75,33 +75,33 @@ impl Versioning {
 }
 
 impl Link {
-    pub(crate) fn is_active_active(&self) -> bool {
+    pub fn is_active_active(&self) -> bool {
         self.publishes && self.subscribes
     }
 
     /// Tells it from the cluster's other links, in reports and requests.
-    pub(crate) fn key(&self) -> String {
+    pub fn key(&self) -> String {
         key(&self.name, self.third.as_ref())
     }
 
-    pub(crate) fn members(&self) -> BTreeSet<&ClusterId> {
+    pub fn members(&self) -> BTreeSet<&ClusterId> {
         [&self.own, &self.peer].into_iter().chain(&self.third).collect()
     }
 
     /// The pair that the two peers form. Only one of a cluster's two `Link`s returns it.
-    pub(crate) fn between_peers(&self) -> Option<Self> {
+    pub fn between_peers(&self) -> Option<Self> {
         let peer = self.third.clone().filter(|third| self.peer < *third)?;
         Some(Self { own: self.peer.clone(), peer, third: Some(self.own.clone()), ..self.clone() })
     }
 
     /// Whether both have a table in common.
-    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+    pub fn overlaps(&self, other: &Self) -> bool {
         self.database == other.database
             && self.tables.iter().any(|table| other.tables.contains(table))
     }
 
     /// The publisher and the subscriber of each direction.
-    pub(crate) fn directions(&self) -> Vec<(&ClusterId, &ClusterId)> {
+    pub fn directions(&self) -> Vec<(&ClusterId, &ClusterId)> {
         let (out, back) = ((&self.own, &self.peer), (&self.peer, &self.own));
         let mut all = Vec::from_iter(
             self.publishes.then_some(out).into_iter().chain(self.subscribes.then_some(back)),
@@ -112,12 +112,12 @@ impl Link {
 
     /// The name of a direction's objects, which needs no quoting. It has the publisher in it, so that a
     /// wrong address cannot consume another slot.
-    pub(crate) fn object_name(&self, publisher: &ClusterId) -> String {
+    pub fn object_name(&self, publisher: &ClusterId) -> String {
         self.object_name_among(publisher, self.third.is_some())
     }
 
     /// The subscription's name if the link had two clusters instead of three, or the reverse.
-    pub(crate) fn former_subscription(&self) -> String {
+    pub fn former_subscription(&self) -> String {
         self.object_name_among(&self.peer, self.third.is_none())
     }
 
@@ -132,7 +132,7 @@ impl Link {
     }
 
     /// What all declarations must agree on.
-    pub(crate) fn terms(&self) -> Digest {
+    pub fn terms(&self) -> Digest {
         let Self { database, tables, versioning, .. } = self;
         match self.third {
             Some(_) => digest_of(&(self.members(), database, tables, versioning)),
@@ -142,20 +142,20 @@ impl Link {
 }
 
 /// Both clusters of a pair have the same key for it.
-pub(crate) fn key(name: &str, third: Option<&ClusterId>) -> String {
+pub fn key(name: &str, third: Option<&ClusterId>) -> String {
     third.map_or(name.into(), |third| format!("{name} without {third}"))
 }
 
 /// A user's request to the agent of a primary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRequest {
-    pub(crate) link: String,
-    pub(crate) action: Action,
+    pub link: String,
+    pub action: Action,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Action {
+pub enum Action {
     Describe,
     /// Tries the subscription's login.
     Connect,
@@ -181,7 +181,7 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    pub(crate) fn is_change(&self) -> bool {
+    pub fn is_change(&self) -> bool {
         matches!(self, Self::Publish | Self::Subscribe { .. } | Self::Unsubscribe | Self::Unpublish)
     }
 }
@@ -189,21 +189,21 @@ impl Action {
 /// The answer to a [`LinkRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkReply {
-    pub(crate) end: Option<schema::End>,
-    pub(crate) groups: Vec<Group>,
+    pub end: Option<schema::End>,
+    pub groups: Vec<Group>,
 }
 
 /// The most groups in one reply.
-pub(crate) const GROUPS_MAX: usize = 16_384;
+pub const GROUPS_MAX: usize = 16_384;
 /// The digits of a whole hash, whose group is one key.
-pub(crate) const HASH_DIGITS: usize = 32;
+pub const HASH_DIGITS: usize = 32;
 
 /// The rows whose keys' hashes have one prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Group {
-    pub(crate) prefix: String,
-    pub(crate) rows: u64,
+pub struct Group {
+    pub prefix: String,
+    pub rows: u64,
     pub(crate) checksum: String,
     /// The start of the key, in a group of one key.
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
 }

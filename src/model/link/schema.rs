@@ -5,36 +5,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Link, Versioning, sql};
-use crate::model::Digest;
-use crate::model::message::{Message, message};
-use crate::model::plan::digest_of;
-use crate::model::words::joined;
+use crate::Digest;
+use crate::message::{Message, message};
+use crate::plan::digest_of;
+use crate::words::joined;
 
 /// One cluster's declaration of a link, and what its database has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct End {
-    pub(crate) link: Link,
-    pub(crate) objects: Objects,
-    pub(crate) tables: Vec<Table>,
+pub struct End {
+    pub link: Link,
+    pub objects: Objects,
+    pub tables: Vec<Table>,
     /// On a publisher, the partitions and child tables that belong with the link's, but are not in it.
     #[serde(default)]
-    pub(crate) left_out: Vec<LeftOut>,
+    pub left_out: Vec<LeftOut>,
     /// The sequences that belong to no table, so that applications may fill any column from them.
     #[serde(default)]
-    pub(crate) loose_sequences: Vec<String>,
+    pub loose_sequences: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LeftOut {
-    pub(crate) name: String,
+pub struct LeftOut {
+    pub name: String,
     /// It was there at the last `link create`, which named it.
     pub(crate) is_known: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Objects {
+pub struct Objects {
     pub(crate) is_logical: bool,
-    pub(crate) has_slot: bool,
+    pub has_slot: bool,
     pub(crate) has_counter: bool,
     /// The subscriptions' owner, if its transactions are stricter than `read committed` by default.
     #[serde(default)]
@@ -45,22 +45,22 @@ pub(crate) struct Objects {
     /// Whether the publication has the kinds of change that it should.
     pub(crate) publishes_all: bool,
     /// Whether each has the options and only the tables that it should; `None` if it does not exist.
-    pub(crate) publication: Option<bool>,
-    pub(crate) subscription: Option<bool>,
+    pub publication: Option<bool>,
+    pub subscription: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Table {
-    pub(crate) name: String,
-    pub(crate) owner: String,
+pub struct Table {
+    pub name: String,
+    pub owner: String,
     /// Not unlogged, partitioned or a view. Nor was it created in single-user mode, where it gets a
     /// system table's OID, and its changes are silently left out.
-    pub(crate) is_ordinary: bool,
+    pub is_ordinary: bool,
     /// The type of each column.
-    pub(crate) columns: BTreeMap<String, String>,
+    pub columns: BTreeMap<String, String>,
     /// The columns of its replica identity; all of them for `FULL` without a primary key.
-    pub(crate) key: Vec<String>,
+    pub key: Vec<String>,
     /// Whether the key has built-in types, and is its only unique or exclusion constraint.
     pub(crate) has_sole_key: bool,
     /// The `BEFORE` triggers by name, each as its `tgtype`, its `tgenabled` and its function's text.
@@ -77,7 +77,7 @@ pub(crate) struct Table {
     pub(crate) is_published: bool,
     pub(crate) is_subscribed: bool,
     /// Checked only on request.
-    pub(crate) has_rows: bool,
+    pub has_rows: bool,
 }
 
 /// A sequence that fills a column of a table.
@@ -98,7 +98,7 @@ impl Sequence {
 }
 
 impl End {
-    pub(crate) fn table(&self, name: &str) -> Option<&Table> {
+    pub fn table(&self, name: &str) -> Option<&Table> {
         self.tables.iter().find(|table| table.name == name)
     }
 
@@ -112,13 +112,13 @@ impl End {
         self.tables.iter().flat_map(|table| &table.sequences).find(|own| own.name == name)
     }
 
-    pub(crate) fn schema(&self) -> Digest {
+    pub fn schema(&self) -> Digest {
         let shape = |name| self.table(name).map(|table| (&table.columns, &table.key));
         digest_of(&Vec::from_iter(self.link.tables.iter().map(String::as_str).map(shape)))
     }
 
     /// The tables that this link cannot have.
-    pub(crate) fn unfit_tables(&self) -> Vec<Message> {
+    pub fn unfit_tables(&self) -> Vec<Message> {
         let all = self.link.tables.iter();
         all.filter_map(|name| {
             Some(self.fault(name)?.after(&format!("{name} in {} ", self.link.own)))
@@ -157,7 +157,7 @@ impl End {
     }
 
     /// The triggers of a pair are unsafe with the subscriptions of three clusters, and the reverse.
-    pub(crate) fn leftover(&self) -> Option<Message> {
+    pub fn leftover(&self) -> Option<Message> {
         let link @ Link { name, own, .. } = &self.link;
         self.objects.has_former_subscription.then(|| {
             message!("{own} still has the subscription {}", link.former_subscription()).hint(
@@ -167,7 +167,7 @@ impl End {
     }
 
     /// What has to be fixed before the link is created.
-    pub(crate) fn problems(&self) -> Vec<Message> {
+    pub fn problems(&self) -> Vec<Message> {
         let link = &self.link;
         let mut found = self.unfit_tables();
         let Link { name, own, .. } = link;
@@ -200,13 +200,13 @@ impl End {
     }
 
     /// Whether a change could be dropped or misapplied now, so that the tables may come to differ.
-    pub(crate) fn may_diverge(&self) -> bool {
+    pub fn may_diverge(&self) -> bool {
         let is_unfit = |table: &Table| table.is_subscribed && self.fault(&table.name).is_some();
         self.is_unguarded() || self.may_drop_rows() || self.tables.iter().any(is_unfit)
     }
 
     /// Whether a table has the triggers of [`sql::Version::AnyConflict`].
-    pub(crate) fn may_drop_rows(&self) -> bool {
+    pub fn may_drop_rows(&self) -> bool {
         self.tables
             .iter()
             .any(|table| sql::installed(&self.link, table) == Some(sql::Version::AnyConflict))
@@ -218,7 +218,7 @@ impl End {
     }
 
     /// Whether `ALTER TABLE` has computed new rows for a subscribed table, which no link carries or compares.
-    pub(crate) fn is_rewritten_since(&self, earlier: &[Table]) -> bool {
+    pub fn is_rewritten_since(&self, earlier: &[Table]) -> bool {
         earlier.iter().any(|old| {
             self.table(&old.name).is_some_and(|new| {
                 new.is_subscribed
@@ -229,7 +229,7 @@ impl End {
     }
 
     /// What a user should know about a link that works.
-    pub(crate) fn notices(&self) -> Vec<String> {
+    pub fn notices(&self) -> Vec<String> {
         let (link @ Link { name, own, .. }, mut found) = (&self.link, vec![]);
         if self.tables.iter().any(|table| sql::installed(link, table) == Some(sql::Version::First))
         {
@@ -256,7 +256,7 @@ impl End {
     }
 
     /// How the link's objects differ from its declaration.
-    pub(crate) fn drift(&self) -> Option<Message> {
+    pub fn drift(&self) -> Option<Message> {
         let Objects { publication, subscription, has_slot, .. } = self.objects;
         let is_published = publication == Some(true)
             && self.objects.publishes_all
@@ -279,7 +279,7 @@ impl End {
     }
 
     /// How the tables of the two ends differ.
-    pub(crate) fn differences(&self, peer: &Self) -> Vec<String> {
+    pub fn differences(&self, peer: &Self) -> Vec<String> {
         let here = &self.link.own;
         let there = &self.link.peer;
         let mut found = vec![];
@@ -302,7 +302,7 @@ impl End {
 
     /// Whether this subscriber is sure to end up with the publisher's rows. It may not if changes went
     /// unpublished, if an added table is not copied, or if rows that predate the triggers are merged.
-    pub(crate) fn is_exact(&self, publisher: &Self, copies: bool) -> bool {
+    pub fn is_exact(&self, publisher: &Self, copies: bool) -> bool {
         self.tables.iter().all(|table| {
             publisher.table(&table.name).is_some_and(|there| match table.is_subscribed {
                 true => there.is_published && publisher.objects.publishes_all,
@@ -313,7 +313,7 @@ impl End {
     }
 
     /// Whether this subscriber's new tables get a first copy. `are_equal` is the user's assurance.
-    pub(crate) fn copies_from(&self, publisher: &Self, are_equal: bool) -> Result<bool, String> {
+    pub fn copies_from(&self, publisher: &Self, are_equal: bool) -> Result<bool, String> {
         let Link { name, own, peer, .. } = &self.link;
         if self.objects.subscription.is_some() && !publisher.objects.has_slot {
             return Err(format!(
@@ -395,7 +395,7 @@ mod tests {
             "name": "notes", "own": "lab", "peer": "lab-2", "publishes": true, "subscribes": true,
             "database": "postgres", "tables": ["public.notes"], "hosts": [], "user": "link",
             "versioning": {"timestamp": "updated_at", "tie_breaker": "updated_in"},
-            "max_retained_bytes": 0, "max_lag": crate::model::Span::ZERO,
+            "max_retained_bytes": 0, "max_lag": crate::Span::ZERO,
         });
         let link = serde_json::from_value(link).unwrap();
         let function = script.split("$body$").nth(1).unwrap_or_default();
@@ -417,7 +417,8 @@ mod tests {
     #[test]
     fn three_clusters_need_the_triggers_that_were_shown_to_converge() {
         let sample =
-            std::fs::read_to_string("tests/formats/0.13.0/three-last-write-wins.sql").unwrap();
+            std::fs::read_to_string("../../tests/formats/0.13.0/three-last-write-wins.sql")
+                .unwrap();
         let mut own = end(&sample, ['R', 'O', 'O']);
         assert!(own.is_unguarded());
         let mut of_pair = end(&sql::script(&own, &[]), ['R', 'O', 'O']);
@@ -425,7 +426,8 @@ mod tests {
         of_pair.link = own.link.clone();
         assert!(!own.is_unguarded() && of_pair.is_unguarded());
         let sample =
-            std::fs::read_to_string("tests/formats/0.13.0/three-first-write-wins.sql").unwrap();
+            std::fs::read_to_string("../../tests/formats/0.13.0/three-first-write-wins.sql")
+                .unwrap();
         own.link.versioning.as_mut().unwrap().creation =
             Some(("created_at".into(), "created_in".into()));
         assert!(own.is_unguarded());
@@ -434,7 +436,7 @@ mod tests {
 
     #[test]
     fn the_triggers_of_earlier_releases_are_accepted_with_a_notice() {
-        let installed = std::fs::read_to_string("tests/formats/0.5.0/link.sql").unwrap();
+        let installed = std::fs::read_to_string("../../tests/formats/0.5.0/link.sql").unwrap();
         let old = end(&installed, ['R', 'O', 'O']);
         assert!(!old.is_unguarded() && old.notices()[0].contains("older triggers"));
         let script = sql::script(&old, &[]);
@@ -445,7 +447,7 @@ mod tests {
 
     /// A fit table among three clusters, with the triggers of this release.
     fn among_three(release: &str) -> End {
-        let sample = format!("tests/formats/{release}/three-last-write-wins.sql");
+        let sample = format!("../../tests/formats/{release}/three-last-write-wins.sql");
         let mut own = end(&std::fs::read_to_string(sample).unwrap(), ['R', 'O', 'O']);
         own.link.third = Some("lab-3".into());
         own.objects.is_logical = true;

@@ -2,8 +2,8 @@
 
 use super::schema::{End, Table};
 use super::{Link, Versioning};
-use crate::model::plan::digest_of;
-use crate::model::words::joined;
+use crate::plan::digest_of;
+use crate::words::joined;
 
 /// The schema of the functions and the conflict counter.
 const SCHEMA: &str = "quorate_link";
@@ -16,12 +16,12 @@ const TRIGGERS: [(&str, &str, &str, u8, char); 3] = [
     (LAST_TRIGGER, "TRUNCATE", "STATEMENT", 34, 'O'),
 ];
 
-pub(crate) fn identifier(name: &str) -> String {
+pub fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// A string constant, whatever `standard_conforming_strings` is.
-pub(crate) fn literal(text: &str) -> String {
+pub fn literal(text: &str) -> String {
     let prefix = if text.contains('\\') { "E" } else { "" };
     format!("{prefix}'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
@@ -35,17 +35,17 @@ fn dollar_quoted(text: &str) -> String {
 }
 
 /// Quotes `schema.table`.
-pub(crate) fn qualified(table: &str) -> String {
+pub fn qualified(table: &str) -> String {
     joined(table.splitn(2, '.').map(identifier), ".")
 }
 
 /// The sequence that counts the changes from the peer that have lost a conflict.
-pub(crate) fn counter(link: &Link) -> String {
+pub fn counter(link: &Link) -> String {
     format!("{SCHEMA}.{}_conflicts", link.name)
 }
 
 /// The increment of the sequences, and the remainder of this cluster's numbers. The least id has 1.
-pub(crate) fn interleaving(link: &Link) -> (i64, i64) {
+pub fn interleaving(link: &Link) -> (i64, i64) {
     let members = link.members();
     let (count, place) = (members.len(), members.iter().filter(|id| ***id <= link.own).count());
     (count as i64, (place % count) as i64)
@@ -201,7 +201,7 @@ pub(super) fn installed(link: &Link, table: &Table) -> Option<Version> {
 }
 
 /// What to run at the end `own`. It can be run again.
-pub(crate) fn script(own: &End, peers: &[&End]) -> String {
+pub fn script(own: &End, peers: &[&End]) -> String {
     let link = &own.link;
     let counter = counter(&own.link);
     let mut text = format!(

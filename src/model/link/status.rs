@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::flows::Flow;
-use crate::model::message::{Message, message};
-use crate::model::observation::NodeReport;
-use crate::model::text::visible;
-use crate::model::{ClusterId, Digest, NodeId, Span, WallTime};
+use crate::flows::Flow;
+use crate::message::{Message, message};
+use crate::observation::NodeReport;
+use crate::text::visible;
+use crate::{ClusterId, Digest, NodeId, Span, WallTime};
 
 impl NodeReport {
     /// The tables whose rows diverted clients would not find, each with its database.
-    pub(crate) fn unlinked_tables(&self) -> Vec<String> {
+    pub fn unlinked_tables(&self) -> Vec<String> {
         let links = self.logical.iter().flat_map(|own| own.links.values());
         let tables = std::collections::BTreeSet::from_iter(links.flat_map(|link| &link.unlinked));
         tables.into_iter().map(|table| visible(table).into_owned()).collect()
@@ -19,48 +19,48 @@ impl NodeReport {
 
 /// One end of a link, as seen on a primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LinkReport {
-    pub(crate) at: WallTime,
-    pub(crate) terms: Option<Digest>,
+pub struct LinkReport {
+    pub at: WallTime,
+    pub terms: Option<Digest>,
     /// Why the rest is unknown.
-    pub(crate) failure: Option<String>,
-    pub(crate) schema: Option<Digest>,
+    pub failure: Option<String>,
+    pub schema: Option<Digest>,
     /// The first thing that is wrong with the tables or the link's objects.
-    pub(crate) problem: Option<Message>,
+    pub problem: Option<Message>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) notices: Vec<String>,
+    pub notices: Vec<String>,
     /// Whether it leaves out partitions of its tables.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_partial: bool,
+    pub is_partial: bool,
     /// The first tables of an active-active database that are neither linked nor declared as local.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) unlinked: Vec<String>,
+    pub unlinked: Vec<String>,
     /// Whether its triggers have to be replaced before a verification can last.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) may_drop_rows: bool,
-    pub(crate) outgoing: Option<Outgoing>,
-    pub(crate) incoming: Option<Incoming>,
+    pub may_drop_rows: bool,
+    pub outgoing: Option<Outgoing>,
+    pub incoming: Option<Incoming>,
 }
 
 /// The slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Outgoing {
-    pub(crate) is_lost: bool,
-    pub(crate) sender: Option<u32>,
-    pub(crate) confirmed: u64,
-    pub(crate) lag_bytes: u64,
-    pub(crate) lag: Option<Span>,
+pub struct Outgoing {
+    pub is_lost: bool,
+    pub sender: Option<u32>,
+    pub confirmed: u64,
+    pub lag_bytes: u64,
+    pub lag: Option<Span>,
     /// The bytes a second by which the lag keeps growing, although the subscriber applies changes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) growth: Option<u64>,
-    pub(crate) retained_bytes: u64,
-    pub(crate) limit_bytes: u64,
+    pub growth: Option<u64>,
+    pub retained_bytes: u64,
+    pub limit_bytes: u64,
 }
 
 impl Outgoing {
     /// The seconds until the WAL limit, while the lag keeps growing.
-    pub(crate) fn limit_in(&self) -> Option<u64> {
+    pub fn limit_in(&self) -> Option<u64> {
         self.limit_bytes.saturating_sub(self.retained_bytes).checked_div(self.growth?)
     }
 }
@@ -68,21 +68,21 @@ impl Outgoing {
 /// The subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Incoming {
-    pub(crate) is_enabled: bool,
+pub struct Incoming {
+    pub is_enabled: bool,
     /// The tables whose first copy is not complete.
-    pub(crate) copying: usize,
-    pub(crate) errors: u64,
+    pub copying: usize,
+    pub errors: u64,
     /// Why it does not run.
-    pub(crate) error: Option<String>,
-    pub(crate) conflicts: Option<u64>,
+    pub error: Option<String>,
+    pub conflicts: Option<u64>,
     /// When it was created, or last verified; 0 if the tables may differ.
-    pub(crate) verified: WallTime,
+    pub verified: WallTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum LinkState {
+pub enum LinkState {
     Streaming,
     /// It streams, but lags or cannot be trusted.
     Degraded,
@@ -96,7 +96,7 @@ pub(crate) enum LinkState {
 }
 
 impl LinkState {
-    pub(crate) fn word(self) -> &'static str {
+    pub fn word(self) -> &'static str {
         match self {
             Self::Streaming => "streaming",
             Self::Degraded => "degraded",
@@ -112,69 +112,69 @@ impl LinkState {
 /// One direction of a link. What is not known is `None`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkStatus {
-    pub(crate) name: String,
-    pub(crate) from: ClusterId,
-    pub(crate) to: ClusterId,
+    pub name: String,
+    pub from: ClusterId,
+    pub to: ClusterId,
     /// The remaining cluster of a link of three.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) third: Option<ClusterId>,
+    pub third: Option<ClusterId>,
     /// The place of `region` in `region_priority`, from 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) region_rank: Option<usize>,
-    pub(crate) active_active: bool,
+    pub region_rank: Option<usize>,
+    pub active_active: bool,
     /// The publisher's primary, while it accepts writes.
-    pub(crate) writer: Option<NodeId>,
+    pub writer: Option<NodeId>,
     /// The region of the publisher's last primary.
-    pub(crate) region: Option<String>,
-    pub(crate) state: LinkState,
-    pub(crate) why: Message,
+    pub region: Option<String>,
+    pub state: LinkState,
+    pub why: Message,
     /// Whether it is degraded only because the tables may differ.
-    pub(crate) needs_verify: bool,
-    pub(crate) lag_bytes: Option<u64>,
-    pub(crate) lag_ms: Option<u64>,
-    pub(crate) retained_bytes: Option<u64>,
-    pub(crate) limit_bytes: Option<u64>,
+    pub needs_verify: bool,
+    pub lag_bytes: Option<u64>,
+    pub lag_ms: Option<u64>,
+    pub retained_bytes: Option<u64>,
+    pub limit_bytes: Option<u64>,
     /// While it cannot keep up, the seconds until it retains `limit_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) limit_in_s: Option<u64>,
-    pub(crate) apply_errors: Option<u64>,
-    pub(crate) conflicts: Option<u64>,
+    pub limit_in_s: Option<u64>,
+    pub apply_errors: Option<u64>,
+    pub conflicts: Option<u64>,
     /// How it breaks a residency rule. Only the publisher's view knows that.
-    pub(crate) forbidden: Option<String>,
+    pub forbidden: Option<String>,
     /// Whether the publisher's poolers lead to the subscriber.
-    pub(crate) diverted: bool,
+    pub diverted: bool,
     /// The regions of the subscriber's data nodes; empty if they are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) to_regions: Vec<String>,
+    pub to_regions: Vec<String>,
     /// What the publisher's agent warns of. It does not affect the state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) notices: Vec<String>,
+    pub notices: Vec<String>,
     /// Why the publisher's clients may not write in the subscriber's region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) forbids_diversion: Option<String>,
+    pub forbids_diversion: Option<String>,
     /// What else the publisher's rules bind: the subscriber's repositories and receivers, and its primary
     /// during a diversion.
     #[serde(skip)]
-    pub(crate) onward: Vec<Flow>,
+    pub onward: Vec<Flow>,
 }
 
 /// What the plane knows about a cluster with links, for the clusters at their other ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerFacts {
     /// Its backup repositories and receivers.
-    pub(crate) copies: Vec<Flow>,
+    pub copies: Vec<Flow>,
     /// When it last may have lost commits, however long ago.
-    pub(crate) last_loss: Option<WallTime>,
+    pub last_loss: Option<WallTime>,
     /// The access rules and critical settings of its primary.
-    pub(crate) settings: Option<crate::model::drift::Settings>,
+    pub settings: Option<crate::drift::Settings>,
     /// The roles with which it subscribes.
-    pub(crate) users: Vec<String>,
+    pub users: Vec<String>,
     /// Its poolers that lead to a peer.
-    pub(crate) poolers: Vec<super::PeerPooler>,
+    pub poolers: Vec<super::PeerPooler>,
 }
 
 impl LinkStatus {
-    pub(crate) fn label(&self) -> String {
+    pub fn label(&self) -> String {
         match self.third {
             Some(_) => format!("{} from {} to {}", self.name, self.from, self.to),
             None => format!("{} from {}", self.name, self.from),
@@ -182,11 +182,11 @@ impl LinkStatus {
     }
 
     /// The cluster at its other end; `None` if it joins the two peers of `own`.
-    pub(crate) fn peer_of(&self, own: &ClusterId) -> Option<&ClusterId> {
+    pub fn peer_of(&self, own: &ClusterId) -> Option<&ClusterId> {
         (self.from == *own).then_some(&self.to).or((self.to == *own).then_some(&self.from))
     }
 
-    pub(crate) fn problem(&self) -> Option<Message> {
+    pub fn problem(&self) -> Option<Message> {
         (self.state != LinkState::Streaming)
             .then(|| message!("link {} is {}", self.label(), self.state.word()).because(&self.why))
     }

@@ -10,12 +10,12 @@ mod words;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::problem::Problem;
-use super::message::Message;
-use super::observation::{Blocked, ResourceState, StopEvidence};
-use super::readiness::{ArchiveFails, Held, Slot};
-use super::view::Drained;
-use super::{DataFault, NodeId, Span};
+use crate::message::Message;
+use crate::observation::{Blocked, ResourceState, StopEvidence};
+use crate::readiness::{ArchiveFails, Held, Slot};
+use crate::view::Drained;
+use crate::{DataFault, NodeId, Span};
+pub use problem::Problem;
 
 /// The reason for a node's health verdict.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -218,7 +218,7 @@ pub enum Chore {
         node: NodeId,
     },
     /// WAL that the node wrote as primary is not archived yet.
-    Owes(super::readiness::Owed),
+    Owes(crate::readiness::Owed),
     /// A peer allows replication connections from this node but no database connection.
     NoRebuild {
         /// The peer that refuses the database connection.
@@ -227,7 +227,7 @@ pub enum Chore {
         said: String,
     },
     /// The files of unlogged tables that a role change has emptied are saved on the node.
-    Unlogged(super::unlogged::KeptUnlogged),
+    Unlogged(crate::unlogged::KeptUnlogged),
     /// Diverged WAL is saved on the node.
     Forks {
         /// Its total size.
@@ -407,9 +407,9 @@ pub enum StateReason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unaccounted {
     /// The primary that the warning is about.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// Why the commits may be missing, as text.
-    pub(crate) why: Message,
+    pub why: Message,
 }
 
 /// What is known about the lease of an unreachable primary.

@@ -3,14 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::StateReason;
-use crate::model::avoidable_loss::AvoidableLoss;
-use crate::model::message::{Message, display_message, message};
-use crate::model::observation::Certificate;
-use crate::model::plan::Check;
-use crate::model::route::RouteStatus;
-use crate::model::view::Verdict;
-use crate::model::words::joined;
-use crate::model::{Epoch, NodeId};
+use crate::avoidable_loss::AvoidableLoss;
+use crate::message::{Message, display_message, message};
+use crate::observation::Certificate;
+use crate::plan::Check;
+use crate::route::RouteStatus;
+use crate::view::Verdict;
+use crate::words::joined;
+use crate::{Epoch, NodeId};
 
 /// One such problem. Clients of 0.16.2 reject the variants after `NotAsDeclared`, so a view has only their message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub enum Problem {
 display_message!(Problem);
 
 impl Problem {
-    pub(crate) fn message(&self) -> Message {
+    pub fn message(&self) -> Message {
         match self {
             Self::Node { node, verdict } => message!("{node} {}", verdict.word()),
             Self::Certificate { whose, certificate } => {

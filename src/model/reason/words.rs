@@ -3,16 +3,16 @@
 use std::fmt;
 
 use super::{Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted};
-use crate::model::message::{Message, display_message, message};
-use crate::model::observation::{Blocked, ResourceState};
-use crate::model::readiness::Held;
-use crate::model::view::Drained;
-use crate::model::words::joined;
+use crate::message::{Message, display_message, message};
+use crate::observation::{Blocked, ResourceState};
+use crate::readiness::Held;
+use crate::view::Drained;
+use crate::words::joined;
 
 display_message!(NodeReason, Chore, StateReason, Unaccounted);
 
 impl NodeReason {
-    pub(crate) fn message(&self) -> Message {
+    pub fn message(&self) -> Message {
         match self {
             Self::NotSaid | Self::Well => Message::default(),
             Self::NeverHeard => "never seen".into(),
@@ -91,7 +91,7 @@ impl NodeReason {
 }
 
 impl Chore {
-    pub(crate) fn message(&self) -> Message {
+    pub fn message(&self) -> Message {
         const FILLS: &str = "WAL is accumulating and will fill the disk";
         match self {
             Self::Archive(fails) if fails.hangs() => {
@@ -167,10 +167,10 @@ impl Chore {
                 .and("allow that user to connect to that database in its pg_hba.conf"),
             Self::Unlogged(kept) => {
                 message!("this node has the rows of unlogged tables that a role change emptied")
-                    .because(crate::model::text::visible(&kept.tables).into_owned())
+                    .because(crate::text::visible(&kept.tables).into_owned())
                     .hint(format!(
                         "run quorate diverged-wal show {} there",
-                        crate::model::text::visible(&kept.name)
+                        crate::text::visible(&kept.name)
                     ))
             }
             Self::Forks { bytes } => message!(
@@ -186,7 +186,7 @@ impl Chore {
 }
 
 impl StateReason {
-    pub(crate) fn message(&self) -> Message {
+    pub fn message(&self) -> Message {
         const UNKNOWN: &str = "unknown whether it accepts writes";
         match self {
             Self::NotSaid => Message::default(),
@@ -282,7 +282,7 @@ impl StateReason {
 }
 
 impl Unaccounted {
-    pub(crate) fn message(&self) -> Message {
+    pub fn message(&self) -> Message {
         message!("durability warning on {}", self.node).because(&self.why)
     }
 }

@@ -8,7 +8,7 @@ const VERBS: [&str; 8] =
 
 impl Statement {
     /// The line, or why there is none.
-    pub(crate) fn explain(&self) -> Result<String, &'static str> {
+    pub fn explain(&self) -> Result<String, &'static str> {
         let whole = self.example.as_deref().ok_or("the server has kept only a part of its text")?;
         let (line, parameters) = on_one_line(whole)?;
         let verb = line.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
@@ -71,7 +71,7 @@ fn on_one_line(text: &str) -> Result<(String, usize), &'static str> {
         }
     }
     // A backslash starts a command of psql, or changes where a string ends.
-    if depth > 0 || line.contains(|c| c == '\\' || crate::model::text::is_control(c)) {
+    if depth > 0 || line.contains(|c| c == '\\' || crate::text::is_control(c)) {
         return Err(UNSAFE);
     }
     Ok((line.trim_end().into(), parameters.into()))

@@ -6,7 +6,7 @@
 
 use super::Source;
 use super::ledger::{KEPT_FOR, Ledger, Period, RECENT, Usage};
-use crate::model::{Span, Timestamp};
+use crate::{Span, Timestamp};
 
 const FACTOR: f64 = 5.0;
 /// Traffic that is this many times the usual is a burst.

@@ -6,10 +6,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::jumps::{ErrorJump, Slowdown};
 use super::{ErrorRate, Rates, Source, Statement, Statements};
-use crate::model::inspection::CHARS_MAX;
-use crate::model::text::shortened;
-use crate::model::vitals::{INTERVAL, Vital, Vitals};
-use crate::model::{Span, Timestamp, WallTime, sessions};
+use crate::inspection::CHARS_MAX;
+use crate::text::shortened;
+use crate::vitals::{INTERVAL, Vital, Vitals};
+use crate::{Span, Timestamp, WallTime, sessions};
 
 /// The readings that count as the present.
 pub(super) const RECENT: usize = 6;
@@ -19,20 +19,20 @@ const AGE_PER_LENGTH: u64 = 4;
 const LISTED_MAX: usize = 100;
 
 /// Each statement's calls and microseconds since the server's statistics were reset.
-pub(crate) type Counters = BTreeMap<i64, Work>;
+pub type Counters = BTreeMap<i64, Work>;
 
 /// Each SQLSTATE's count, its latest message, and the statement of that.
-pub(crate) type Errors = BTreeMap<String, (u64, [String; 2])>;
+pub type Errors = BTreeMap<String, (u64, [String; 2])>;
 
 /// Calls or transactions, and the time that they took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Work {
-    pub(crate) count: u64,
-    pub(crate) time_us: u64,
+pub struct Work {
+    pub count: u64,
+    pub time_us: u64,
 }
 
 impl Work {
-    pub(crate) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         self.count = self.count.saturating_add(other.count);
         self.time_us = self.time_us.saturating_add(other.time_us);
     }
@@ -43,19 +43,19 @@ impl Work {
 }
 
 /// A statement that a session runs, or has just finished.
-pub(crate) struct Sighting {
-    pub(crate) text: Text,
-    pub(crate) is_running: bool,
-    pub(crate) took_us: u64,
+pub struct Sighting {
+    pub text: Text,
+    pub is_running: bool,
+    pub took_us: u64,
     /// How many sessions it stands for.
-    pub(crate) weight: u64,
+    pub weight: u64,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Text {
-    pub(crate) database: String,
-    pub(crate) query: String,
-    pub(crate) is_whole: bool,
+pub struct Text {
+    pub database: String,
+    pub query: String,
+    pub is_whole: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -104,7 +104,7 @@ impl Period {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     pub(super) source: Source,
     is_primary: bool,
     read_at: Option<Timestamp>,
@@ -122,13 +122,13 @@ pub(crate) struct Ledger {
 }
 
 /// Stands for a text that has no query id.
-pub(crate) fn id_of(text: &str) -> i64 {
+pub fn id_of(text: &str) -> i64 {
     Sha256::digest(text)[..8].iter().fold(0, |id, byte| id << 8 | i64::from(*byte))
 }
 
 impl Ledger {
     /// A server in another role runs other statements.
-    pub(crate) fn follow_role(&mut self, is_primary: bool) {
+    pub fn follow_role(&mut self, is_primary: bool) {
         if self.is_primary != is_primary {
             *self = Self { is_primary, ..Self::default() };
         }
@@ -143,7 +143,7 @@ impl Ledger {
         Some(Period { end: now, length, ..Period::default() })
     }
 
-    pub(crate) fn note_counters(
+    pub fn note_counters(
         &mut self,
         (source, now): (Source, Timestamp),
         counters: Counters,
@@ -167,7 +167,7 @@ impl Ledger {
     }
 
     /// `transactions` and `active_us` are those since the last reading. PostgreSQL 13 does not count the second.
-    pub(crate) fn note_sessions(
+    pub fn note_sessions(
         &mut self,
         now: Timestamp,
         seen: Vec<Sighting>,
@@ -241,12 +241,12 @@ impl Ledger {
     }
 
     /// The statements that would be listed without a text.
-    pub(crate) fn undescribed(&self) -> Vec<i64> {
+    pub fn undescribed(&self) -> Vec<i64> {
         let ids = self.listed().into_iter().map(|(id, _)| id);
         ids.filter(|id| !self.texts.contains_key(id)).collect()
     }
 
-    pub(crate) fn describe(&mut self, texts: impl IntoIterator<Item = (i64, Text)>) {
+    pub fn describe(&mut self, texts: impl IntoIterator<Item = (i64, Text)>) {
         self.texts.extend(texts);
     }
 
@@ -262,7 +262,7 @@ impl Ledger {
     }
 
     /// The mean time and the errors of the last period.
-    pub(crate) fn add_figures(&self, now: Timestamp, vitals: &mut Vitals) {
+    pub fn add_figures(&self, now: Timestamp, vitals: &mut Vitals) {
         let Some(last) = self.recent.back().filter(|last| now.since(last.end) < INTERVAL) else {
             return;
         };
@@ -271,7 +271,7 @@ impl Ledger {
         vitals.set(Vital::Errors, self.messages.as_ref().map(|_| errors));
     }
 
-    pub(crate) fn add_jumps(&self, now: Timestamp, vitals: &mut Vitals) {
+    pub fn add_jumps(&self, now: Timestamp, vitals: &mut Vitals) {
         if !self.is_current(now) {
             return;
         }
@@ -294,7 +294,7 @@ impl Ledger {
     }
 
     /// An error if the last reading is too old to describe the present.
-    pub(crate) fn report(&self, now: Timestamp, at: WallTime) -> Result<Statements, String> {
+    pub fn report(&self, now: Timestamp, at: WallTime) -> Result<Statements, String> {
         if !self.is_current(now) {
             return Err("there are no recent figures; the first take about 10 s".into());
         }

@@ -11,13 +11,13 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::ledger::{Counters, Errors, Ledger, Sighting, Text, Work, id_of};
-use super::WallTime;
+use crate::WallTime;
+pub use ledger::{Counters, Errors, Ledger, Sighting, Text, Work, id_of};
 
 /// Where the figures come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Source {
+pub enum Source {
     /// Samples of `pg_stat_activity`, which count no calls.
     #[default]
     Sessions,
@@ -31,48 +31,48 @@ pub(crate) enum Source {
 #[serde(default)]
 pub struct Statements {
     pub(crate) at: WallTime,
-    pub(crate) source: Source,
+    pub source: Source,
     /// The highest load comes first.
-    pub(crate) statements: Vec<Statement>,
-    pub(crate) omitted: usize,
+    pub statements: Vec<Statement>,
+    pub omitted: usize,
     /// The commonest comes first. `None` if the server's log cannot tell.
-    pub(crate) errors: Option<Vec<ErrorRate>>,
+    pub errors: Option<Vec<ErrorRate>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Statement {
+pub struct Statement {
     /// The `queryid` of `pg_stat_statements`, a digest of the text, or the name of a Redis command.
-    pub(crate) query_id: String,
-    pub(crate) database: String,
+    pub query_id: String,
+    pub database: String,
     /// Without its values.
-    pub(crate) text: String,
+    pub text: String,
     /// A whole call, if one is known.
-    pub(crate) example: Option<String>,
+    pub example: Option<String>,
     /// In the last 30 s.
-    pub(crate) now: Rates,
+    pub now: Rates,
     /// When it was first seen within the last hour.
-    pub(crate) was: Option<Rates>,
+    pub was: Option<Rates>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Rates {
-    pub(crate) age_ms: u64,
+pub struct Rates {
+    pub age_ms: u64,
     /// How many sessions run it, on average.
-    pub(crate) load: f64,
-    pub(crate) calls_per_second: Option<f64>,
-    pub(crate) mean_us: u64,
+    pub load: f64,
+    pub calls_per_second: Option<f64>,
+    pub mean_us: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ErrorRate {
+pub struct ErrorRate {
     /// Or the first word of Redis's error.
-    pub(crate) sqlstate: String,
-    pub(crate) per_second: f64,
-    pub(crate) usual_per_second: Option<f64>,
+    pub sqlstate: String,
+    pub per_second: f64,
+    pub usual_per_second: Option<f64>,
     /// The latest message, and its statement.
-    pub(crate) message: String,
-    pub(crate) statement: String,
+    pub message: String,
+    pub statement: String,
 }

@@ -1,8 +1,8 @@
 //! Tests of the jumps, on a simulated server.
 
 use super::*;
-use crate::model::vitals::{Vital, Vitals};
-use crate::model::{Span, Timestamp};
+use crate::vitals::{Vital, Vitals};
+use crate::{Span, Timestamp};
 
 /// A statement, its calls a second, and its mean time in milliseconds.
 type Load = (&'static str, f64, f64);

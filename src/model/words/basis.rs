@@ -1,8 +1,8 @@
 //! The grounds of a data-loss assessment, and the writes that it does not cover.
 
 use super::joined;
-use crate::model::loss::LossAccount;
-use crate::model::{Epoch, NodeId, Position, Span};
+use crate::loss::LossAccount;
+use crate::{Epoch, NodeId, Position, Span};
 
 sentences! {
     /// The grounds of a data-loss assessment. `forecast` is true before any vote has been
@@ -137,16 +137,16 @@ fn grant(forecast: bool) -> &'static str {
 
 impl Basis {
     /// An assessment of zero data loss, based on the reports of the nodes in `by`.
-    pub(crate) fn proves(&self, by: Vec<NodeId>, excluded: &[Excluded]) -> LossAccount {
+    pub fn proves(&self, by: Vec<NodeId>, excluded: &[Excluded]) -> LossAccount {
         let excluded = excluded.iter().map(Excluded::words).collect();
         LossAccount::None { proof: self.words(), by, excluded }
     }
     /// An assessment that at most `bytes` of WAL are lost.
-    pub(crate) fn bounds(&self, bytes: u64) -> LossAccount {
+    pub fn bounds(&self, bytes: u64) -> LossAccount {
         LossAccount::AtMost { bytes, span: None, proof: self.words() }
     }
     /// An assessment that the data loss is unknown.
-    pub(crate) fn unknown(&self) -> LossAccount {
+    pub fn unknown(&self) -> LossAccount {
         LossAccount::unknown(self.words())
     }
 }

@@ -3,14 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::{joined, score};
-use crate::model::constraints::{AutomationOff, Promotion, Window};
-use crate::model::loss::LossAccount;
-use crate::model::observation::{Blocked, Certificate, ResourceState};
-use crate::model::plan::{Check, Word};
-use crate::model::readiness::Held;
-use crate::model::topology::Strategy;
-use crate::model::view::{Drained, Verdict};
-use crate::model::{DataFault, NodeId, Span, WallTime};
+use crate::constraints::{AutomationOff, Promotion, Window};
+use crate::loss::LossAccount;
+use crate::observation::{Blocked, Certificate, ResourceState};
+use crate::plan::{Check, Word};
+use crate::readiness::Held;
+use crate::topology::Strategy;
+use crate::view::{Drained, Verdict};
+use crate::{DataFault, NodeId, Span, WallTime};
 
 names! {
     /// The name of a check.
@@ -61,7 +61,7 @@ names! {
 
 /// Free and required disk space in one directory, in bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Space {
+pub struct Space {
     /// Free bytes; `None` if unknown.
     pub free: Option<u64>,
     /// Required free bytes.
@@ -72,7 +72,7 @@ pub(crate) struct Space {
 
 impl Space {
     /// The free space, as text.
-    pub(crate) fn found(&self) -> String {
+    pub fn found(&self) -> String {
         match (self.free.map(|free| free >> 20), &self.folder) {
             (None, _) => "unknown".into(),
             (Some(free), None) => format!("{free} MiB free"),
@@ -80,7 +80,7 @@ impl Space {
         }
     }
     /// The required space, as text.
-    pub(crate) fn wanted(&self) -> String {
+    pub fn wanted(&self) -> String {
         format!("{} MiB free", self.needed >> 20)
     }
 }
@@ -271,7 +271,7 @@ worded! {
         ),
         CrashLoop { times: usize, within: Span, limit: usize } => check_of(
             N::CrashLoop,
-            format!("failed {} as primary within {within}", crate::model::text::counted(*times, "time")),
+            format!("failed {} as primary within {within}", crate::text::counted(*times, "time")),
             format!("fewer than {limit}"),
             "the failures age out, or an operator acknowledges them",
         ),
@@ -436,7 +436,7 @@ fn check_of(
 
 impl Finding {
     /// Converts this result to a `Check`.
-    pub(crate) fn check(self, passed: bool) -> Check {
+    pub fn check(self, passed: bool) -> Check {
         let check = self.words();
         if passed {
             Check { passed, would_change: Word::default(), ..check }
@@ -449,12 +449,12 @@ impl Finding {
 impl Check {
     /// Marks the check as taken from a node report of the given age.
     #[must_use]
-    pub(crate) fn reported(self, age: Option<Span>) -> Self {
+    pub fn reported(self, age: Option<Span>) -> Self {
         Self { source: "report".into(), age, ..self }
     }
 
     /// The requirement, unless it is empty or obvious (automation must be on).
-    pub(crate) fn telling_limit(&self) -> Option<&str> {
+    pub fn telling_limit(&self) -> Option<&str> {
         Some(&*self.limit).filter(|limit| !limit.is_empty() && self.name != N::Automation)
     }
 }

@@ -29,10 +29,10 @@ macro_rules! worded {
             }
         }
 
-        #[cfg(test)]
-        impl super::sample::Sample for $name {
-            fn sample(turn: &mut super::sample::Choices<'_>) -> Self {
-                let all: &[fn(&mut super::sample::Choices<'_>) -> Self] =
+        #[cfg(any(test, feature = "testing"))]
+        impl $crate::words::sample::Sample for $name {
+            fn sample(turn: &mut $crate::words::sample::Choices<'_>) -> Self {
+                let all: &[fn(&mut $crate::words::sample::Choices<'_>) -> Self] =
                     &[$(|_turn| Self::$variant $({ $($field: _turn.next()),* })?,)*];
                 all[turn.among(all.len())](turn)
             }
@@ -68,7 +68,7 @@ macro_rules! names {
 
         impl $name {
             /// The name as serialised.
-            pub(crate) fn word(&self) -> &str {
+            pub fn word(&self) -> &str {
                 match self {
                     $(Self::$variant => $word,)*
                     Self::Other(word) => word,
@@ -101,16 +101,16 @@ mod finding;
 mod progress;
 mod proof;
 mod refusal;
-#[cfg(test)]
-pub(crate) mod sample;
+#[cfg(any(test, feature = "testing"))]
+pub mod sample;
 
-pub(crate) use basis::{Basis, Excluded};
-pub(crate) use finding::{CheckName, Finding, Space};
+pub use basis::{Basis, Excluded};
+pub use finding::{CheckName, Finding, Space};
 pub use progress::Progress;
 pub use proof::PartName;
-pub(crate) use proof::{Part, Proof};
-pub(crate) use proof::{is_proved, mark, slot_problem, troubled_slots};
-pub(crate) use refusal::Begun;
+pub use proof::{Part, Proof};
+pub use proof::{is_proved, mark, slot_problem, troubled_slots};
+pub use refusal::Begun;
 pub use refusal::{Moved, Refusal};
 
 /// Joins the items with the separator `between`.
@@ -119,7 +119,7 @@ pub fn joined<T: ToString>(all: impl IntoIterator<Item = T>, between: &str) -> S
 }
 
 /// Formats a score given in thousandths: 850 becomes `0.85`.
-pub(crate) fn score(milli: u64) -> String {
+pub fn score(milli: u64) -> String {
     format!("{}.{:02}", milli / 1_000, milli % 1_000 / 10)
 }
 

@@ -1,11 +1,11 @@
 //! The status of a plan step: what shows that it is done, what it waits for, or why it failed.
 
 use super::{Moved, Proof, joined};
-use crate::model::loss::FenceRung;
-use crate::model::observation::{ResourceState, StopEvidence};
-use crate::model::plan::Check;
-use crate::model::share::ShareChange;
-use crate::model::{Epoch, NodeId, Span};
+use crate::loss::FenceRung;
+use crate::observation::{ResourceState, StopEvidence};
+use crate::plan::Check;
+use crate::share::ShareChange;
+use crate::{Epoch, NodeId, Span};
 
 sentences! {
     /// The status of one step. `said` is a message from an agent or its server.

@@ -1,10 +1,10 @@
 //! The parts of a verification.
 
 use super::{CheckName, joined};
-use crate::model::loss::LossAccount;
-use crate::model::plan::Check;
-use crate::model::share::ConflictPolicy;
-use crate::model::{Digest, Epoch, Span, WallTime};
+use crate::loss::LossAccount;
+use crate::plan::Check;
+use crate::share::ConflictPolicy;
+use crate::{Digest, Epoch, Span, WallTime};
 
 names! {
     /// The name of one part of a verification.
@@ -28,26 +28,26 @@ names! {
 pub type Part = (PartName, bool, String);
 
 /// Whether a part passed; `None` for an unknown data loss that was accepted, which proves nothing.
-pub(crate) fn is_proved((name, held, found): &Part) -> Option<bool> {
+pub fn is_proved((name, held, found): &Part) -> Option<bool> {
     let is_accepted =
         *held && matches!(name, PartName::Loss | PartName::Slots) && found.starts_with("unknown");
     (!is_accepted).then_some(*held)
 }
 
 /// The mark of a part in plain text.
-pub(crate) fn mark(part: &Part) -> &'static str {
+pub fn mark(part: &Part) -> &'static str {
     is_proved(part).map_or("?", |held| if held { "✓" } else { "✗" })
 }
 
 use PartName as N;
 
 /// The part about the logical slots, unless all were kept.
-pub(crate) fn troubled_slots(parts: &[Part]) -> Option<&Part> {
+pub fn troubled_slots(parts: &[Part]) -> Option<&Part> {
     parts.iter().find(|part| part.0 == PartName::Slots && is_proved(part) != Some(true))
 }
 
 /// Names the logical slots of a role change, unless all were kept.
-pub(crate) fn slot_problem(parts: &[Part]) -> Option<String> {
+pub fn slot_problem(parts: &[Part]) -> Option<String> {
     let part = troubled_slots(parts)?;
     Some(format!("logical slots {}{}", if part.1 { "of " } else { "" }, part.2))
 }
@@ -144,7 +144,7 @@ fn constraints(failing: &[Check]) -> String {
 
 impl Proof {
     /// Converts this result to its recorded form; `held` is whether the part passed.
-    pub(crate) fn part(&self, held: bool) -> Part {
+    pub fn part(&self, held: bool) -> Part {
         let (name, found) = self.words();
         (name, held, found)
     }

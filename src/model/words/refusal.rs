@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::{joined, score};
-use crate::model::avoidable_loss::AvoidableLoss;
-use crate::model::constraints::AutomationOff;
-use crate::model::loss::LossAccount;
-use crate::model::plan::{Candidate, Check, PlanKind};
-use crate::model::share::ShareChange;
-use crate::model::view::Verdict;
-use crate::model::{Digest, Epoch, NodeId, NotDone, Span};
+use crate::avoidable_loss::AvoidableLoss;
+use crate::constraints::AutomationOff;
+use crate::loss::LossAccount;
+use crate::plan::{Candidate, Check, PlanKind};
+use crate::share::ShareChange;
+use crate::view::Verdict;
+use crate::{Digest, Epoch, NodeId, NotDone, Span};
 
 worded! {
     /// A refusal. Its text is the name of the check that refused, and the reason.

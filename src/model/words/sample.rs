@@ -2,21 +2,21 @@
 //! automatically.
 
 use super::{Basis, Finding, Space};
-use crate::model::constraints::{AutomationOff, Promotion, Window};
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::observation::{Blocked, Certificate, ResourceState, StopEvidence};
-use crate::model::plan::{Candidate, Check, PlanKind};
-use crate::model::readiness::Held;
-use crate::model::share::{ConflictPolicy, ShareChange};
-use crate::model::topology::Strategy;
-use crate::model::view::{Drained, Verdict};
-use crate::model::{DataFault, Digest, Epoch, Lsn, NodeId, Position, Span, WallTime};
+use crate::constraints::{AutomationOff, Promotion, Window};
+use crate::loss::{FenceRung, LossAccount};
+use crate::observation::{Blocked, Certificate, ResourceState, StopEvidence};
+use crate::plan::{Candidate, Check, PlanKind};
+use crate::readiness::Held;
+use crate::share::{ConflictPolicy, ShareChange};
+use crate::topology::Strategy;
+use crate::view::{Drained, Verdict};
+use crate::{DataFault, Digest, Epoch, Lsn, NodeId, Position, Span, WallTime};
 
 /// Exceeds the number of rows in any table times the number of choices within a row.
 const COMBINATIONS: usize = 2_048;
 
 /// One combination of choices, encoded as the digits of a mixed-radix number.
-pub(crate) struct Choices<'a> {
+pub struct Choices<'a> {
     name: &'a str,
     number: usize,
 }
@@ -32,12 +32,12 @@ impl Choices<'_> {
     }
 }
 
-pub(crate) trait Sample {
+pub trait Sample {
     fn sample(choices: &mut Choices<'_>) -> Self;
 }
 
 /// Every variant, with and without its optional fields. All nodes are called `name`.
-pub(crate) fn every<T: Sample + PartialEq>(name: &str) -> Vec<T> {
+pub fn every<T: Sample + PartialEq>(name: &str) -> Vec<T> {
     let mut all = vec![];
     for number in 0..COMBINATIONS {
         let one = T::sample(&mut Choices { name, number });
@@ -106,7 +106,7 @@ samples! {
     },
 }
 
-impl Sample for crate::model::avoidable_loss::AvoidableLoss {
+impl Sample for crate::avoidable_loss::AvoidableLoss {
     fn sample(choices: &mut Choices<'_>) -> Self {
         Self::Keys { node: choices.next(), limit: 100 }
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use landlock::{ABI, AccessFs, Ruleset, RulesetAttr as _, RulesetCreatedAttr as _};
+use quorate_model::Timestamp;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use rustix::process::Pid;
@@ -17,7 +18,6 @@ use rustix::time::{
 };
 
 use super::nanos;
-use crate::model::Timestamp;
 
 /// Gives the calling thread another user and groups, for good.
 pub(super) fn switch_thread_to(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
@@ -59,11 +59,11 @@ pub(crate) fn open_process(pid: Pid) -> io::Result<OwnedFd> {
     Ok(rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty())?)
 }
 
-pub(crate) fn peer_pid(socket: impl AsFd) -> io::Result<Pid> {
+pub fn peer_pid(socket: impl AsFd) -> io::Result<Pid> {
     Ok(rustix::net::sockopt::socket_peercred(socket)?.pid)
 }
 
-pub(crate) fn name_thread(name: &CStr) -> io::Result<()> {
+pub fn name_thread(name: &CStr) -> io::Result<()> {
     Ok(rustix::thread::set_name(name)?)
 }
 
@@ -78,9 +78,7 @@ pub(crate) fn confine_writes(directories: &[&Path]) -> io::Result<()> {
 }
 
 /// A descriptor that becomes readable when a file in one of the directories changes.
-pub(crate) fn watch_directories<'a>(
-    directories: impl Iterator<Item = &'a Path>,
-) -> io::Result<OwnedFd> {
+pub fn watch_directories<'a>(directories: impl Iterator<Item = &'a Path>) -> io::Result<OwnedFd> {
     let notify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
     let changes = WatchFlags::MODIFY
         | WatchFlags::CREATE
@@ -94,20 +92,20 @@ pub(crate) fn watch_directories<'a>(
     Ok(notify)
 }
 
-pub(crate) fn watch_writes(notify: impl AsFd, directory: &Path) -> io::Result<i32> {
+pub fn watch_writes(notify: impl AsFd, directory: &Path) -> io::Result<i32> {
     Ok(inotify::add_watch(notify, directory, WatchFlags::MODIFY)?)
 }
 
-pub(crate) fn remove_watch(notify: impl AsFd, watch: i32) -> io::Result<()> {
+pub fn remove_watch(notify: impl AsFd, watch: i32) -> io::Result<()> {
     Ok(inotify::remove_watch(notify, watch)?)
 }
 
-pub(crate) fn sync_file_system(file: impl AsFd) -> io::Result<()> {
+pub fn sync_file_system(file: impl AsFd) -> io::Result<()> {
     Ok(rustix::fs::syncfs(file)?)
 }
 
 /// `None` on Linux before 5.8, or if statx is not permitted.
-pub(crate) fn is_mount_root(path: &Path) -> Option<bool> {
+pub fn is_mount_root(path: &Path) -> Option<bool> {
     let found = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS).ok()?;
     let root = StatxAttributes::MOUNT_ROOT;
     found.stx_attributes_mask.contains(root).then(|| found.stx_attributes.contains(root))
@@ -118,18 +116,18 @@ pub(crate) fn device(major: u32, minor: u32) -> u64 {
 }
 
 /// Reads from the start of a range as much as the page cache has; nothing if the file system cannot tell.
-pub(crate) fn read_cached(file: &std::fs::File, buffer: &mut [u8], offset: u64) -> usize {
+pub fn read_cached(file: &std::fs::File, buffer: &mut [u8], offset: u64) -> usize {
     let flags = rustix::io::ReadWriteFlags::NOWAIT;
     rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buffer)], offset, flags).unwrap_or(0)
 }
 
 /// Starts writing a file's dirty pages from `offset` on, without waiting. They stay in the cache meanwhile.
-pub(crate) fn begin_write_back(file: &std::fs::File, offset: u64) {
+pub fn begin_write_back(file: &std::fs::File, offset: u64) {
     // It is only advice.
     let _ = rustix::fs::fadvise(file, offset, None, rustix::fs::Advice::DontNeed);
 }
 
-pub(crate) fn disable_readahead(file: &std::fs::File) {
+pub fn disable_readahead(file: &std::fs::File) {
     // It is only advice.
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random);
 }

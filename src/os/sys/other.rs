@@ -7,11 +7,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_model::Timestamp;
 use rustix::process::Pid;
 use rustix::time::ClockId;
 
 use super::nanos;
-use crate::model::Timestamp;
 
 fn unsupported<T>() -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "this needs Linux"))

@@ -13,14 +13,14 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use governor::{DefaultDirectRateLimiter, DefaultKeyedRateLimiter, Quota, RateLimiter};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use quorate_config::token;
+use quorate_os as os;
+use quorate_wire::refusals::Refusals;
 
 use super::Api;
 use super::error::ApiError;
 use super::listener::{CONNECTIONS_MAX, Peer};
 use super::routing::{Credential, Visitor};
-use crate::config::token;
-use crate::os;
-use crate::wire::refusals::Refusals;
 
 const BODY_BYTES_MAX: usize = 256 << 10;
 const BODY_TIME_MAX: Duration = Duration::from_secs(10);

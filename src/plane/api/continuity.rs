@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use quorate_audit::fields::audit_id;
+use quorate_config as config;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::plan::{Approval, Plan, Proposal};
+use quorate_model::record::{ChainedRecord, RecordKind};
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::{Cluster, Policy};
+use quorate_model::view::{ClusterView, StepState, StepView, Verdict, band};
+use quorate_model::{Digest, NodeId, NotDone, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::error::{ApiError, Body};
 use super::{Caller, millis};
-use crate::audit::fields::audit_id;
-use crate::config;
-use crate::engine::{PersonOrder, rules};
-use crate::model::plan::{Approval, Plan, Proposal};
-use crate::model::record::{ChainedRecord, RecordKind};
-use crate::model::topology::{Cluster, Policy};
-use crate::model::view::{ClusterView, StepState, StepView, Verdict, band};
-use crate::model::{Digest, NodeId, NotDone};
-use crate::plane::monitoring::has_quorum;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::monitoring::has_quorum;
 
 /// How long a request waits for the end of an execution.
 const EXECUTION_MAX: Duration = Duration::from_secs(180);
@@ -191,7 +191,7 @@ pub(super) struct PlanRequest {
     /// Allows a switchover that loses these: `unlogged_tables`, `logical_slots` or `redis_keys`.
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
-    accept_loss: Vec<crate::model::avoidable_loss::LossKind>,
+    accept_loss: Vec<quorate_model::avoidable_loss::LossKind>,
 }
 
 #[derive(Serialize, ToSchema)]

@@ -5,11 +5,10 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use quorate_model::NotDone;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use utoipa::ToSchema;
-
-use crate::model::NotDone;
 
 /// The body of every answer with a status of 400 or above, except a failed health check.
 #[derive(Debug, Serialize, ToSchema)]
@@ -82,7 +81,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
         let bytes = Bytes::from_request(request, state).await.map_err(ApiError::invalid)?;
         str::from_utf8(&bytes)
             .map_err(|error| ApiError::invalid(format!("invalid body: {error}")))?;
-        let text = crate::model::text::decoded(&bytes);
+        let text = quorate_model::text::decoded(&bytes);
         let parsed = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
         parsed.map(Self).map_err(|error| ApiError::invalid(format!("invalid body: {error}")))
     }

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use axum::Router;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_wire::tls::Credentials;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tower::ServiceExt as _;
-
-use crate::wire::tls::Credentials;
 
 /// The most connections that are served, in all and from one address. Half as many again are
 /// answered with 429, and further ones are closed.
@@ -84,7 +83,7 @@ pub(super) fn serve(
     credentials: Credentials,
     router: Router,
 ) -> std::io::Result<()> {
-    let runtime = crate::os::threads::local_runtime()?;
+    let runtime = quorate_os::threads::local_runtime()?;
     let open = Open::default();
     for (listener, tls) in listeners {
         let _entered = runtime.enter();
@@ -92,7 +91,7 @@ pub(super) fn serve(
         let credentials = tls.then(|| credentials.clone());
         runtime.spawn(accept(listener, credentials, open.clone(), router.clone()));
     }
-    crate::os::threads::named("api").spawn(move || {
+    quorate_os::threads::named("api").spawn(move || {
         let _ = rustix::process::nice(10);
         runtime.block_on(std::future::pending::<()>());
     })?;
@@ -104,7 +103,7 @@ async fn accept(listener: TcpListener, tls: Option<Credentials>, open: Open, rou
         match listener.accept().await {
             Ok((tcp, from)) => {
                 if let Some(slot) = open.take(from.ip()) {
-                    crate::os::tasks::spawn(connection(tcp, tls.clone(), slot, router.clone()));
+                    quorate_os::tasks::spawn(connection(tcp, tls.clone(), slot, router.clone()));
                 }
             }
             // Usually out of file descriptors, so try again shortly.

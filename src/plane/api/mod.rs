@@ -24,17 +24,17 @@ use std::time::Instant;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
+use quorate_config::plane::Http;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::view::ClusterView;
 use tokio::sync::Semaphore;
 
-use self::admission::Limits;
-use self::error::ApiError;
-use super::clusters::Cluster;
-use super::running::Running;
-use super::runtime::{self, StartError};
-use super::supervisor::Host;
-use crate::config::plane::Http;
-use crate::model::view::ClusterView;
-use crate::wire::message::{CallReply, CallRequest};
+use crate::clusters::Cluster;
+use crate::running::Running;
+use crate::runtime::{self, StartError};
+use crate::supervisor::Host;
+use admission::Limits;
+use error::ApiError;
 
 /// How many requests may be ahead of an agent's report in the main loop's queue.
 const IN_FLIGHT_MAX: usize = 2;

@@ -3,17 +3,17 @@
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::plan::{Approval, Proposal, StepKind};
+use quorate_model::view::ClusterView;
+use quorate_model::{DatabaseKind, Digest, NodeId, NotDone};
+use quorate_os as os;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Caller;
 use super::continuity::Ended;
 use super::error::{ApiError, Body};
-use crate::model::plan::{Approval, Proposal, StepKind};
-use crate::model::view::ClusterView;
-use crate::model::{DatabaseKind, Digest, NodeId, NotDone};
-use crate::os;
-use crate::wire::message::{CallReply, CallRequest};
 
 /// The longest failover of tier 0, in seconds.
 const TIER_0_MAX: f64 = 5.0;

@@ -6,6 +6,12 @@ use std::collections::BTreeMap;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
+use quorate_messages::{CallReply, CallRequest, HistoryRequest};
+use quorate_model::incident::IncidentRequest;
+use quorate_model::plan::Approval;
+use quorate_model::request::PersonOrder;
+use quorate_model::runbook::RunbookRequest;
+use quorate_model::view::ClusterView;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
@@ -13,12 +19,6 @@ use utoipa::{IntoParams, ToSchema};
 use super::Caller;
 use super::continuity::pending;
 use super::error::{ApiError, Body};
-use crate::engine::PersonOrder;
-use crate::model::incident::IncidentRequest;
-use crate::model::plan::Approval;
-use crate::model::runbook::RunbookRequest;
-use crate::model::view::ClusterView;
-use crate::wire::message::{CallReply, CallRequest, HistoryRequest};
 
 /// The most audit records in one answer.
 const PAGE_MAX: usize = 1_000;

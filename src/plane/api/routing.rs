@@ -10,14 +10,14 @@ use axum::http::{StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
+use quorate_model::fleet::ClusterSummary;
+use quorate_model::permission::Privilege;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::{Api, Caller};
-use crate::config::rbac::Privilege;
-use crate::model::fleet::ClusterSummary;
-use crate::plane::clusters::{Cluster, NotFound};
-use crate::plane::monitoring;
+use crate::clusters::{Cluster, NotFound};
+use crate::monitoring;
 
 /// What a caller presented.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ impl From<NotFound> for ApiError {
 
 /// The cluster that a body names: by its id, as a whole file, or through a plan.
 fn named_in(body: &[u8]) -> Option<String> {
-    let body: Value = crate::wire::from_json(body).ok()?;
+    let body: Value = quorate_wire::from_json(body).ok()?;
     let places = [&body["cluster"], &body["cluster"]["cluster_id"], &body["plan"]["cluster_id"]];
     places.into_iter().find_map(Value::as_str).map(String::from)
 }

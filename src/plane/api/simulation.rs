@@ -5,6 +5,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::{Extension, Json};
+use quorate_messages::CallRequest;
+use quorate_model::NotDone;
+use quorate_model::plan::digest_of;
+use quorate_model::topology::{Cluster, Policy};
+use quorate_model::view::{Outcome as RunOutcome, RunView, StepState};
+use quorate_model::words::PartName;
+use quorate_sim as sim;
+use quorate_sim::scenario::{self, requirements};
+use quorate_sim::{Conditions, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -12,14 +21,6 @@ use utoipa::ToSchema;
 use super::continuity::{Timings, resolve};
 use super::error::{ApiError, Body};
 use super::{Caller, millis};
-use crate::model::NotDone;
-use crate::model::plan::digest_of;
-use crate::model::topology::{Cluster, Policy};
-use crate::model::view::{Outcome as RunOutcome, RunView, StepState};
-use crate::model::words::PartName;
-use crate::sim::scenario::{self, requirements};
-use crate::sim::{self, Conditions, Outcome};
-use crate::wire::message::CallRequest;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

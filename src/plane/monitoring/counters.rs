@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::plan::{PlanKind, StepKind};
-use crate::model::view::{ClusterView, Outcome, RunView, Verdict};
-use crate::model::{Digest, NodeId, Span};
-use crate::wire::metrics::{Metrics, millis, seconds};
+use quorate_model::plan::{PlanKind, StepKind};
+use quorate_model::view::{ClusterView, Outcome, RunView, Verdict};
+use quorate_model::{Digest, NodeId, Span};
+use quorate_wire::metrics::{Metrics, millis, seconds};
 
 /// The upper bounds of the histograms' buckets, in milliseconds.
 const BOUNDS_MS: [u64; 11] = [25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 120_000];

@@ -2,13 +2,13 @@
 
 use std::fmt::Display;
 
-use crate::model::link::{LinkState, LinkStatus};
-use crate::model::probe::{ProbeState, ProbeStatus};
-use crate::model::route::RouteState;
-use crate::model::view::{ClusterState, ClusterView, NodeView, Owner, Verdict};
-use crate::model::vitals::Vital;
-use crate::model::writes::Writes;
-use crate::wire::metrics::{Metrics, millis, seconds};
+use quorate_model::link::{LinkState, LinkStatus};
+use quorate_model::probe::{ProbeState, ProbeStatus};
+use quorate_model::route::RouteState;
+use quorate_model::view::{ClusterState, ClusterView, NodeView, Owner, Verdict};
+use quorate_model::vitals::Vital;
+use quorate_model::writes::Writes;
+use quorate_wire::metrics::{Metrics, millis, seconds};
 
 pub(super) fn write(view: &ClusterView, page: &mut Metrics) {
     cluster(view, page);
@@ -289,12 +289,12 @@ fn nodes(view: &ClusterView, page: &mut Metrics) {
 pub(super) fn write_fleet(view: &ClusterView, page: &mut Metrics) {
     for plane in &view.planes {
         let is_ready =
-            plane.role == crate::model::leader::PlaneRole::Leader || plane.can_take_over();
+            plane.role == quorate_model::leader::PlaneRole::Leader || plane.can_take_over();
         let help = "1 if a plane leads, or could take over.";
         page.flag("quorate_plane_ready", help, &[("plane", &plane.name)], is_ready);
     }
     for node in &view.nodes {
-        if let Some(score) = crate::engine::regions::score(node) {
+        if let Some(score) = quorate_engine::regions::score(node) {
             let labels = [("node", node.node.as_str()), ("region", node.region())];
             let help = "A node's health score, from 0 to 1. The mean over a region is its health.";
             page.gauge("quorate_node_health", help, &labels, Some(score as f64 / 1e3));

@@ -1,13 +1,12 @@
 //! The plane's health checks. Each level includes those before it.
 
 use hyper::StatusCode;
+use quorate_model::ClusterId;
+use quorate_model::finding::{Answer, Code, Finding, Part};
+use quorate_model::view::{ClusterState, ClusterView, Verdict};
 use serde_json::{Value, json};
 
-use crate::model::ClusterId;
-use crate::model::finding::{Answer, Code, Finding, Part};
-use crate::model::view::{ClusterState, ClusterView, Verdict};
-
-pub(in crate::plane) fn has_quorum(view: &ClusterView) -> bool {
+pub(crate) fn has_quorum(view: &ClusterView) -> bool {
     view.votes >= view.quorum.max(1)
 }
 
@@ -90,8 +89,8 @@ pub(super) fn combine(
 }
 
 /// The result of a check that concerns the process, and no cluster.
-pub(super) fn of_process(passed: bool, leads: bool) -> crate::wire::http::Reply {
+pub(super) fn of_process(passed: bool, leads: bool) -> quorate_wire::http::Reply {
     let (code, status) =
         if passed { (StatusCode::OK, "pass") } else { (StatusCode::SERVICE_UNAVAILABLE, "fail") };
-    crate::wire::http::Reply::json(code, &json!({"status": status, "leader": leads}))
+    quorate_wire::http::Reply::json(code, &json!({"status": status, "leader": leads}))
 }

@@ -15,15 +15,16 @@ use std::sync::Arc;
 use hyper::{StatusCode, Uri};
 use tokio::sync::watch;
 
-use self::counters::Counters;
-pub(super) use self::health::has_quorum;
-use super::clusters::Slot;
-use super::supervisor::Host;
-use crate::model::view::ClusterView;
-use crate::model::{ClusterId, Span, Timestamp};
-use crate::os;
-use crate::wire::http::{self, Reply};
-use crate::wire::metrics::Metrics;
+use counters::Counters;
+pub(super) use health::has_quorum;
+use quorate_model::view::ClusterView;
+use quorate_model::{ClusterId, Span, Timestamp};
+use quorate_os as os;
+use quorate_wire::http::{self, Reply};
+use quorate_wire::metrics::Metrics;
+
+use crate::clusters::Slot;
+use crate::supervisor::Host;
 
 /// The main loop counts as stalled if it has not run for this long.
 const STALLED_AFTER: Span = Span::secs(5);
@@ -215,8 +216,8 @@ impl Monitoring {
 }
 
 /// Whether `/health/deep` passes for a view, and its metrics.
-#[cfg(test)]
-pub(crate) fn answers_for(view: &ClusterView) -> (bool, String) {
+#[cfg(any(test, feature = "testing"))]
+pub fn answers_for(view: &ClusterView) -> (bool, String) {
     let passes =
         health::check("/health/deep", Some(view)).is_some_and(|(code, _)| code.is_success());
     (passes, Snapshot::new(view.clone(), Timestamp(0)).metrics(Timestamp(0)).into_text())

@@ -2,19 +2,21 @@
 
 use std::path::Path;
 
+use quorate_config as config;
+use quorate_model::plan::{Plan, PlanKind, Proposal};
+use quorate_model::request::PersonOrder;
+use quorate_model::view::{Outcome, RunView, Verdict};
+use quorate_sim::{Conditions, whatif};
+
 use super::*;
-use crate::config;
-use crate::engine::PersonOrder;
-use crate::model::plan::{Plan, PlanKind, Proposal};
-use crate::model::view::{Outcome, RunView, Verdict};
-use crate::sim::{Conditions, whatif};
 
 const START: Timestamp = Timestamp(0);
 
 /// A healthy cluster, and a plan for it.
 fn healthy() -> (ClusterView, Plan) {
-    let cluster = config::cluster::read(Path::new("packaging/examples/cluster.yaml")).unwrap();
-    let policy = config::policy::read(Path::new("packaging/examples/policy.yaml"), &cluster);
+    let cluster =
+        config::cluster::read(Path::new("../../packaging/examples/cluster.yaml")).unwrap();
+    let policy = config::policy::read(Path::new("../../packaging/examples/policy.yaml"), &cluster);
     let conditions = Conditions::default();
     let warm = whatif::declared(&cluster, &policy.unwrap(), &conditions, Span::secs(2), false);
     (warm.view(), warm.propose(PersonOrder::Propose(Proposal::default())).unwrap())
@@ -104,7 +106,7 @@ fn a_plane_without_a_primary_is_live_but_not_ready() {
 #[test]
 fn every_metric_is_in_the_manual() {
     let page = Snapshot::new(healthy().0, START).metrics(START).into_text();
-    let manual = std::fs::read_to_string("docs/reference/metrics.md").unwrap();
+    let manual = std::fs::read_to_string("../../docs/reference/metrics.md").unwrap();
     let names = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let missing: Vec<_> = names.filter(|name| !manual.contains(&format!("`{name}`"))).collect();
     assert_eq!(missing, [""; 0]);
@@ -118,7 +120,8 @@ fn a_standby_exports_its_counters_as_zero() {
 
 #[test]
 fn a_cluster_that_waits_for_its_turn_is_unknown_but_not_hung() {
-    let world = crate::engine::tests::World::steady(crate::model::topology::Strategy::Automatic);
+    let world =
+        quorate_engine::testing::World::steady(quorate_model::topology::Strategy::Automatic);
     let mut snapshot = Snapshot::new(world.engine.view().clone(), Timestamp(0));
     let now = Timestamp(0) + Span::secs(10);
     assert!(snapshot.current(now).is_none() && !snapshot.is_hung(now));

@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_messages::ToAgent;
+use quorate_model::NodeId;
 use tokio::sync::mpsc::Sender;
-
-use crate::model::NodeId;
-use crate::wire::message::ToAgent;
 
 /// Dropping the last copy of a sender ends its connection.
 #[derive(Default)]

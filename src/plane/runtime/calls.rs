@@ -1,12 +1,13 @@
 //! Answers users' requests about one cluster.
 
+use quorate_control::Answer;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::NotDone;
+use quorate_model::record::{ChainedRecord, RecordKind};
+use quorate_model::view::{ClusterView, Explanation};
+use quorate_os as os;
+
 use super::{Caller, Plane, idle};
-use crate::control::Answer;
-use crate::model::NotDone;
-use crate::model::record::{ChainedRecord, RecordKind};
-use crate::model::view::{ClusterView, Explanation};
-use crate::os;
-use crate::wire::message::{CallReply, CallRequest};
 
 impl Plane {
     pub(super) fn call(&mut self, who: &str, request: &CallRequest, caller: Caller) {
@@ -78,7 +79,7 @@ impl Plane {
             }
             CallRequest::Configuration => CallReply::Configuration(Box::new(self.configuration())),
             CallRequest::Settings => {
-                CallReply::Settings(crate::config::drift::settings(self.running().sources.texts()))
+                CallReply::Settings(quorate_config::drift::settings(self.running().sources.texts()))
             }
             CallRequest::Revision(query) => CallReply::Revision(self.revision(query).map(Box::new)),
             // The controller or the gRPC server answers these.

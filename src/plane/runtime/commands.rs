@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use quorate_model::Digest;
+use quorate_model::invocation::Exit;
+use quorate_os as os;
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Plane;
-use crate::model::Digest;
-use crate::model::invocation::Exit;
-use crate::os;
 
 /// Dropping a receiver kills its command.
 pub(super) type Started = BTreeMap<Digest, oneshot::Receiver<(Exit, Vec<String>)>>;

@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
+use quorate_engine::Decision;
+use quorate_model::keys::{FirstSeen, KeyAge};
+use quorate_model::record::Origin;
+use quorate_model::text::visible;
+use quorate_model::words::joined;
+use quorate_model::{NodeId, Span, Timestamp};
+use quorate_os as os;
+
 use super::Plane;
 use super::reload::document;
-use crate::engine::Decision;
-use crate::model::keys::{FirstSeen, KeyAge};
-use crate::model::record::Origin;
-use crate::model::text::visible;
-use crate::model::words::joined;
-use crate::model::{NodeId, Span, Timestamp};
-use crate::os;
 
 /// The store's document.
 const FIRST_SEEN: &str = "keys_first_seen";

@@ -4,10 +4,11 @@
 //! sampled about once a second. With `synchronous_across`, only the wanted standbys count, so it
 //! grows during a fallback.
 
+use quorate_engine::regions;
+use quorate_model::Span;
+use quorate_model::exposure::WalClock;
+
 use super::Plane;
-use crate::engine::regions;
-use crate::model::Span;
-use crate::model::exposure::WalClock;
 
 #[derive(Debug, Default)]
 pub(super) struct Exposure {

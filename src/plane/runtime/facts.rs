@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use quorate_health::Facts;
+use quorate_model::link::Link;
+use quorate_model::region::RegionPlan;
+use quorate_model::revision::RevisionState;
+use quorate_model::view::ClusterView;
+use quorate_model::{NodeId, Span, WallTime};
+use quorate_os as os;
+
 use super::Plane;
-use crate::health::Facts;
-use crate::model::link::Link;
-use crate::model::region::RegionPlan;
-use crate::model::revision::RevisionState;
-use crate::model::view::ClusterView;
-use crate::model::{NodeId, Span, WallTime};
-use crate::os;
-use crate::plane::drift::Drift;
+use crate::drift::Drift;
 
 /// What the plane collects between two views.
 #[derive(Debug, Default)]
@@ -35,7 +36,7 @@ impl Plane {
         // A plan names what its target lacks, so the engine has to know.
         let access = self.observed.drift.access(&running.setup.cluster);
         if self.trouble.is_empty() && access != self.controller.engine().differences() {
-            self.input(crate::engine::Input::Differences(access));
+            self.input(quorate_engine::Input::Differences(access));
         }
     }
 

@@ -1,12 +1,13 @@
 //! The main loop's part in a plane with many clusters.
 
+use quorate_control::Controller;
+use quorate_engine::{Decision, Engine, Input};
+use quorate_model::plan::PlanKind;
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
+
 use super::Plane;
-use crate::control::Controller;
-use crate::engine::{Decision, Engine, Input};
-use crate::model::plan::PlanKind;
-use crate::model::{Span, Timestamp};
-use crate::os;
-use crate::plane::coordination::Coordination;
+use crate::coordination::Coordination;
 
 /// This cluster's membership in the fleet.
 pub(super) struct Member {

@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_engine::evidence::disk_space::is_short;
+use quorate_model::observation::Room;
+use quorate_os as os;
+use quorate_wire::tls::Credentials;
 use tokio::sync::{mpsc, watch};
 
 use super::{Request, every};
-use crate::engine::evidence::disk_space::is_short;
-use crate::model::observation::Room;
-use crate::os;
-use crate::plane::running::Running;
-use crate::plane::workers::READS;
-use crate::wire::tls::Credentials;
+use crate::running::Running;
+use crate::workers::READS;
 
 /// How often the certificate files are checked.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(1);
 const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reloads renewed certificates, once for all clusters.
-pub(in crate::plane) async fn refresh_certificates(credentials: Credentials) {
+pub(crate) async fn refresh_certificates(credentials: Credentials) {
     let mut timer = every(CERTIFICATES_INTERVAL);
     loop {
         timer.tick().await;

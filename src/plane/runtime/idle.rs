@@ -1,7 +1,7 @@
 //! Slows the periodic work of an idle cluster: one that is healthy, has no console, and has written no
 //! audit record for 10 s. News and overdue heartbeats are handled as promptly as ever.
 
-use crate::model::{Span, Timestamp};
+use quorate_model::{Span, Timestamp};
 
 /// The ticks without news, at two a second, after which a cluster is idle.
 const IDLE_AFTER: u64 = 20;

@@ -6,16 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use quorate_model::cost::{WorkloadReply, WorkloadRequest};
+use quorate_model::observation::NodeReport;
+use quorate_model::report_changes::may_change_decision;
+use quorate_model::vitals::Vitals;
+use quorate_model::warming::WarmingRequest;
+use quorate_model::{NodeId, Span, Timestamp, WallTime};
+use quorate_os as os;
+use quorate_wire::proto::Envelope;
 use tokio::sync::Notify;
-
-use crate::engine::evidence::node::may_change_decision;
-use crate::model::cost::{WorkloadReply, WorkloadRequest};
-use crate::model::observation::NodeReport;
-use crate::model::vitals::Vitals;
-use crate::model::warming::WarmingRequest;
-use crate::model::{NodeId, Span, Timestamp, WallTime};
-use crate::os;
-use crate::wire::proto::Envelope;
 
 /// The reports of one node that may wait.
 const WAITING_MAX: usize = 12;
@@ -65,15 +64,15 @@ struct State {
 }
 
 #[derive(Default)]
-pub(in crate::plane) struct Inbox {
+pub(crate) struct Inbox {
     state: Mutex<State>,
     has_news: Notify,
     pub(super) routine: Notify,
     pub(super) urgent: Notify,
     /// Each change is sent to every connected agent.
-    pub(in crate::plane) workload_requests: tokio::sync::watch::Sender<Option<WorkloadRequest>>,
+    pub(crate) workload_requests: tokio::sync::watch::Sender<Option<WorkloadRequest>>,
     /// The same, and an agent that connects gets the current one.
-    pub(in crate::plane) warming: tokio::sync::watch::Sender<Option<WarmingRequest>>,
+    pub(crate) warming: tokio::sync::watch::Sender<Option<WarmingRequest>>,
 }
 
 impl Inbox {
@@ -89,7 +88,7 @@ impl Inbox {
         }
     }
 
-    pub(in crate::plane) fn add_report(&self, report: Box<NodeReport>) {
+    pub(crate) fn add_report(&self, report: Box<NodeReport>) {
         let mut state = self.lock();
         let node = report.member.node.clone();
         let priority = match state.known.get(&node) {
@@ -125,7 +124,7 @@ impl Inbox {
         }
     }
 
-    pub(in crate::plane) fn add_heartbeat(&self, node: NodeId, envelope: Envelope) {
+    pub(crate) fn add_heartbeat(&self, node: NodeId, envelope: Envelope) {
         self.add(&mut self.lock(), node, Report::Heartbeat(envelope), Priority::Later);
     }
 
@@ -152,11 +151,11 @@ impl Inbox {
         }
     }
 
-    pub(in crate::plane) fn add_vitals(&self, node: NodeId, vitals: Vitals) {
+    pub(crate) fn add_vitals(&self, node: NodeId, vitals: Vitals) {
         self.lock().unread.vitals.insert(node, (os::wall(), vitals));
     }
 
-    pub(in crate::plane) fn add_workload(&self, node: NodeId, reply: WorkloadReply) {
+    pub(crate) fn add_workload(&self, node: NodeId, reply: WorkloadReply) {
         self.lock().unread.workloads.insert(node, reply);
     }
 
@@ -179,9 +178,9 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use quorate_model::fixtures::{report, stepped_down};
 
     use super::*;
-    use crate::engine::tests::{report, stepped_down};
 
     #[tokio::test]
     async fn requests_to_a_new_leader_wait_for_every_first_report_but_not_for_a_lost_host() {

@@ -1,13 +1,14 @@
 //! The main loop's part in incidents: it lets the controller observe, hands the journal to the
 //! recorder, and passes questions about the past to the historian.
 
+use quorate_messages::{CallReply, HistoryRequest};
+use quorate_model::history::{Configuration, RoleHolder, WorkflowSummary};
+use quorate_model::incident::Incident;
+use quorate_model::permission::Privilege;
+use quorate_model::view::{ClusterView, Phase};
+use quorate_os as os;
+
 use super::{Caller, Plane};
-use crate::config::rbac::Privilege;
-use crate::model::history::{Configuration, RoleHolder, WorkflowSummary};
-use crate::model::incident::Incident;
-use crate::model::view::{ClusterView, Phase};
-use crate::os;
-use crate::wire::message::{CallReply, HistoryRequest};
 
 impl Plane {
     /// Shows the controller the records that were stored since the last call.

@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_messages::{CallReply, ToAgent};
+use quorate_model::inspection::{Intervened, Intervention, Remedy};
+use quorate_model::text::{TEXT_MAX, shortened, visible};
+use quorate_model::{NodeId, Span, Timestamp, rules};
+use quorate_os as os;
 use serde_json::json;
 
 use super::{Caller, Plane};
-use crate::engine::rules;
-use crate::model::inspection::{Intervened, Intervention, Remedy};
-use crate::model::text::{TEXT_MAX, shortened, visible};
-use crate::model::{NodeId, Span, Timestamp};
-use crate::os;
-use crate::wire::message::{CallReply, ToAgent};
 
 /// Shorter than a call's timeout, so that the operator is told what was recorded.
 const ANSWER_MAX: Span = Span::secs(4);

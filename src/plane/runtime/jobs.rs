@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use quorate_model::schedule::{JobRun, Work};
+use quorate_model::{Span, WallTime};
+use quorate_os as os;
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::Plane;
-use crate::model::schedule::{JobRun, Work};
-use crate::model::{Span, WallTime};
-use crate::os;
-use crate::plane::clusters::Clusters;
-use crate::plane::link_check;
+use crate::clusters::Clusters;
+use crate::link_check;
 
 /// A drift check fails only after this long, because agents report their settings every 15 s.
 const DRIFT_PATIENCE: Span = Span::secs(20);

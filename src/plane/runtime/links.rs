@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use quorate_config::drift;
+use quorate_engine::Input;
+use quorate_engine::links::{assess, lasting_loss, news};
+use quorate_model::link::{Link, PeerFacts};
+use quorate_os as os;
+use quorate_store as store;
+use quorate_store::StoreError;
+
 use super::Plane;
 use super::reload::document;
-use crate::config::drift;
-use crate::engine::Input;
-use crate::engine::links::{assess, lasting_loss, news};
-use crate::model::link::{Link, PeerFacts};
-use crate::os;
-use crate::plane::clusters::Clusters;
-use crate::store::{self, StoreError};
+use crate::clusters::Clusters;
 
 /// The store's document with the time at which a linked cluster last may have lost commits.
 const LAST_LOSS: &str = "last_loss";
@@ -23,7 +25,7 @@ impl Plane {
         let own = views.iter().find(|view| view.cluster == engine.cluster().cluster_id);
         let loss = own.and_then(|own| lasting_loss(own));
         let compare = |link: &Link| {
-            let facts = |id: &crate::model::ClusterId| {
+            let facts = |id: &quorate_model::ClusterId| {
                 views.iter().find(|view| view.cluster == *id).map(|it| &it.for_peers)
             };
             let own = facts(&link.own)?;

@@ -33,48 +33,49 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-pub(super) use self::host_checks::refresh_certificates;
-pub(super) use self::inbox::Inbox;
-use self::notifications::Notifications;
-use self::reload::{Reloader, Reviewed};
-use super::audit_log::AuditLog;
-use super::clusters::{Cluster, Clusters};
-use super::coordination::Coordination;
-use super::exports::Exports;
-use super::history::Historian;
-use super::lateness::Lateness;
-use super::monitoring::Monitoring;
-use super::recorder::Recorder;
-use super::running::{Approved, Running};
-use super::storage::{PlaneStore, Storage};
-use super::whatif::{Simulated, Simulations};
-use super::workers::{self, STARTS};
-use crate::config::PlaneConfig;
-use crate::control::{Controller, Saved, Setup};
-use crate::engine::{Decision, Effect, Input, rules};
-use crate::model::incident::Incident;
-use crate::model::observation::{Certificate, Room};
-use crate::model::record::RecordKind;
-use crate::model::text::visible;
-use crate::model::view::{ClusterState, ClusterView, Phase, Verdict};
-use crate::model::{NodeId, NotDone, Span, Timestamp};
-use crate::os;
-use crate::probe::Prober;
-use crate::store::blocks::Packer;
-use crate::store::{Batch, Sqlite, Store as _, StoreError};
-use crate::wire::feed::Feed;
-use crate::wire::message::{CallReply, CallRequest, FromAgent, ToAgent};
-use crate::wire::tls::Credentials;
+pub(super) use host_checks::refresh_certificates;
+pub(super) use inbox::Inbox;
+use quorate_config::PlaneConfig;
+use quorate_control::{Controller, Saved, Setup};
+use quorate_engine::{Decision, Effect, Input};
+use quorate_messages::{CallReply, CallRequest, FromAgent, ToAgent};
+use quorate_model::incident::Incident;
+use quorate_model::observation::{Certificate, Room};
+use quorate_model::record::RecordKind;
+use quorate_model::text::visible;
+use quorate_model::view::{ClusterState, ClusterView, Phase, Verdict};
+use quorate_model::{NodeId, NotDone, Span, Timestamp, rules};
+use quorate_os as os;
+use quorate_probe::Prober;
+use quorate_store::blocks::Packer;
+use quorate_store::{Batch, Sqlite, Store as _, StoreError};
+use quorate_wire::feed::Feed;
+use quorate_wire::tls::Credentials;
+
+use crate::audit_log::AuditLog;
+use crate::clusters::{Cluster, Clusters};
+use crate::coordination::Coordination;
+use crate::exports::Exports;
+use crate::history::Historian;
+use crate::lateness::Lateness;
+use crate::monitoring::Monitoring;
+use crate::recorder::Recorder;
+use crate::running::{Approved, Running};
+use crate::storage::{PlaneStore, Storage};
+use crate::whatif::{Simulated, Simulations};
+use crate::workers::{self, STARTS};
+use notifications::Notifications;
+use reload::{Reloader, Reviewed};
 
 /// Why the plane cannot start or has to exit.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StartError {
+pub enum StartError {
     /// The store cannot be opened, read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The TLS files cannot be loaded.
     #[error(transparent)]
-    Tls(#[from] crate::wire::tls::TlsError),
+    Tls(#[from] quorate_wire::tls::TlsError),
     /// Any other error, as a message.
     #[error("{0}")]
     Other(String),
@@ -97,15 +98,15 @@ pub(super) enum Request {
     /// The first report of that connection is from this process.
     Identified(NodeId, u64, mpsc::Sender<ToAgent>),
     /// The settings of the agent with this process.
-    Settings(NodeId, u64, Box<crate::model::drift::Settings>),
+    Settings(NodeId, u64, Box<quorate_model::drift::Settings>),
     /// The subject of that agent's certificate.
     Subject(NodeId, String),
     /// A message from an agent, other than a report.
     FromAgent(NodeId, FromAgent),
     /// Who has read that node's queries and logs.
-    Reads(NodeId, crate::model::reads::Reads),
+    Reads(NodeId, quorate_model::reads::Reads),
     /// The revisions that this plane has asked an agent for, oldest first.
-    Revisions(Vec<crate::model::revision::Revision>),
+    Revisions(Vec<quorate_model::revision::Revision>),
     /// The result of a simulation.
     Simulated(Box<Simulated>),
     /// An agent sent something that cannot be read, and why.
@@ -119,9 +120,9 @@ pub(super) enum Request {
     /// The configuration files were read again.
     Reviewed(Box<Reviewed>),
     /// News from the tool that runs a supervised cluster.
-    Supervisor(crate::model::supervised::Event),
+    Supervisor(quorate_model::supervised::Event),
     /// A poll of that cluster, with what SQL has shown.
-    Polled(crate::model::supervised::Event, crate::model::queried::QueriedServers),
+    Polled(quorate_model::supervised::Event, quorate_model::queried::QueriedServers),
     /// The process received SIGHUP.
     Hangup,
     /// A change outside the main loop, for the audit log. `stored` is told whether it was recorded.
@@ -218,7 +219,7 @@ struct Plane {
     commands: commands::Started,
     delegated: jobs::Delegated,
     reads: reads::ReadRecords,
-    logged: crate::notify::event::Context,
+    logged: quorate_notify::event::Context,
     watch: credentials::CredentialWatch,
 }
 
@@ -393,7 +394,7 @@ fn begin(
     let saved = Saved::load(|name| Ok(store.document(name)?), unreadable)?;
     let (mut controller, decision) = Controller::start(setup.clone(), saved, now, os::wall());
     controller.commands = config.commands.clone();
-    controller.restart_journal(crate::wire::program());
+    controller.restart_journal(quorate_wire::program());
     Ok((controller, decision))
 }
 
@@ -620,7 +621,7 @@ impl Plane {
             Err(error) => {
                 self.store_failed(error);
                 // The journal now has a gap, so start again with a checkpoint.
-                self.controller.restart_journal(crate::wire::program());
+                self.controller.restart_journal(quorate_wire::program());
             }
         }
     }

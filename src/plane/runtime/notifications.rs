@@ -3,22 +3,21 @@
 
 use std::collections::BTreeMap;
 
+use quorate_config::PlaneConfig;
+use quorate_health::Budget;
+use quorate_messages::{CallReply, HistoryRequest};
+use quorate_model::event::EventFacts;
+use quorate_model::notification::{ChannelStatus, Condition};
+use quorate_model::view::ClusterView;
+use quorate_model::{Digest, NotDone, Span, Timestamp, WallTime, rules};
+use quorate_notify::alerts::{self, Alerts};
+use quorate_notify::{Notifier, Origin, Progress};
+use quorate_os as os;
+use quorate_store::{Sqlite, StoreError};
 use tokio::sync::watch;
 
 use super::reload::document;
 use super::{Caller, Plane, StartError};
-use crate::config::PlaneConfig;
-use crate::engine::rules;
-use crate::health::Budget;
-use crate::model::event::EventFacts;
-use crate::model::notification::{ChannelStatus, Condition};
-use crate::model::view::ClusterView;
-use crate::model::{Digest, NotDone, Span, Timestamp, WallTime};
-use crate::notify::alerts::{self, Alerts};
-use crate::notify::{Notifier, Origin, Progress};
-use crate::os;
-use crate::store::{Sqlite, StoreError};
-use crate::wire::message::{CallReply, HistoryRequest};
 
 /// The store's documents.
 const CURSORS: &str = "notification_cursors";
@@ -106,7 +105,8 @@ impl Plane {
 
         self.store_cursors();
         self.ask_for_downtime();
-        for condition in crate::health::alerts::conditions(view, self.notifications.alerts.raised())
+        for condition in
+            quorate_health::alerts::conditions(view, self.notifications.alerts.raised())
         {
             if !self.notifications.alerts.has(&condition) {
                 self.raise_or_clear(view, &condition);
@@ -125,7 +125,7 @@ impl Plane {
         let Some((rule, text, mut data)) = self.notifications.alerts.update(condition, wall) else {
             return;
         };
-        if let Some(facts) = crate::health::alerts::facts(view, condition) {
+        if let Some(facts) = quorate_health::alerts::facts(view, condition) {
             data = EventFacts::Alert(facts).added_to(data);
         }
         let decision =

@@ -4,11 +4,12 @@
 
 use std::sync::PoisonError;
 
+use quorate_engine::Input;
+use quorate_model::leader::{PlaneRole, PlaneStatus};
+use quorate_model::resilience::{Place, Places};
+use quorate_model::view::ClusterView;
+
 use super::Plane;
-use crate::engine::Input;
-use crate::model::leader::{PlaneRole, PlaneStatus};
-use crate::model::resilience::{Place, Places};
-use crate::model::view::ClusterView;
 
 impl Plane {
     /// The planes, with those of `cluster.yaml` that have never run, and their places.

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::reads::{Read, Reads};
+use quorate_model::text::{counted, visible};
+use quorate_model::{NodeId, rules};
+use quorate_os as os;
+use quorate_store::StoreError;
+
 use super::Plane;
 use super::reload::document;
-use crate::engine::rules;
-use crate::model::NodeId;
-use crate::model::reads::{Read, Reads};
-use crate::model::text::{counted, visible};
-use crate::os;
-use crate::store::StoreError;
 
 /// The store's document.
 const RECORDED: &str = "reads";

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::residency::Transfer;
+use quorate_model::{NodeId, rules};
+use quorate_os as os;
+use quorate_store::StoreError;
+
 use super::Plane;
 use super::reload::document;
-use crate::engine::rules;
-use crate::model::NodeId;
-use crate::model::residency::Transfer;
-use crate::os;
-use crate::plane::clusters::Clusters;
-use crate::store::StoreError;
+use crate::clusters::Clusters;
 
 /// The store's document.
 const TRANSFERS: &str = "transfers";

@@ -5,24 +5,25 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use quorate_access::reload::{check_unused, decide, invalid};
+use quorate_access::revision::{Receiver, Source};
+use quorate_config::revisions::Archive;
+use quorate_config::sources::{self, Texts};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::plan::Approval;
+use quorate_model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
+use quorate_model::revision::Revision;
+use quorate_model::text::visible;
+use quorate_model::{NodeId, NotDone, Timestamp, WallTime};
+use quorate_os as os;
+use quorate_store as store;
+use quorate_store::{Batch, MANAGED, Store, StoreError};
+use quorate_wire::tls::Credentials;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::revisions::{Proposed, REVISION};
 use super::{Caller, Plane, Request};
-use crate::access::reload::{check_unused, decide, invalid};
-use crate::access::revision::{Receiver, Source};
-use crate::config::revisions::Archive;
-use crate::config::sources::{self, Texts};
-use crate::model::plan::Approval;
-use crate::model::reload::{AppliedChange, Change, ReloadRequest, SIGHUP};
-use crate::model::revision::Revision;
-use crate::model::text::visible;
-use crate::model::{NodeId, NotDone, Timestamp, WallTime};
-use crate::os;
-use crate::plane::running::Running;
-use crate::store::{self, Batch, MANAGED, Store, StoreError};
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::tls::Credentials;
+use crate::running::Running;
 
 /// The store's document with the files that the plane last ran with.
 const APPLIED: &str = "configuration";
@@ -47,7 +48,7 @@ struct Job {
 
 /// The files as the background task found them.
 #[derive(Debug)]
-pub(in crate::plane) struct Reviewed {
+pub(crate) struct Reviewed {
     job: Job,
     found: Result<(Change, Running), NotDone>,
     /// Dropped when the main loop is done, so that the next review starts from the result.
@@ -193,7 +194,12 @@ impl Plane {
             return Ok(change);
         };
         let new = running.after(&change, new);
-        Archive::in_directory(&self.config.state_dir).keep(chain, &new.sources).map_err(invalid)?;
+        quorate_store::revisions::keep(
+            &Archive::in_directory(&self.config.state_dir),
+            chain,
+            &new.sources,
+        )
+        .map_err(invalid)?;
         let mut used: Vec<Approval> =
             store::parsed(self.store.local(), USED_SIGN_OFFS).map_err(invalid)?.unwrap_or_default();
         check_unused(&applied, &used)?;

@@ -5,15 +5,16 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use quorate_config::revisions::allowlist_of;
+use quorate_config::{Allowlist, PlaneConfig};
+use quorate_messages::{CallRequest, ToAgent};
+use quorate_model::observation::NodeReport;
+use quorate_model::revision::{Revision, RevisionQuery};
+use quorate_model::{NodeId, NotDone, Span, Timestamp};
+use quorate_store::Store;
+
 use super::{Plane, StartError};
-use crate::config::revisions::allowlist_of;
-use crate::config::{Allowlist, PlaneConfig};
-use crate::model::observation::NodeReport;
-use crate::model::revision::{Revision, RevisionQuery};
-use crate::model::{NodeId, NotDone, Span, Timestamp};
-use crate::store::Store;
-pub(super) use crate::store::revisions::REVISION;
-use crate::wire::message::{CallRequest, ToAgent};
+pub(super) use quorate_store::revisions::REVISION;
 
 const PROPOSED_MAX: usize = 8;
 /// An author delivers a revision to every host within this time, with details that a fetched one lacks.

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use quorate_model::plan::Plan;
+use quorate_model::supervised::{Event, Setting};
+use quorate_model::topology::Cluster;
+use quorate_supervised::{Client, POLL_INTERVAL};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::{Request, StartError};
-use crate::model::plan::Plan;
-use crate::model::supervised::{Event, Setting};
-use crate::model::topology::Cluster;
-use crate::supervised::{Client, POLL_INTERVAL};
 
 /// Dropping it stops its tasks, so a plane that no longer leads does nothing more.
 pub(super) struct Supervision {
@@ -35,7 +35,7 @@ impl Supervision {
         let mut supervision =
             Self { client: Arc::clone(&client), requests: requests.clone(), tasks: JoinSet::new() };
         let requests = requests.clone();
-        supervision.tasks.spawn(crate::os::tasks::boxed(async move {
+        supervision.tasks.spawn(quorate_os::tasks::boxed(async move {
             let mut polls = super::every(POLL_INTERVAL);
             loop {
                 polls.tick().await;
@@ -49,7 +49,7 @@ impl Supervision {
         while self.tasks.try_join_next().is_some() {}
         let client = Arc::clone(&self.client);
         let requests = self.requests.clone();
-        self.tasks.spawn(crate::os::tasks::boxed(async move {
+        self.tasks.spawn(quorate_os::tasks::boxed(async move {
             let attempt = client.switch_over(&plan).await;
             let _ =
                 requests.send(Request::Supervisor(Event::Attempted(plan.digest(), attempt))).await;
@@ -58,7 +58,7 @@ impl Supervision {
 
     pub(super) fn restore(&mut self, settings: Vec<Setting>) {
         let client = Arc::clone(&self.client);
-        self.tasks.spawn(crate::os::tasks::boxed(async move {
+        self.tasks.spawn(quorate_os::tasks::boxed(async move {
             if let Err(why) = client.restore(&settings).await {
                 tracing::error!("a switchover's temporary settings remain: {why}");
             }

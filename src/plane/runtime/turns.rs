@@ -6,17 +6,18 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use quorate_messages::FromAgent;
+use quorate_model::view::Phase;
+use quorate_model::{NodeId, Span, Timestamp};
+use quorate_os as os;
+use quorate_wire as wire;
 use tokio::sync::{mpsc, watch};
 
 use super::inbox::{Arrival, Inbox, Priority, Report};
 use super::{MOVING_INTERVAL, Plane, Request, STEADY_INTERVAL, StartError};
-use crate::model::view::Phase;
-use crate::model::{NodeId, Span, Timestamp};
-use crate::os;
-use crate::plane::clusters::Clusters;
-use crate::plane::lateness::Lateness;
-use crate::plane::workers::{Place, ROUTINE, STARTS, URGENT};
-use crate::wire::{self, FromAgent};
+use crate::clusters::Clusters;
+use crate::lateness::Lateness;
+use crate::workers::{Place, ROUTINE, STARTS, URGENT};
 
 /// The interval of the periodic work.
 const TICK: Span = Span::millis(500);
@@ -339,9 +340,9 @@ impl Plane {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use quorate_model::fixtures::{report, stepped_down};
 
     use super::*;
-    use crate::engine::tests::{report, stepped_down};
 
     fn turns() -> (mpsc::Sender<Request>, Turns) {
         let (sender, requests) = mpsc::channel(1);

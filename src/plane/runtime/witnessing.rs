@@ -1,13 +1,13 @@
 //! The main loop's part in having the audit log witnessed: it signs heads, sends them to the agents
-//! and records conflicts. The decisions are in [`Witnesses`](crate::plane::witnesses::Witnesses).
+//! and records conflicts. The decisions are in [`Witnesses`](crate::witnesses::Witnesses).
+
+use quorate_messages::{CallReply, ToAgent};
+use quorate_model::seal::{Head, Statement};
+use quorate_model::text::visible;
+use quorate_model::{Digest, NodeId, NotDone, rules};
+use quorate_os as os;
 
 use super::Plane;
-use crate::engine::rules;
-use crate::model::seal::{Head, Statement};
-use crate::model::text::visible;
-use crate::model::{Digest, NodeId, NotDone};
-use crate::os;
-use crate::wire::message::{CallReply, ToAgent};
 
 impl Plane {
     /// Asks an agent that has just connected for its newest head.

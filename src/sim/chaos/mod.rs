@@ -5,21 +5,22 @@
 //! TigerBeetle's two modes: uniformly random faults always heal eventually, and so hide livelocks.
 //! `regions` covers synchronous fallback, `sharing` multi-writer clusters, and `unattended` covers manual policies.
 
-pub(crate) mod regions;
-pub(crate) mod sharing;
-pub(crate) mod unattended;
+pub mod regions;
+pub mod sharing;
+pub mod unattended;
 
 use std::fmt::Write as _;
 use std::path::Path;
 
-use super::invariants::oracle::Violation;
-use super::random::Random;
-use super::scenario::fault::{Fault, Membership, Whom};
-use super::scenario::manual_changes::{Replacement, Setting};
-use super::world::{Conditions, Fact, World};
-use crate::config;
-use crate::model::topology::{Cluster, Policy, Role};
-use crate::model::{NodeId, Span, Timestamp};
+use quorate_config as config;
+use quorate_model::topology::{Cluster, Policy, Role};
+use quorate_model::{NodeId, Span, Timestamp};
+
+use crate::invariants::oracle::Violation;
+use crate::random::Random;
+use crate::scenario::fault::{Fault, Membership, Whom};
+use crate::scenario::manual_changes::{Replacement, Setting};
+use crate::world::{Conditions, Fact, World};
 
 /// Duration of the fault phase.
 pub(super) const STORM: Span = Span::secs(20);
@@ -28,7 +29,7 @@ pub(super) const RECOVERY_MAX: Span = Span::secs(90);
 
 /// The result of one random run.
 #[derive(Clone, Debug)]
-pub(crate) struct Day {
+pub struct Day {
     /// The cluster's shape, in words.
     pub shape: String,
     /// The invariants that were violated; empty if all held.
@@ -40,7 +41,7 @@ pub(crate) struct Day {
     /// Number of events simulated.
     pub events: u64,
     /// Counts of unhealthy states and of the recovery options tried in them.
-    pub walked: super::Walked,
+    pub walked: crate::Walked,
     /// The event log; empty unless it was requested.
     pub facts: Vec<Fact>,
 }
@@ -285,7 +286,7 @@ fn sync_count_faults(seed: u64, cluster: &Cluster) -> Vec<(Span, Fault)> {
 }
 
 /// Runs the simulation for this seed.
-pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
+pub fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed);
     let shape = shape(&mut random);
     play((seed, random), keep_facts, shape, vec![])
@@ -509,7 +510,7 @@ impl World {
     fn non_voters(&self) -> Vec<usize> {
         let newest =
             self.hosts.iter().filter_map(|h| h.record.voters.as_ref()).max_by_key(|v| v.version);
-        let votes = |h: &super::node::host::Host| {
+        let votes = |h: &crate::node::host::Host| {
             h.node.non_voting || newest.is_some_and(|v| v.contains(&h.record.me))
         };
         self.hosts.iter().enumerate().filter(|(_, h)| !votes(h)).map(|(i, _)| i).collect()

@@ -4,12 +4,13 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use quorate_config as config;
+use quorate_model::Span;
+use quorate_model::topology::{Cluster, Node, Role};
+
 use super::{Day, STORM};
-use crate::config;
-use crate::model::Span;
-use crate::model::topology::{Cluster, Node, Role};
-use crate::sim::random::Random;
-use crate::sim::{Fault, Whom};
+use crate::random::Random;
+use crate::{Fault, Whom};
 
 /// The databases of each region with 0 for a witness, k, and the two keys.
 const SHAPES: &[(&[usize], usize, &str, &str)] = &[
@@ -64,12 +65,12 @@ pub(super) fn blocks_commits(cluster: &Cluster, broken: Option<usize>) -> bool {
 }
 
 /// Runs the simulation for this seed.
-pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
+pub fn day(seed: u64, keep_facts: bool) -> Day {
     play(seed, keep_facts, false)
 }
 
 /// The same with asynchronous replication and `accept_estimated_loss`.
-pub(crate) fn asynchronous_day(seed: u64, keep_facts: bool) -> Day {
+pub fn asynchronous_day(seed: u64, keep_facts: bool) -> Day {
     play(seed, keep_facts, true)
 }
 

@@ -4,14 +4,15 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use quorate_config as config;
+use quorate_model::share::Shares;
+use quorate_model::topology::{Cluster, Policy, Role};
+use quorate_model::{Span, Timestamp};
+
 use super::{Day, RECOVERY_MAX, STORM, storm};
-use crate::config;
-use crate::model::share::Shares;
-use crate::model::topology::{Cluster, Policy, Role};
-use crate::model::{Span, Timestamp};
-use crate::sim::random::Random;
-use crate::sim::scenario::fault::Fault;
-use crate::sim::world::{Conditions, World};
+use crate::random::Random;
+use crate::scenario::fault::Fault;
+use crate::world::{Conditions, World};
 
 fn shape(random: &mut Random) -> (Cluster, Policy, Conditions, String) {
     let primaries = 2 + random.below(3);
@@ -65,7 +66,7 @@ fn shape(random: &mut Random) -> (Cluster, Policy, Conditions, String) {
 }
 
 /// Runs the simulation for this seed.
-pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
+pub fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed);
     let (cluster, policy, conditions, words) = shape(&mut random);
     let mut world = World::formed(&cluster, &policy, &conditions, seed);

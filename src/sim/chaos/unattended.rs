@@ -1,18 +1,19 @@
 //! Random runs under a manual policy with no operator present. After arbitrary faults everything is
 //! repaired, and an operator follows only the displayed recovery options until clients can write.
 
+use quorate_model::topology::Strategy;
+use quorate_model::{Span, Timestamp};
+
 use super::{Day, RECOVERY_MAX, STORM, shape, storm};
-use crate::model::topology::Strategy;
-use crate::model::{Span, Timestamp};
-use crate::sim::random::Random;
-use crate::sim::scenario::fault::Fault;
-use crate::sim::world::World;
+use crate::random::Random;
+use crate::scenario::fault::Fault;
+use crate::world::World;
 
 /// Time allowed for a recovery option before the next one is tried.
 const PATIENCE: Span = Span::secs(8);
 
 /// Runs the simulation for this seed.
-pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
+pub fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed ^ 0x6e6f_626f_6479);
     let (cluster, mut policy, conditions, words) = shape(&mut random);
     policy.strategy = Strategy::Manual;
@@ -27,7 +28,7 @@ pub(crate) fn day(seed: u64, keep_facts: bool) -> Day {
     world.run_watched(begin + STORM);
     // In half of the runs, all hosts lose power together.
     if random.chance(500) {
-        world.inject(&Fault::PowerOff(vec![crate::sim::scenario::fault::Whom::All]));
+        world.inject(&Fault::PowerOff(vec![crate::scenario::fault::Whom::All]));
         world.run_watched(begin + STORM + Span::secs(30));
     }
     world.repair(None, &mut random);

@@ -1,18 +1,19 @@
 //! Checks against the true state of the simulation: whether each acknowledgement is covered by a
 //! lease, and whether records, reports and views are accurate.
 
+use quorate_machine::Goal;
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::loss::{FenceRung, LossAccount, Suspicion};
+use quorate_model::observation::ResourceState;
+use quorate_model::outlook::{IfDied, Then};
+use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::words::PartName;
+use quorate_model::{Lsn, NodeId, Span, SyncSet, Timestamp};
+
 use super::oracle::Ack;
-use crate::agent::machine::Goal;
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::loss::{FenceRung, LossAccount, Suspicion};
-use crate::model::observation::ResourceState;
-use crate::model::outlook::{IfDied, Then};
-use crate::model::view::{ClusterState, ClusterView, Verdict};
-use crate::model::words::PartName;
-use crate::model::{Lsn, NodeId, Span, SyncSet, Timestamp};
-use crate::sim::node::database::{Database, SYSTEM, UPGRADED, Waiting};
-use crate::sim::node::host::Task;
-use crate::sim::world::World;
+use crate::node::database::{Database, SYSTEM, UPGRADED, Waiting};
+use crate::node::host::Task;
+use crate::world::World;
 
 /// The durability behind an acknowledgement.
 #[derive(Clone, Copy, Debug)]
@@ -202,7 +203,7 @@ impl World {
     /// Checks the current view of every running plane.
     pub(crate) fn check_screens(&mut self) {
         // A rogue primary that has only just started cannot be told from the agent's server yet.
-        let opened = |h: &crate::sim::node::host::Host| {
+        let opened = |h: &crate::node::host::Host| {
             h.up && h.db.running
                 && h.db.is_manual
                 && self.now.since(h.manual_change_at) <= ROGUE_PRIMARY_MAX

@@ -1,7 +1,7 @@
 //! Checks that no agent deletes or overwrites the last copy of an acknowledged write.
 
-use crate::sim::node::database::Database;
-use crate::sim::world::World;
+use crate::node::database::Database;
+use crate::world::World;
 
 impl World {
     /// Runs an agent's change to the data of `host`.

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::{Epoch, Lsn, Member, Span, Timestamp};
 use serde::Serialize;
 
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::{Epoch, Lsn, Member, Span, Timestamp};
-use crate::sim::node::database::Database;
+use crate::node::database::Database;
 
 /// A write that was acknowledged to a client.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct Newest {
 
 /// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Violation {
+pub struct Violation {
     /// When, in simulated nanoseconds.
     pub at: Timestamp,
     /// Name of the invariant.
@@ -199,14 +199,14 @@ impl Oracle {
                 }
             }
         }
-        let bytes = missing.len() as u64 * crate::sim::node::database::WRITE_BYTES;
+        let bytes = missing.len() as u64 * crate::node::database::WRITE_BYTES;
         let covered = match assessment {
             // The time in which a host was paused does not count.
             Some(LossAccount::Unknown { estimate: Some(estimate), .. }) => {
                 let gaps =
                     missing.windows(2).map(|two| two[1].at.since(two[0].at).min(Span::millis(200)));
                 Span(gaps.map(|gap| gap.0).sum())
-                    <= estimate.lag + crate::model::estimate::SAMPLE_AGE_MAX + lease
+                    <= estimate.lag + quorate_model::estimate::SAMPLE_AGE_MAX + lease
             }
             Some(LossAccount::Unknown { .. }) => true,
             Some(LossAccount::AtMost { bytes: most, .. }) => bytes <= *most,

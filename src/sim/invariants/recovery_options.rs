@@ -2,14 +2,15 @@
 //! accepts each request that it offers. Requests are tried on a copy of the engine, exactly as an
 //! operator would send them.
 
+use quorate_engine::{Engine, Input};
+use quorate_model::recovery::{Act, WayOut};
+use quorate_model::request::PersonOrder;
+use quorate_model::view::{ClusterState, ClusterView, Phase};
+use quorate_model::{Span, WallTime};
+use quorate_presentation::recovery_reasons::{sentence, words};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{Engine, Input, PersonOrder};
-use crate::model::recovery::{Act, WayOut};
-use crate::model::view::{ClusterState, ClusterView, Phase};
-use crate::model::{Span, WallTime};
-use crate::presentation::recovery_reasons::{sentence, words};
-use crate::sim::world::{OPERATOR, World};
+use crate::world::{OPERATOR, World};
 
 /// Name of the invariant.
 const INVARIANT: &str = "there is a way out";
@@ -18,7 +19,7 @@ const PASSES: Span = Span::secs(60);
 
 /// Coverage counters of the recovery option check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Walked {
+pub struct Walked {
     /// States that were not healthy.
     pub states: u64,
     /// Recovery options that were tried in those states.
@@ -110,10 +111,7 @@ impl World {
             }
             Act::Readmit { ref node } => {
                 let host = self.index(node)?;
-                self.operator_changes_voters(
-                    crate::sim::scenario::fault::Membership::Readmit,
-                    host,
-                );
+                self.operator_changes_voters(crate::scenario::fault::Membership::Readmit, host);
             }
             Act::Dismiss { .. }
             | Act::Undrain { .. }

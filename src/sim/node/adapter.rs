@@ -1,15 +1,16 @@
 //! The simulated adapter: the steps that bring the database to a goal, and their durations.
 
-use super::host::Task;
-use crate::agent::machine::{Goal, Manner, Upstream};
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::loss::LossAccount;
-use crate::model::observation::{
+use quorate_machine::{Goal, Manner, Upstream};
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::{
     Checkpoint, Found, ResourceState, Setback, StopEvidence, WriteProof,
 };
-use crate::model::topology::Role;
-use crate::model::{Lsn, Position, Span};
-use crate::sim::world::{Event, World};
+use quorate_model::topology::Role;
+use quorate_model::{Lsn, Position, Span};
+
+use super::host::Task;
+use crate::world::{Event, World};
 
 /// A graceful stop is forced after this.
 const FAST_STOP_MAX: Span = Span::secs(15);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::model::{LogPrint, Lsn, Position, Span, TimelineHistory, Timestamp};
+use quorate_model::{LogPrint, Lsn, Position, Span, TimelineHistory, Timestamp};
 
 /// One WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

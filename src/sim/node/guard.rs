@@ -1,9 +1,10 @@
 //! The simulated guard: a watchdog process beside the agent, with its own deadline. It outlives the
 //! agent, can die or fail to start, and guards only the volume that it was started for.
 
-use crate::model::Timestamp;
-use crate::model::injected_bugs::{Bug, planted};
-use crate::sim::world::{Event, World};
+use quorate_model::Timestamp;
+use quorate_model::injected_bugs::{Bug, planted};
+
+use crate::world::{Event, World};
 
 /// A running guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,15 +1,16 @@
 //! One host: its clock, disk, database, guard and agent.
 
+use quorate_lease::VoterRecord;
+use quorate_machine::{Goal, Machine, Resource};
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::loss::Suspicion;
+use quorate_model::observation::{Checkpoint, Found, ResourceState, Setback, WriteProof};
+use quorate_model::topology::Node;
+use quorate_model::{Lsn, NodeId, Span, SyncSet, Timestamp};
+
 use super::database::{Database, Disk};
 use super::guard::Guard;
-use crate::agent::machine::{Goal, Machine, Resource};
-use crate::lease::VoterRecord;
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::loss::Suspicion;
-use crate::model::observation::{Checkpoint, Found, ResourceState, Setback, WriteProof};
-use crate::model::topology::Node;
-use crate::model::{Lsn, NodeId, Span, SyncSet, Timestamp};
-use crate::sim::world::Event;
+use crate::world::Event;
 
 /// The agent's process.
 #[derive(Clone, Debug)]
@@ -32,7 +33,7 @@ pub(crate) struct Agent {
     pub(crate) step: u64,
     pub(crate) task: Task,
     pub(crate) resource: Resource,
-    pub(crate) stalls: crate::agent::adapter::stalls::Stalls,
+    pub(crate) stalls: quorate_machine::stalls::Stalls,
     pub(crate) state: ResourceState,
     pub(crate) since: Timestamp,
     pub(crate) trouble: String,
@@ -56,11 +57,11 @@ pub(crate) struct Agent {
     /// The database's rebuild count when the process started.
     pub(crate) rebuilt: u64,
     /// The WAL fingerprint from before the last rebuild, which the current WAL need not match.
-    pub(crate) rebuilt_over: Option<crate::model::LogPrint>,
+    pub(crate) rebuilt_over: Option<quorate_model::LogPrint>,
     /// Unexpected changes that the agent has detected.
     pub(crate) found: Vec<Found>,
     /// The running job, and when it ends.
-    pub(crate) upgrade_job: Option<(crate::agent::machine::upgrade::Job, Timestamp)>,
+    pub(crate) upgrade_job: Option<(quorate_machine::upgrade::Job, Timestamp)>,
 }
 
 impl Agent {
@@ -86,7 +87,7 @@ pub(crate) enum Task {
     /// Promotes the server to primary.
     Promoting,
     /// Waits until a changed synchronous set has acknowledged the WAL up to this LSN.
-    Confirming(crate::model::Lsn),
+    Confirming(quorate_model::Lsn),
     /// The goal is reached.
     Settled,
 }
@@ -159,9 +160,9 @@ pub(crate) struct Host {
     /// Used only in multi-writer clusters.
     pub(crate) store: super::sharing::Store,
     /// The last win with an estimated loss. The oracle needs it even if the agent restarts before the promotion.
-    pub(crate) estimated_win: Option<crate::model::observation::ArmedFacts>,
+    pub(crate) estimated_win: Option<quorate_model::observation::ArmedFacts>,
     /// End of the WAL that survives a power loss.
-    pub(crate) durable_log: crate::model::Lsn,
+    pub(crate) durable_log: quorate_model::Lsn,
     pub(crate) disk: Disk,
 }
 
@@ -213,7 +214,7 @@ impl Host {
             aside: None,
             store: super::sharing::Store::default(),
             estimated_win: None,
-            durable_log: crate::model::Lsn(0),
+            durable_log: quorate_model::Lsn(0),
             disk: Disk { flush, full: false, lies: false, corrupt: false, broken: false },
         }
     }

@@ -15,21 +15,22 @@ mod upgrade;
 
 use std::rc::Rc;
 
-use super::net::Carries;
-use super::world::{Event, PLANES, World};
-use crate::access;
-use crate::agent::machine::{Effect, Found, Goal, LeaseState, Machine, Output, Resource};
-use crate::lease::{Ack, Grant};
-use crate::model::command::{Command, CommandReply};
-use crate::model::injected_bugs::{Bug, planted};
-use crate::model::message::Message;
-use crate::model::observation::{
+use quorate_access as access;
+use quorate_lease::{Ack, Grant};
+use quorate_machine::{Effect, Found, Goal, LeaseState, Machine, Output, Resource};
+use quorate_messages::{PeerMessage, PeerReply};
+use quorate_model::command::{Command, CommandReply};
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::message::Message;
+use quorate_model::observation::{
     CheckTimes, NodeReport, PeerProbe, Pids, ResourceFacts, ResourceState, SIMULATED, STREAMING,
     StandbyFacts,
 };
-use crate::model::topology::Role;
-use crate::model::{DataFound, Lsn, Position, Span, Timestamp};
-use crate::wire::message::{PeerMessage, PeerReply};
+use quorate_model::topology::Role;
+use quorate_model::{DataFound, Lsn, Position, Span, Timestamp};
+
+use crate::net::Carries;
+use crate::world::{Event, PLANES, World};
 use database::Sender;
 use host::{Agent, Task};
 
@@ -245,14 +246,14 @@ impl World {
         let of_a_primary = matches!(&agent.goal.1,
             Goal::Standby { upstream: Some(u), .. } if u.history.is_some());
         let follows = db.running && !db.primary && agent.following.is_some() && of_a_primary;
-        here.doubt = super::invariants::checks::doubt(here.doubt.take(), db, follows);
+        here.doubt = crate::invariants::checks::doubt(here.doubt.take(), db, follows);
         agent.resource.doubt = here.doubt.as_ref().map(|(what, _)| what.clone());
         if answers {
             // The position of a standby without fsync cannot be trusted.
             let counts = db.primary || db.wrong.fsync.is_none();
             agent.resource.position = counts.then(|| db.position());
             agent.resource.standing =
-                super::invariants::checks::wrong_setting(db).filter(|_| !db.primary);
+                crate::invariants::checks::wrong_setting(db).filter(|_| !db.primary);
             agent.resource.writable = db.primary && !db.stopping;
             agent.resource.written = db.primary.then(|| (db.position(), now));
             agent.resource.stopped = None;
@@ -456,7 +457,7 @@ impl World {
         here.agent = None;
         here.inbox.clear();
         self.note_unfenceable(host);
-        self.after(super::scenario::fault::SUPERVISOR, Event::AgentStart { host });
+        self.after(crate::scenario::fault::SUPERVISOR, Event::AgentStart { host });
     }
 
     /// Tells the state machine whether its record can be saved.
@@ -812,7 +813,7 @@ impl World {
         let now = self.hosts[host].clock(self.now);
         let here = &mut self.hosts[host];
         let Some(agent) = &here.agent else { return };
-        let held = agent.machine.tenure().held(now).and_then(crate::lease::Holder::held_until);
+        let held = agent.machine.tenure().held(now).and_then(quorate_lease::Holder::held_until);
         if let Some(until) = held {
             let kills = here.guard.filter(|g| g.guards == here.volume).and_then(|g| g.until);
             if let Some(kills) = kills.filter(|kills| *kills > until) {
@@ -826,7 +827,7 @@ impl World {
             let end = here.world(until);
             // The lease was requested after the host resumed, so no grant predates the pause.
             let news = until - self.cluster.lease >= here.resumed_at;
-            here.loose &= !news || end <= here.lease_end + super::invariants::checks::ROUNDING;
+            here.loose &= !news || end <= here.lease_end + crate::invariants::checks::ROUNDING;
             here.lease_end = end;
         }
     }
@@ -841,7 +842,7 @@ impl World {
                 .agent
                 .as_ref()
                 .filter(|_| here.up && !here.loose && here.db.running && here.db.primary)?;
-            agent.machine.tenure().held(here.clock(world.now)).map(crate::lease::Holder::epoch)
+            agent.machine.tenure().held(here.clock(world.now)).map(quorate_lease::Holder::epoch)
         };
         let Some(mine) = holds(self, host) else { return };
         let other = (0..self.hosts.len())

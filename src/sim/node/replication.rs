@@ -1,10 +1,11 @@
 //! Writes, flushes, and WAL streaming to the standbys.
 
+use quorate_model::{Lsn, Position, Span};
+
 use super::database::{Chunk, Receiver, Sender, Waiting};
-use crate::model::{Lsn, Position, Span};
-use crate::sim::invariants::checks::Reported;
-use crate::sim::net::Carries;
-use crate::sim::world::{Event, World};
+use crate::invariants::checks::Reported;
+use crate::net::Carries;
+use crate::world::{Event, World};
 
 /// A replication connection that is silent for this long is closed.
 const STREAM_SILENCE_MAX: Span = Span::secs(4);

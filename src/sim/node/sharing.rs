@@ -5,15 +5,16 @@
 
 use std::collections::VecDeque;
 
+use quorate_machine::Goal;
+use quorate_model::observation::{STREAMING, StandbyFacts};
+use quorate_model::plan::PlanKind;
+use quorate_model::topology::Role;
+use quorate_model::view::Outcome;
+use quorate_model::{Lsn, Span, Timestamp};
+
 use super::host::Task;
-use crate::agent::machine::Goal;
-use crate::model::observation::{STREAMING, StandbyFacts};
-use crate::model::plan::PlanKind;
-use crate::model::topology::Role;
-use crate::model::view::Outcome;
-use crate::model::{Lsn, Span, Timestamp};
-use crate::sim::net::Carries;
-use crate::sim::world::{Event, World};
+use crate::net::Carries;
+use crate::world::{Event, World};
 
 /// Nodes copy to each other this often.
 const COPY_INTERVAL: Span = Span::millis(20);

@@ -1,10 +1,11 @@
 //! The simulated jobs of a major upgrade.
 
+use quorate_machine::upgrade::{Job, Worked};
+use quorate_model::Span;
+
 use super::database::{Database, UPGRADED};
 use super::host::Host;
-use crate::agent::machine::upgrade::{Job, Worked};
-use crate::model::Span;
-use crate::sim::world::World;
+use crate::world::World;
 
 impl World {
     /// Begins the job that is due, or completes it when its time has passed.

@@ -1,9 +1,10 @@
 //! The life cycle of an approval request.
 
+use quorate_engine::Input;
+use quorate_model::approval::{ApprovalRequest, Ending};
+use quorate_model::{WallTime, rules};
+
 use super::*;
-use crate::engine::{Input, rules};
-use crate::model::WallTime;
-use crate::model::approval::{ApprovalRequest, Ending};
 
 fn switchover(to: &str) -> Proposal {
     Proposal { to: Some(NodeId::new(to)), reason: "patching".into(), ..Proposal::default() }
@@ -267,7 +268,7 @@ fn a_journal_with_approvals_replays() {
     site.approve("bob", &plan).unwrap();
     site.execute("ann", &plan).unwrap();
     site.outcome(&plan);
-    use crate::engine::journal::{self, Entry};
+    use quorate_engine::journal::{self, Entry};
     let text = site.controller().take_journal().join("\n");
     let entries = journal::parse(Path::new("journal"), &text).unwrap();
     let is_deadline = |e: &Entry| matches!(e, Entry::Input { input, .. } if matches!(**input, Input::Deadline { .. }));
@@ -305,7 +306,7 @@ fn relayed_signatures_pass_the_same_checks_as_their_signers_own_requests() {
     assert_eq!(site.outcome(&plan), Outcome::Verified);
     let authority = site.view().run.unwrap().authority.unwrap();
     assert_eq!((&*authority.requested_by, &*authority.executed_by), ("pat", "ann"));
-    assert_eq!(site.records(crate::engine::rules::RELAYED).len(), 3);
+    assert_eq!(site.records(quorate_model::rules::RELAYED).len(), 3);
 }
 
 #[test]
@@ -344,7 +345,7 @@ fn no_request_puts_a_long_text_in_the_audit_log() {
 
 #[test]
 fn warnings_rest_on_fresh_readings_and_are_audited_as_they_were_at_the_execution() {
-    use crate::model::cost::{Work, WorkKind, Workload};
+    use quorate_model::cost::{Work, WorkKind, Workload};
     let mut site = Site::manual();
     let plan = site.propose("ann", switchover("node-2")).unwrap();
     site.approve("bob", &plan).unwrap();

@@ -1,7 +1,8 @@
 //! Runs every built-in runbook to its end, in the incident that it was written for.
 
+use quorate_model::runbook::{Awaits, Progress, RunState};
+
 use super::*;
-use crate::model::runbook::{Awaits, Progress, RunState};
 
 /// Starts a runbook and does what each step asks, as `ann`, with `cat` and `dan` as approvers.
 /// `work` is what she does at a task or question besides ticking it; `answers` are taken in order.
@@ -223,7 +224,7 @@ fn a_task_is_not_done_while_the_cluster_contradicts_it() {
     let text =
         "{id: r, title: R, steps: [{id: a, task: Drain it., expect: 'nodes.exists(n, n.drained)'},
         {id: b, action: {order: restart, node: node-3}}]}";
-    let runbook = crate::runbook::Runbook::parse(std::path::Path::new("r.yaml"), text).unwrap();
+    let runbook = quorate_runbook::Runbook::parse(std::path::Path::new("r.yaml"), text).unwrap();
     let mut site = Site::new(MANUAL, RBAC, Library::of([runbook]));
     site.start("ann", "r", &[]).unwrap();
     assert_refused(site.input("ann", done()), "step a is not done yet");
@@ -231,7 +232,7 @@ fn a_task_is_not_done_while_the_cluster_contradicts_it() {
         .unwrap();
     site.input("ann", done()).unwrap();
     site.input("ann", request()).unwrap();
-    assert_eq!(site.records(crate::engine::rules::RESTARTED).len(), 1);
+    assert_eq!(site.records(quorate_model::rules::RESTARTED).len(), 1);
 }
 
 #[test]
@@ -244,7 +245,7 @@ fn only_the_runbooks_of_the_engine_are_listed() {
             .map(|id| all.iter().any(|runbook| runbook.id == id))
     };
     assert_eq!(listed(&view), [true, false]);
-    view.engine = crate::model::DatabaseKind::Redis;
+    view.engine = quorate_model::DatabaseKind::Redis;
     assert_eq!(listed(&view), [false, true]);
 }
 

@@ -1,10 +1,11 @@
 //! `run` steps. The tests stand in for the part of the plane that starts programs.
 
+use quorate_config::commands::Commands;
+use quorate_model::invocation::Exit;
+use quorate_model::runbook::Progress;
+use quorate_runbook::Runbook;
+
 use super::*;
-use crate::config::commands::Commands;
-use crate::model::invocation::Exit;
-use crate::model::runbook::Progress;
-use crate::runbook::Runbook;
 
 const RUNBOOK: &str = "{id: r, title: R, steps: [
   {id: move, run: {command: c, with: {to: '${cluster.primary}'}}, next: after, on_failure: undo},
@@ -107,7 +108,7 @@ fn a_drill_runs_no_command() {
     let lasts = Span::secs(60);
     site.send(
         "ann",
-        CallRequest::Drill(crate::model::drill::DrillRequest::Start {
+        CallRequest::Drill(quorate_model::drill::DrillRequest::Start {
             drill,
             title,
             runbook,
@@ -115,7 +116,7 @@ fn a_drill_runs_no_command() {
         }),
     )
     .unwrap();
-    site.send("ann", CallRequest::Drill(crate::model::drill::DrillRequest::Ready)).unwrap();
+    site.send("ann", CallRequest::Drill(quorate_model::drill::DrillRequest::Ready)).unwrap();
     assert_eq!(site.start("ann", "r", &[]).unwrap().steps[0].state, Progress::NotTaken);
     assert_eq!((site.step(), site.running()), ("after".into(), vec![]));
 }

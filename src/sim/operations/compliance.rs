@@ -1,14 +1,14 @@
 //! Country rules, critical drift and the ages of keys.
 
+use quorate_model::WallTime;
+use quorate_model::constraints::Resides;
+use quorate_model::flows::Survey;
+use quorate_model::keys::{FirstSeen, KeyAge};
+use quorate_model::readiness::Serving;
+use quorate_model::topology::{Cluster, Policy};
 use serde_json::{from_value, json};
 
 use super::*;
-use crate::model::WallTime;
-use crate::model::constraints::Resides;
-use crate::model::flows::Survey;
-use crate::model::keys::{FirstSeen, KeyAge};
-use crate::model::readiness::Serving;
-use crate::model::topology::{Cluster, Policy};
 
 fn configured(more: &str, residency: &str) -> Result<(Cluster, Policy), String> {
     let node =
@@ -46,7 +46,7 @@ fn each_kind_of_copy_can_break_a_country_rule() {
         let undeclared =
             survey.flows().into_iter().find(|flow| flow.name == "receiver other").unwrap();
         assert!(undeclared.not_measured.contains("region"));
-        crate::model::words::joined(survey.violations(), "; ")
+        quorate_model::words::joined(survey.violations(), "; ")
     };
     let moved = |from, to| found(&good.replace(from, to), "aes", true, 0);
     assert_eq!(found(good, "aes", true, 0), "");
@@ -69,7 +69,7 @@ fn a_link_is_judged_by_every_region_of_its_subscriber() {
     let (cluster, policy) = configured(link, "classes: {pii: {regions: [eu-west-1]}}").unwrap();
     let steady = Site::manual().view();
     let judged = |regions: &[&str]| {
-        let mut links = crate::engine::links::assess(&cluster, &policy, &[]);
+        let mut links = quorate_engine::links::assess(&cluster, &policy, &[]);
         links[0].to_regions = regions.iter().map(ToString::to_string).collect();
         let mut flows =
             Survey { cluster: &cluster, policy: &policy, view: &steady, links: &links }.flows();
@@ -140,7 +140,7 @@ fn a_key_is_due_after_the_period_and_keeps_its_age_when_it_comes_back() {
 #[test]
 fn ireland_is_no_part_of_germany_but_a_running_cluster_keeps_its_nodes() {
     let (cluster, policy) = configured("", "classes: {pii: {countries: [germany]}}").unwrap();
-    assert_eq!(crate::model::residency::violations(&cluster, &policy, WallTime(0)).len(), 2);
+    assert_eq!(quorate_model::residency::violations(&cluster, &policy, WallTime(0)).len(), 2);
     let directory = tempfile::tempdir().unwrap();
     let check = |policy| {
         config::check_intent(&cluster, ("p".as_ref(), policy), &directory.path().join("rbac.yaml"))

@@ -1,17 +1,18 @@
 //! Incidents, the ledger and the plane's rules for drills.
 
+use quorate_audit::stored::Stored;
+use quorate_audit::{GENESIS, seal};
+use quorate_incident::report::{Readiness, Report};
+use quorate_incident::{Ledger, postmortem};
+use quorate_model::drill::DrillRequest;
+use quorate_model::history::Configuration;
+use quorate_model::incident::{Findings, Incident, IncidentRequest, IncidentStatus};
+use quorate_model::loss::LossAccount;
+use quorate_model::record::ChainedRecord;
+use quorate_model::resilience::{Hint, Returns};
+use quorate_model::view::ClusterState;
+
 use super::*;
-use crate::audit::stored::Stored;
-use crate::audit::{GENESIS, seal};
-use crate::incident::report::{Readiness, Report};
-use crate::incident::{Ledger, postmortem};
-use crate::model::drill::DrillRequest;
-use crate::model::history::Configuration;
-use crate::model::incident::{Findings, Incident, IncidentRequest, IncidentStatus};
-use crate::model::loss::LossAccount;
-use crate::model::record::ChainedRecord;
-use crate::model::resilience::{Hint, Returns};
-use crate::model::view::ClusterState;
 
 impl Site {
     pub(super) fn automatic() -> Self {
@@ -76,15 +77,15 @@ fn close(id: &str) -> IncidentRequest {
 fn the_last_restore_test_is_the_one_that_failed_after_one_that_passed() {
     let site = Site::automatic();
     let mut ledger = site.ledger();
-    let verification = crate::model::backup::BackupTask::Verify.words();
+    let verification = quorate_model::backup::BackupTask::Verify.words();
     for (rule, text, has_passed) in [
-        (crate::engine::rules::BACKUP, format!("node-2 completed {verification}: fine"), true),
+        (quorate_model::rules::BACKUP, format!("node-2 completed {verification}: fine"), true),
         (
-            crate::engine::rules::BACKUP_FAILED,
+            quorate_model::rules::BACKUP_FAILED,
             format!("{verification} failed on node-2: gone"),
             false,
         ),
-        (crate::engine::rules::BACKUP, "node-2 completed a full backup: 1F".into(), false),
+        (quorate_model::rules::BACKUP, "node-2 completed a full backup: 1F".into(), false),
     ] {
         let mut record = site.log().remove(0).record;
         (record.rule, record.text) = (rule, text);
@@ -311,7 +312,7 @@ fn an_outage_that_began_while_the_plane_was_down_is_a_lower_bound() {
         assert_eq!([incident.outage_is_lower_bound, last.outage_is_lower_bound], [!is_watched; 2]);
         assert_eq!(view.incidents.at_least(&view.run.unwrap().plan).is_empty(), is_watched);
         let recorded = site.log().into_iter().find_map(|one| match one.record.facts()? {
-            crate::model::event::EventFacts::PlanEnded(end) => Some(end.outage_is_lower_bound),
+            quorate_model::event::EventFacts::PlanEnded(end) => Some(end.outage_is_lower_bound),
             _ => None,
         });
         assert_eq!(recorded, Some(!is_watched));
@@ -349,13 +350,13 @@ fn a_primary_that_resumes_by_itself_adds_no_unknown_loss() {
     site.pass(Span::secs(40));
     site.0.start_plane(0);
     site.watch(5);
-    assert_eq!(site.records(crate::engine::rules::ROLE_TAKEN).len(), 1);
+    assert_eq!(site.records(quorate_model::rules::ROLE_TAKEN).len(), 1);
     assert_eq!(site.incidents()[0].loss, None);
 }
 
 #[test]
 fn switchovers_are_not_failures_and_a_new_primary_is_compared_with_the_former() {
-    use crate::model::finding::Code;
+    use quorate_model::finding::Code;
     let mut site =
         Site::new(MANUAL, "rbac: {roles: [{name: planner, permissions: []}]}", Library::default());
     for to in ["node-2", "node-1"].repeat(3) {
@@ -369,9 +370,9 @@ fn switchovers_are_not_failures_and_a_new_primary_is_compared_with_the_former() 
 
     let lacking = vec!["the Redis user web".into()];
     let found =
-        crate::model::drift::Difference { from: "node-2".into(), to: "node-1".into(), lacking };
+        quorate_model::drift::Difference { from: "node-2".into(), to: "node-1".into(), lacking };
     site.0.plane_step(0, |controller, now, wall| {
-        ((), controller.input(now, wall, crate::engine::Input::Differences(vec![found])))
+        ((), controller.input(now, wall, quorate_engine::Input::Differences(vec![found])))
     });
     assert_eq!(site.view().finding(Code::PrimaryDiffers).unwrap().subject, "node-1");
 }

@@ -18,21 +18,24 @@ mod schedules;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::world::{Conditions, World};
-use super::{Fault, WarmCluster, Whom, scenario, whatif};
-use crate::access::{ApprovalKey, Verdict};
-use crate::config::rbac::Rbac;
-use crate::config::{self, Allowlist};
-use crate::control::Controller;
-use crate::engine::{PersonOrder, RuleId};
-use crate::model::approval::{RequestView, break_glass_digest};
-use crate::model::plan::Proposal;
-use crate::model::record::Record;
-use crate::model::runbook::{RunbookRequest, RunbookRun, StepInput};
-use crate::model::view::{ClusterView, Outcome};
-use crate::model::{Digest, NodeId, NotDone, Span};
-use crate::runbook::Library;
-use crate::wire::message::{CallReply, CallRequest};
+use quorate_access::{ApprovalKey, Verdict};
+use quorate_config as config;
+use quorate_config::Allowlist;
+use quorate_config::rbac::Rbac;
+use quorate_control::Controller;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::approval::{RequestView, break_glass_digest};
+use quorate_model::plan::Proposal;
+use quorate_model::record::Record;
+use quorate_model::request::PersonOrder;
+use quorate_model::rules::RuleId;
+use quorate_model::runbook::{RunbookRequest, RunbookRun, StepInput};
+use quorate_model::view::{ClusterView, Outcome};
+use quorate_model::{Digest, NodeId, NotDone, Span};
+use quorate_runbook::Library;
+
+use crate::world::{Conditions, World};
+use crate::{Fault, WarmCluster, Whom, scenario, whatif};
 
 const MANUAL: &str = "policy_id: p\nname: P\nstrategy: manual\nregion_priority: [eu-central-1]\n";
 

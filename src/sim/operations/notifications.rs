@@ -1,16 +1,16 @@
 //! The events that channels receive for the records of simulated incidents.
 
+use quorate_model::rules;
 use serde_json::Value;
 
 use super::*;
-use crate::engine::rules;
 
 const PAGER: &str = "{name: a, min_severity: critical, pagerduty: {routing_key_from: {env: K}}}";
 const CHAT: &str = "{name: a, min_severity: warning, slack: {url_from: {env: U}}}";
 
 impl Site {
     fn events(&self, channel: &str) -> Vec<Value> {
-        crate::notify::tests::routed(channel, self.0.records.iter().map(|(_, record)| record))
+        quorate_notify::testing::routed(channel, self.0.records.iter().map(|(_, record)| record))
     }
 
     fn has_event(&self, kind: &str, words: &str) -> bool {
@@ -81,7 +81,7 @@ fn a_residency_rule_that_blocks_a_request_or_a_failover_is_an_event() {
 #[test]
 fn a_runbooks_message_needs_no_operator_if_a_channel_receives_it() {
     let text = "id: r\ntitle: R\nsteps: [{id: tell, notify: hello}, {id: work, task: Work.}]";
-    let runbook = crate::runbook::Runbook::parse(Path::new("r"), text).unwrap();
+    let runbook = quorate_runbook::Runbook::parse(Path::new("r"), text).unwrap();
     for (sends_messages, step) in [(false, "tell"), (true, "work")] {
         let mut site = Site::new(MANUAL, RBAC, Library::of([runbook.clone()]));
         site.0.sends_messages = sends_messages;
@@ -96,18 +96,18 @@ fn a_runbooks_message_needs_no_operator_if_a_channel_receives_it() {
 
 #[test]
 fn a_full_disk_and_an_expiring_certificate_are_conditions_of_their_own_process() {
-    use crate::model::notification::EventKind::{CertificateExpiry, LowDiskSpace};
-    use crate::model::observation::Certificate;
+    use quorate_model::notification::EventKind::{CertificateExpiry, LowDiskSpace};
+    use quorate_model::observation::Certificate;
     let mut site = Site::manual();
     let problems = |site: &mut Site| -> Vec<_> {
         let keys = [CertificateExpiry, LowDiskSpace].map(|kind| (kind, "plane".into()));
-        let all = crate::health::alerts::conditions(&site.controller().assess(), keys).into_iter();
+        let all = quorate_health::alerts::conditions(&site.controller().assess(), keys).into_iter();
         let all = all.filter(|one| matches!(one.kind, CertificateExpiry | LowDiskSpace));
         all.filter(|condition| condition.problem.is_some()).map(|c| (c.kind, c.subject)).collect()
     };
     assert_eq!(problems(&mut site), []);
     let (left, lifetime) = (Span::secs(3_600), Span::secs(365 * 86_400));
-    let expiring = crate::engine::Input::Certificates(vec![Certificate {
+    let expiring = quorate_engine::Input::Certificates(vec![Certificate {
         left,
         lifetime,
         ..Default::default()

@@ -2,19 +2,20 @@
 
 use std::path::Path;
 
-use crate::engine::PersonOrder;
-use crate::incident::{Incidents, Observation};
-use crate::model::incident::Incident;
-use crate::model::message::Message;
-use crate::model::plan::{PlanKind, Proposal, StepKind};
-use crate::model::route::{RouteState, RouteStatus};
-use crate::model::view::{ClusterState, ClusterView, RunView};
-use crate::model::{Span, WallTime};
-use crate::sim::{Conditions, WarmCluster, scenario};
+use quorate_incident::{Incidents, Observation};
+use quorate_model::incident::Incident;
+use quorate_model::message::Message;
+use quorate_model::plan::{PlanKind, Proposal, StepKind};
+use quorate_model::request::PersonOrder;
+use quorate_model::route::{RouteState, RouteStatus};
+use quorate_model::view::{ClusterState, ClusterView, RunView};
+use quorate_model::{Span, WallTime};
+
+use crate::{Conditions, WarmCluster, scenario};
 
 fn healthy_view_and_switchover() -> (ClusterView, RunView) {
-    let cluster = crate::config::cluster::parse(Path::new("c"), scenario::CLUSTER).unwrap();
-    let policy = crate::config::policy::parse(Path::new("p"), scenario::POLICY, &cluster).unwrap();
+    let cluster = quorate_config::cluster::parse(Path::new("c"), scenario::CLUSTER).unwrap();
+    let policy = quorate_config::policy::parse(Path::new("p"), scenario::POLICY, &cluster).unwrap();
     let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
     (warm.view(), warm.carry_out(PersonOrder::Propose(Proposal::default())).unwrap().1.run.unwrap())
 }

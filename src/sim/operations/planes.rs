@@ -1,10 +1,11 @@
 //! A plane on a node's host, and the findings about planes and estimates.
 
+use quorate_engine::Input;
+use quorate_health::Facts;
+use quorate_model::finding::Code;
+use quorate_model::view::Verdict;
+
 use super::{Fault, Library, RBAC, Site, Span, Whom, nodes};
-use crate::engine::Input;
-use crate::health::Facts;
-use crate::model::finding::Code;
-use crate::model::view::Verdict;
 
 fn site() -> Site {
     let cluster = "cluster_id: c\nname: C\nregions: [r]\nsynchronous_standbys: 0\naccept_estimated_loss: {max_lag: 2s}

@@ -1,9 +1,10 @@
 //! How runs behave: inputs, deadlines, restarts, and a cluster that changes under them.
 
+use quorate_model::rules;
+use quorate_model::runbook::{Awaits, Progress, RunState};
+use quorate_runbook::Runbook;
+
 use super::*;
-use crate::engine::rules;
-use crate::model::runbook::{Awaits, Progress, RunState};
-use crate::runbook::Runbook;
 
 /// A site with one runbook, `r`, which `ann` has started.
 fn running(policy: &str, body: &str) -> Site {
@@ -199,7 +200,7 @@ fn an_automatic_failover_resolves_one_run_and_pauses_another() {
     let mut site = Site::new(scenario::POLICY, RBAC, Library::load(None).unwrap());
     site.start("ann", "planned-maintenance", &[]).unwrap();
     site.inject(Fault::PowerOff(vec![Whom::Primary]));
-    site.until(|view| view.state == crate::model::view::ClusterState::Critical);
+    site.until(|view| view.state == quorate_model::view::ClusterState::Critical);
     site.start("bob", "primary-failure", &[]).unwrap();
     let runs = site.until(|view| view.runbooks.runs[0].state == RunState::Paused).runbooks.runs;
     assert!(runs[0].current.as_ref().unwrap().paused.as_ref().unwrap().contains("epoch changed"));
@@ -212,9 +213,9 @@ fn an_automatic_failover_resolves_one_run_and_pauses_another() {
 
 #[test]
 fn restoring_writes_comes_before_the_step_of_an_unrelated_runbook() {
-    use crate::presentation::next_step::{User, of_cluster};
+    use quorate_presentation::next_step::{User, of_cluster};
     let next = |site: &Site| {
-        let user = User { name: "ann", may: crate::access::permissions::Permissions::ALL };
+        let user = User { name: "ann", may: quorate_access::permissions::Permissions::ALL };
         of_cluster(&site.view(), user, Span::ZERO).text
     };
     let mut site = Site::manual();

@@ -1,10 +1,11 @@
 //! Scheduled jobs across restarts and holds.
 
+use quorate_incident::report::{Readiness, Report};
+use quorate_model::history::Configuration;
+use quorate_model::rules;
+use quorate_model::schedule::{JobState, JobStatus};
+
 use super::*;
-use crate::engine::rules;
-use crate::incident::report::{Readiness, Report};
-use crate::model::history::Configuration;
-use crate::model::schedule::{JobState, JobStatus};
 
 const DRILL: &str = "{name: drill, cron: '*/5 * * * *', run: runbook, runbook: switchover-drill";
 
@@ -75,7 +76,7 @@ fn an_occurrence_starts_once_and_a_lost_or_missed_one_is_reported() {
     assert_eq!(site.records(rules::JOB_FAILED).len(), 3);
     site.pass(Span::secs(5));
     assert!(
-        crate::presentation::answers::cause(&site.view())
+        quorate_presentation::answers::cause(&site.view())
             .to_string()
             .starts_with("Job drift: missed")
     );

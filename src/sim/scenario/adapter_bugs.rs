@@ -1,11 +1,12 @@
 //! Bugs that are possible in a real adapter but not in the simulated one. Tests inject them to
 //! check that the invariants detect them.
 
-use crate::model::Span;
-use crate::model::injected_bugs::{Bug, planted};
-use crate::sim::node::database::Chunk;
-use crate::sim::node::host::Task;
-use crate::sim::world::World;
+use quorate_model::Span;
+use quorate_model::injected_bugs::{Bug, planted};
+
+use crate::node::database::Chunk;
+use crate::node::host::Task;
+use crate::world::World;
 
 impl World {
     pub(crate) fn apply_adapter_bugs(&mut self, host: usize) {

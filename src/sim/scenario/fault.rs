@@ -2,21 +2,23 @@
 
 use std::rc::Rc;
 
+use quorate_engine::{Input, RefusedRequest};
+use quorate_lease::VoterRecord;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::topology::{Cluster, Role};
+use quorate_model::{Incarnation, Member, NodeId, Span};
+
 use super::manual_changes::{Replacement, Setting};
-use crate::engine::{Input, PersonOrder, RefusedRequest};
-use crate::lease::VoterRecord;
-use crate::model::plan::Proposal;
-use crate::model::topology::{Cluster, Role};
-use crate::model::{Incarnation, Member, NodeId, Span};
-use crate::sim::invariants::checks::Reported;
-use crate::sim::world::{Event, PLANES, World};
+use crate::invariants::checks::Reported;
+use crate::world::{Event, PLANES, World};
 
 /// A wrong setting is found within this.
 const UNSEEN_MAX: Span = Span::secs(1);
 
 /// Selects the targets of a fault. It is resolved when the fault is injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Whom {
+pub enum Whom {
     /// The current primary.
     Primary,
     /// The node that was primary when the script started.
@@ -642,8 +644,8 @@ impl World {
     fn reinstall(&mut self, host: usize) {
         self.forget_votes(host);
         let here = &mut self.hosts[host];
-        here.db = crate::sim::node::database::Database::empty();
-        here.durable_log = crate::model::Lsn(0);
+        here.db = crate::node::database::Database::empty();
+        here.durable_log = quorate_model::Lsn(0);
         here.stray = false;
         // Once every disk has been wiped, no node can know that anything was ever written.
         self.oracle.forgiven |= self.hosts.iter().all(|h| h.record.voters.is_none());

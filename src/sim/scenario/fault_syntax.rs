@@ -1,11 +1,11 @@
 //! The syntax of faults in a scenario file, and its validation against a cluster.
 
+use quorate_model::{NodeId, Span};
 use serde::Deserialize;
 
 use super::fault::{Fault, Membership, Whom};
 use super::manual_changes::{Replacement, Setting};
-use crate::model::{NodeId, Span};
-use crate::sim::world::PLANES;
+use crate::world::PLANES;
 
 /// A fault as written. Selectors and durations are validated later, when their position in the file
 /// is known.
@@ -117,7 +117,7 @@ pub(crate) enum Written {
 /// The arguments of a fault that takes only a target: `{node: …}`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Node {
+pub struct Node {
     node: String,
 }
 
@@ -248,7 +248,7 @@ impl Written {
 /// # Errors
 /// What was expected.
 pub(crate) fn span(text: &str) -> Result<Span, String> {
-    let parsed = crate::model::time::parse_duration(text)?;
+    let parsed = quorate_model::time::parse_duration(text)?;
     u64::try_from(parsed.as_nanos())
         .ok()
         .filter(|ns| *ns <= 86_400_000_000_000)

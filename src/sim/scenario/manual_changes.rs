@@ -1,13 +1,13 @@
 //! Changes made to a node without its agent: manual starts and promotions, replaced data, and
 //! unsafe settings.
 
+use quorate_model::topology::Role;
+use quorate_model::{Lsn, Position, Span};
 use serde::Deserialize;
 
-use crate::model::topology::Role;
-use crate::model::{Lsn, Position, Span};
-use crate::sim::node::database::{Database, Entry, SYSTEM, WRITE_BYTES};
-use crate::sim::node::host::Task;
-use crate::sim::world::{Event, World};
+use crate::node::database::{Database, Entry, SYSTEM, WRITE_BYTES};
+use crate::node::host::Task;
+use crate::world::{Event, World};
 
 /// What a node's data is replaced with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]

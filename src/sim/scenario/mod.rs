@@ -8,16 +8,16 @@ pub(super) mod adapter_bugs;
 pub(super) mod fault;
 pub(super) mod fault_syntax;
 pub(super) mod manual_changes;
-pub(crate) mod requirements;
+pub mod requirements;
 
 use std::path::Path;
 
+use quorate_config::Problem;
+use quorate_config::problem::Spanned;
+use quorate_model::topology::Cluster;
+use quorate_model::{NodeId, Span};
 use serde::Deserialize;
 
-use crate::config::Problem;
-use crate::config::problem::Spanned;
-use crate::model::topology::Cluster;
-use crate::model::{NodeId, Span};
 use fault::{Fault, Whom};
 use fault_syntax::{Written, span};
 use requirements::Need;
@@ -85,28 +85,28 @@ pub(crate) enum Expectation {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scenario {
     /// Name of the scenario.
-    pub(crate) name: String,
+    pub name: String,
     /// Description of the incident.
-    pub(crate) story: String,
+    pub story: String,
     /// Duration of the run; `None` runs until the cluster is idle.
     pub(crate) run_for: Option<Span>,
     /// Time that the operator takes to confirm a plan; `None` if no operator is present.
     pub(crate) person_confirms_after: Option<Span>,
     /// Requirements on the cluster, as written and as parsed.
-    pub(crate) needs: Vec<(String, Need)>,
+    pub needs: Vec<(String, Need)>,
     /// What happens when, counted from the end of the warm-up.
     pub(crate) events: Vec<(Span, Fault)>,
     /// Expectations, as written and as parsed.
     pub(crate) expect: Vec<(String, Expectation)>,
     /// Expectations that are skipped because the cluster is asynchronous: zero loss cannot be
     /// proved, so an operator must decide. The invariants are still checked.
-    pub(crate) waived: Vec<String>,
+    pub waived: Vec<String>,
 }
 
 macro_rules! named {
     ($($name:literal),* $(,)?) => {
         /// The named scenarios: name and file.
-        pub(crate) const NAMED: &[(&str, &str)] = &[$(($name, include_str!(concat!("../scenarios/", $name, ".yaml")))),*];
+        pub const NAMED: &[(&str, &str)] = &[$(($name, include_str!(concat!("../scenarios/", $name, ".yaml")))),*];
     };
 }
 named!(
@@ -140,7 +140,7 @@ pub const POLICY: &str = include_str!("../scenarios/policy.yaml");
 
 /// The cluster and policy embedded in a scenario file, as text; `None` if absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Stage {
+pub struct Stage {
     /// The cluster definition, in the format of `cluster.yaml`.
     pub cluster: Option<String>,
     /// The failover policy, in the format of `policy.yaml`.
@@ -151,8 +151,8 @@ pub(crate) struct Stage {
 ///
 /// # Errors
 /// As [`parse`].
-pub(crate) fn stage(path: &Path, text: &str) -> Result<Stage, Problem> {
-    let file: File = crate::config::parse(path, text)?;
+pub fn stage(path: &Path, text: &str) -> Result<Stage, Problem> {
+    let file: File = quorate_config::parse(path, text)?;
     Ok(Stage { cluster: file.cluster, policy: file.policy })
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn stage(path: &Path, text: &str) -> Result<Stage, Problem> {
 /// # Errors
 /// A [`Problem`] with file, line, column and what was expected.
 pub fn parse(path: &Path, text: &str, cluster: &Cluster) -> Result<Scenario, Problem> {
-    let file: File = crate::config::parse(path, text)?;
+    let file: File = quorate_config::parse(path, text)?;
     let nodes: Vec<NodeId> = cluster.nodes.iter().map(|n| n.node_id.clone()).collect();
     let time = |text: &Spanned<String>| span(&text.value).map_err(|e| Problem::at(path, text, e));
     let needs: Vec<(String, Need)> = file
@@ -226,7 +226,7 @@ pub fn parse(path: &Path, text: &str, cluster: &Cluster) -> Result<Scenario, Pro
 
 fn expectation(text: &str, nodes: &[NodeId], regions: &[String]) -> Result<Expectation, String> {
     let rule = |n: &str| {
-        let known = n.parse().ok().filter(|n| crate::engine::rules::sentence(*n).is_some());
+        let known = n.parse().ok().filter(|n| quorate_model::rules::sentence(*n).is_some());
         known.ok_or_else(|| {
             format!("{n:?} is not the number of a rule; docs/reference/rules.md lists them")
         })

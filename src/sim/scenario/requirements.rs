@@ -1,14 +1,15 @@
 //! What a scenario requires of a cluster. On any other cluster it would be a different incident.
 
+use quorate_model::NodeId;
+use quorate_model::constraints::Resides;
+use quorate_model::topology::{Cluster, Policy, Role};
+
 use super::fault::Whom;
-use crate::model::NodeId;
-use crate::model::constraints::Resides;
-use crate::model::topology::{Cluster, Policy, Role};
-use crate::sim::world::World;
+use crate::world::World;
 
 /// One requirement of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub enum Need {
     /// Each selector matches at least one node.
     There(Vec<Whom>),
     /// A majority of the voters remains without these nodes.
@@ -18,7 +19,7 @@ pub(crate) enum Need {
     /// Enough synchronous standbys remain without these nodes.
     Confirmed(Vec<Whom>),
     /// The expectations assume synchronous replication. On an asynchronous cluster the scenario
-    /// still runs, but only the invariants are checked ([`crate::sim::Scenario::waived`]).
+    /// still runs, but only the invariants are checked ([`crate::Scenario::waived`]).
     Synchronous,
     /// The residency policy allows one standby's region and forbids another's.
     Residency,
@@ -51,8 +52,8 @@ impl Need {
 }
 
 /// Describes each requirement that the cluster does not meet; empty if the scenario can run.
-pub(crate) fn lacks(cluster: &Cluster, policy: &Policy, needs: &[(String, Need)]) -> Vec<String> {
-    let world = World::formed(cluster, policy, &crate::sim::Conditions::default(), 1);
+pub fn lacks(cluster: &Cluster, policy: &Policy, needs: &[(String, Need)]) -> Vec<String> {
+    let world = World::formed(cluster, policy, &crate::Conditions::default(), 1);
     needs.iter().filter_map(|(text, need)| world.lack(text, need)).collect()
 }
 

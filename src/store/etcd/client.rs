@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use quorate_config::store::EtcdConfig;
+use quorate_model::WallTime;
+use quorate_wire::renewed::Renewable as _;
 use secrecy::{ExposeSecret as _, SecretString};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
@@ -12,10 +15,9 @@ use tonic::{Code, Request, Status};
 use super::proto::auth_client::AuthClient;
 use super::proto::kv_client::KvClient;
 use super::proto::lease_client::LeaseClient;
-use super::proto::{self, Entry, Operation, Transaction, operation::Kind};
-use crate::config::store::EtcdConfig;
-use crate::model::WallTime;
-use crate::store::StoreError;
+use super::proto::operation::Kind;
+use super::proto::{self, Entry, Operation, Transaction};
+use crate::StoreError;
 
 /// How long one member may take to answer before the next is asked.
 const ATTEMPT_MAX: Duration = Duration::from_millis(1_500);
@@ -26,17 +28,17 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// A connection to an etcd cluster.
 #[derive(Clone)]
-pub(crate) struct Client {
+pub struct Client {
     shared: Arc<Shared>,
     runtime: Arc<Background>,
 }
 
 /// A runtime that may be dropped inside another.
-struct Background(Option<crate::os::tasks::Runtime>);
+struct Background(Option<quorate_os::tasks::Runtime>);
 
 impl Drop for Background {
     fn drop(&mut self) {
-        self.0.take().into_iter().for_each(crate::os::tasks::Runtime::shutdown_background);
+        self.0.take().into_iter().for_each(quorate_os::tasks::Runtime::shutdown_background);
     }
 }
 
@@ -159,7 +161,7 @@ impl Shared {
     async fn connect(&self, url: &str) -> Result<Session, Status> {
         let failed = |error: tonic::transport::Error| Status::unavailable(innermost(&error));
         let read = |path: &PathBuf| {
-            crate::os::read_text(path)
+            quorate_os::read_text(path)
                 .map_err(|error| Status::unavailable(format!("{}: {error}", path.display())))
         };
         let mut endpoint = Endpoint::from_shared(url.to_owned()).map_err(failed)?;
@@ -250,8 +252,8 @@ impl Client {
     ///
     /// # Errors
     /// If its thread cannot be started.
-    pub(crate) fn new(config: EtcdConfig, password: Option<SecretString>) -> std::io::Result<Self> {
-        let runtime = crate::os::threads::pool("etcd", 1)?;
+    pub fn new(config: EtcdConfig, password: Option<SecretString>) -> std::io::Result<Self> {
+        let runtime = quorate_os::threads::pool("etcd", 1)?;
         let shared = Shared {
             config,
             password,
@@ -262,23 +264,23 @@ impl Client {
         Ok(Self { shared: Arc::new(shared), runtime: Arc::new(Background(Some(runtime))) })
     }
 
-    pub(crate) fn with_renewals_in(self, state_dir: &Path) -> Self {
+    pub fn with_renewals_in(self, state_dir: &Path) -> Self {
         self.shared.state_dir.get_or_init(|| state_dir.into());
         self
     }
 
     /// The configuration with the current certificate.
-    pub(crate) fn config_in_use(&self) -> EtcdConfig {
+    pub fn config_in_use(&self) -> EtcdConfig {
         self.shared.in_use()
     }
 
     /// The configuration that it was made with.
-    pub(crate) fn config(&self) -> &EtcdConfig {
+    pub fn config(&self) -> &EtcdConfig {
         &self.shared.config
     }
 
     /// When one of this plane's certificates expires, if that is soon. The other planes learn it through etcd.
-    pub(crate) fn expiring(&self) -> std::sync::MutexGuard<'_, Option<WallTime>> {
+    pub fn expiring(&self) -> std::sync::MutexGuard<'_, Option<WallTime>> {
         self.shared.expiring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -321,7 +323,7 @@ impl Client {
 
     /// Why etcd would refuse a write, as it does when it is full; `None` if it would not. etcd judges
     /// a transaction by all its branches, so nothing has to be written.
-    pub(crate) fn refuses_writes(&self) -> Result<Option<String>, StoreError> {
+    pub fn refuses_writes(&self) -> Result<Option<String>, StoreError> {
         let key = super::layout::Layout::of(self).generation();
         let (when, then) = (vec![created_at(key.clone(), -1)], vec![put(key, "")]);
         match self.transact(Transaction { when, then, otherwise: vec![] }) {

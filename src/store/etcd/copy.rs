@@ -1,9 +1,10 @@
 //! Brings a plane's local copy of one cluster up to date from etcd.
 
+use quorate_model::ClusterId;
+
 use super::client::{self, Client};
 use super::layout::{self, Head, Layout, Segment};
-use crate::model::ClusterId;
-use crate::store::{Sqlite, Store as _, StoreError};
+use crate::{Sqlite, Store as _, StoreError};
 
 /// Segments read in one request.
 const SEGMENTS_MAX: i64 = 200;

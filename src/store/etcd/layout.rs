@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 
+use quorate_model::ClusterId;
+use quorate_model::leader::{LeaderToken, PlaneRole, PlaneStatus};
 use serde::{Deserialize, Serialize};
 
 use super::client::{self, Client};
 use super::proto::Entry;
-use crate::model::ClusterId;
-use crate::model::leader::{LeaderToken, PlaneRole, PlaneStatus};
-use crate::store::sqlite::Sealed;
-use crate::store::{KeyError, Keys, StoreError};
+use crate::sqlite::Sealed;
+use crate::{KeyError, Keys, StoreError};
 
 /// Values above this size are compressed, because a request may have at most 1.5 MiB.
 const COMPRESS_ABOVE: usize = 2_048;
@@ -118,7 +118,7 @@ pub(super) struct Progress {
     pub(super) host: Option<String>,
     /// When one of its certificates expires, if that is soon.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) expiring: Option<crate::model::WallTime>,
+    pub(super) expiring: Option<quorate_model::WallTime>,
 }
 
 impl Progress {
@@ -187,7 +187,7 @@ pub(super) fn decode(keys: &Keys, kind: &str, value: &[u8]) -> Result<String, St
 
 /// An installation at one revision, without its records and documents.
 #[derive(Debug)]
-pub(crate) struct Overview {
+pub struct Overview {
     pub(super) revision: i64,
     /// 0 if no plane has led yet.
     pub(super) generation: u64,
@@ -207,7 +207,7 @@ impl Overview {
     ///
     /// # Errors
     /// [`StoreError`] if etcd is unavailable, or its data cannot be parsed.
-    pub(crate) fn read(client: &Client) -> Result<Self, StoreError> {
+    pub fn read(client: &Client) -> Result<Self, StoreError> {
         let layout = Layout::of(client);
         let (revision, [generation, leader, retired, heads, planes, alive]) = client.read([
             client::get(layout.generation()),
@@ -236,7 +236,7 @@ impl Overview {
     }
 
     /// The leader's name and token.
-    pub(crate) fn leader(&self) -> Option<(&str, LeaderToken)> {
+    pub fn leader(&self) -> Option<(&str, LeaderToken)> {
         let (name, revision) = self.leader.as_ref()?;
         Some((name, LeaderToken { generation: self.generation, revision: revision.unsigned_abs() }))
     }
@@ -246,7 +246,7 @@ impl Overview {
     }
 
     /// Every plane that has ever run and was not forgotten.
-    pub(crate) fn planes(&self) -> Vec<PlaneStatus> {
+    pub fn planes(&self) -> Vec<PlaneStatus> {
         // After etcd was lost, a new leader has records that etcd does not know of yet.
         let leader = self.leader.as_ref().and_then(|(name, _)| self.planes.get(name));
         let mut newest = leader.map(|progress| progress.copied.clone()).unwrap_or_default();

@@ -6,13 +6,14 @@ use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_config::member::{MemberFlags, Version};
+use quorate_config::store::EtcdConfig;
+
 use super::Client;
 use super::proto::cluster_client::ClusterClient;
 use super::proto::maintenance_client::MaintenanceClient;
 use super::proto::{AlarmRequest, Member, MemberId, NewMember, Nothing};
-use crate::config::member::{MemberFlags, Version};
-use crate::config::store::EtcdConfig;
-use crate::store::StoreError;
+use crate::StoreError;
 
 const OTHERS: &str = "etcd-members";
 
@@ -65,13 +66,13 @@ pub(super) fn remove(client: &Client, name: &str) -> Result<bool, StoreError> {
 }
 
 /// Removes the member of a retired host, which then stops. etcd refuses if the others would have no quorum.
-pub(crate) fn expel(client: &Client, name: &str) -> Result<(), StoreError> {
+pub fn expel(client: &Client, name: &str) -> Result<(), StoreError> {
     let found = members(client)?.into_iter().find(|member| name_of(member) == name);
     found.map_or(Ok(()), |member| remove_by_id(client, member.id))
 }
 
 /// Keeps the other members' addresses in the plane's directory, for when this host's member has lost its data.
-pub(crate) fn remember_others(client: &Client, state_dir: &Path) -> std::io::Result<()> {
+pub fn remember_others(client: &Client, state_dir: &Path) -> std::io::Result<()> {
     let others = members(client)
         .map_err(std::io::Error::other)?
         .into_iter()
@@ -104,7 +105,7 @@ fn other_addresses(state_dir: &Path, flags: &MemberFlags) -> BTreeSet<String> {
 ///
 /// A member that has lost its data has forgotten its votes, so it must not return under its old id. It
 /// joins as a learner, which the others' quorum does not depend on.
-pub(crate) fn admit(
+pub fn admit(
     config: &EtcdConfig,
     state_dir: &Path,
     flags: &mut MemberFlags,
@@ -178,7 +179,7 @@ fn check_others(config: &EtcdConfig, others: &[Member], own: Version) -> Result<
 
 /// Gives this host's member its vote, if it is a learner. Repeat it until it succeeds: etcd refuses until
 /// the learner has caught up.
-pub(crate) fn promote(
+pub fn promote(
     config: &EtcdConfig,
     state_dir: &Path,
     flags: &MemberFlags,
@@ -200,19 +201,19 @@ pub(crate) fn promote(
 }
 
 /// The process of this host's member, and the certificate file that it was started with.
-pub(crate) fn process(config: &EtcdConfig) -> Option<(u32, std::path::PathBuf)> {
+pub fn process(config: &EtcdConfig) -> Option<(u32, std::path::PathBuf)> {
     let flags = config.member.as_ref()?;
     let own = MemberFlags::read(flags).ok()?.peer_url;
-    crate::os::processes::all().find_map(|pid| {
-        let arguments = crate::os::read_text(format!("/proc/{pid}/cmdline")).ok()?;
+    quorate_os::processes::all().find_map(|pid| {
+        let arguments = quorate_os::read_text(format!("/proc/{pid}/cmdline")).ok()?;
         let value = |flag| arguments.split('\0').find_map(|argument| argument.strip_prefix(flag));
         value("--initial-advertise-peer-urls=").filter(|url| *url == own)?;
-        Some((pid, crate::config::relative_to(flags, value("--cert-file=")?.as_ref())))
+        Some((pid, quorate_config::relative_to(flags, value("--cert-file=")?.as_ref())))
     })
 }
 
 /// Fails unless every member votes and can read from the quorum, so that one may restart.
-pub(crate) fn check_all_serve(config: &EtcdConfig) -> Result<(), StoreError> {
+pub fn check_all_serve(config: &EtcdConfig) -> Result<(), StoreError> {
     for member in members(&client_of(config, &config.endpoints[0])?)? {
         let url = member.client_urls.first().filter(|_| !member.is_learner);
         let read = |url: &String| {
@@ -229,14 +230,14 @@ pub(crate) fn check_all_serve(config: &EtcdConfig) -> Result<(), StoreError> {
 }
 
 /// Returns a member's free pages to the file system.
-pub(crate) fn defragment(client: &Client) -> Result<(), StoreError> {
+pub fn defragment(client: &Client) -> Result<(), StoreError> {
     client.call(|session| async {
         MaintenanceClient::new(session.channel).defragment(Nothing {}).await.map(drop)
     })
 }
 
 /// Lets etcd accept writes again. A member that is still full raises its alarm anew.
-pub(crate) fn clear_space_alarms(client: &Client) -> Result<(), StoreError> {
+pub fn clear_space_alarms(client: &Client) -> Result<(), StoreError> {
     client.call(|session| async {
         let mut etcd = MaintenanceClient::new(session.channel);
         let list = AlarmRequest { action: 0, member: 0, kind: 1 };

@@ -11,7 +11,7 @@
 mod client;
 mod copy;
 mod layout;
-pub(crate) mod member;
+pub mod member;
 mod standby;
 mod term;
 mod upkeep;
@@ -24,24 +24,25 @@ mod proto {
 #[cfg(test)]
 mod tests;
 
-pub(crate) use client::Client;
-pub(crate) use layout::Overview;
+pub use client::Client;
+pub use layout::Overview;
 pub use standby::Standby;
-pub(crate) use standby::Step;
-pub(crate) use term::Term;
-pub(crate) use upkeep::{Upkeep, forget};
+pub use standby::Step;
+pub use term::Term;
+pub use upkeep::{Upkeep, forget};
 
 use std::sync::Arc;
 
-use self::copy::Copy;
-use self::layout::{Head, Segment};
-use self::proto::Operation;
-use super::{Batch, Receipt, Sqlite, Store, StoreError};
-use crate::model::ClusterId;
-use crate::model::record::ChainedRecord;
+use quorate_model::ClusterId;
+use quorate_model::record::ChainedRecord;
+
+use crate::{Batch, Receipt, Sqlite, Store, StoreError};
+use copy::Copy;
+use layout::{Head, Segment};
+use proto::Operation;
 
 /// One cluster's store on the leading plane.
-pub(crate) struct Etcd {
+pub struct Etcd {
     term: Arc<Term>,
     cluster: ClusterId,
     local: Sqlite,
@@ -54,7 +55,7 @@ impl Etcd {
     ///
     /// # Errors
     /// [`StoreError`], also if `local` is incomplete or has diverged.
-    pub(crate) fn open(
+    pub fn open(
         term: Arc<Term>,
         cluster: ClusterId,
         mut local: Sqlite,
@@ -76,7 +77,7 @@ impl Etcd {
     }
 
     /// The local copy, for reading.
-    pub(crate) fn local(&self) -> &Sqlite {
+    pub fn local(&self) -> &Sqlite {
         &self.local
     }
 

@@ -4,21 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_config::revisions::Archive;
+use quorate_model::leader::LeaderToken;
+use quorate_model::{ClusterId, WallTime};
+
 use super::client::{self, Client};
 use super::copy::{self, Copy};
 use super::layout::{self, Layout, Overview, Progress};
 use super::proto::Transaction;
 use super::term::Term;
-use crate::config::revisions::Archive;
-use crate::model::leader::LeaderToken;
-use crate::model::{ClusterId, WallTime};
-use crate::store::{StateDir, StoreError};
+use crate::{StateDir, StoreError};
 
 /// One step copies for about this long at most, so that the leader's absence is noticed soon.
 const COPY_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The result of [`Standby::step`].
-pub(crate) enum Step {
+pub enum Step {
     /// The plane with this name leads.
     Follows(String),
     /// No plane leads, and this one waits for one with a better copy, for this reason.
@@ -46,7 +47,7 @@ pub struct Standby {
     /// The clusters that the leader manages.
     managed: BTreeSet<ClusterId>,
     /// The clusters that this plane has files for now; `None` if that is unknown.
-    pub(crate) listed: Option<Vec<ClusterId>>,
+    pub listed: Option<Vec<ClusterId>>,
     progress: Progress,
     /// The lease that shows that this plane runs, and when it was last renewed.
     lease: Option<(i64, Instant)>,
@@ -63,7 +64,7 @@ fn moved_to(plane: &str) -> StoreError {
 
 impl Standby {
     /// A standby that keeps its copies in `state`.
-    pub(crate) fn new(client: &Client, state: StateDir, configured: BTreeSet<ClusterId>) -> Self {
+    pub fn new(client: &Client, state: StateDir, configured: BTreeSet<ClusterId>) -> Self {
         Self {
             client: client.clone(),
             layout: Layout::of(client),
@@ -82,7 +83,7 @@ impl Standby {
     ///
     /// # Errors
     /// Why this plane can neither follow nor lead.
-    pub(crate) fn step(&mut self, now: WallTime) -> Result<Step, StoreError> {
+    pub fn step(&mut self, now: WallTime) -> Result<Step, StoreError> {
         let overview = Overview::read(&self.client).inspect_err(|_| self.vacant = None)?;
         if let Some(plane) = &overview.retired {
             return Err(moved_to(plane));
@@ -105,7 +106,7 @@ impl Standby {
     ///
     /// # Errors
     /// [`StoreError`], also if a plane leads.
-    pub(crate) fn take_over(&mut self, now: WallTime) -> Result<Arc<Term>, StoreError> {
+    pub fn take_over(&mut self, now: WallTime) -> Result<Arc<Term>, StoreError> {
         let overview = Overview::read(&self.client)?;
         let leads = |name: &str| {
             StoreError::Replica(format!("{name} is leading; stop all planes, and try again"))
@@ -193,11 +194,13 @@ impl Standby {
             .copied
             .insert(id.clone(), if copy == Copy::Diverged { 0 } else { local.last().0 });
         self.progress.needs_backfill.extend((copy == Copy::Incomplete).then(|| id.clone()));
-        if let Err(error) = Archive::in_directory(&self.state.of(id)).keep_stored(&local) {
+        if let Err(error) =
+            crate::revisions::keep_stored(&Archive::in_directory(&self.state.of(id)), &local)
+        {
             tracing::debug!(cluster = %id, "cannot keep the revision in force: {error}");
         }
         self.managed.remove(id);
-        self.managed.extend(crate::store::managed(&local)?.map(|_| id.clone()));
+        self.managed.extend(crate::managed(&local)?.map(|_| id.clone()));
         copy.usable(id, &local).map(|()| copy)
     }
 
@@ -232,7 +235,7 @@ impl Standby {
     }
 
     /// Renews the lease if it is older than `age`, or takes a new one.
-    pub(crate) fn renew(&mut self, age: Duration) -> Result<(i64, Instant), StoreError> {
+    pub fn renew(&mut self, age: Duration) -> Result<(i64, Instant), StoreError> {
         let sent = Instant::now();
         let id = match self.lease {
             Some(lease) if lease.1.elapsed() < age => return Ok(lease),

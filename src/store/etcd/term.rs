@@ -3,16 +3,17 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use quorate_model::leader::LeaderToken;
+
 use super::client::{self, Client, Reply};
 use super::layout::{Layout, Progress};
 use super::proto::{Comparison, Operation, Transaction};
-use crate::model::leader::LeaderToken;
-use crate::store::StoreError;
+use crate::StoreError;
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The right to write, from an election until the lease expires or the leader steps down.
-pub(crate) struct Term {
+pub struct Term {
     pub(super) client: Client,
     pub(super) layout: Layout,
     pub(super) token: LeaderToken,
@@ -26,11 +27,11 @@ pub(crate) struct Term {
 
 /// What the leader's housekeeping last found out about etcd.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Health {
+pub struct Health {
     /// Why etcd refuses writes, without which there is no failover.
-    pub(crate) unwritable: Option<String>,
+    pub unwritable: Option<String>,
     /// Why its history cannot be compacted.
-    pub(crate) uncompacted: Option<String>,
+    pub uncompacted: Option<String>,
 }
 
 impl Term {
@@ -53,12 +54,12 @@ impl Term {
     }
 
     /// This plane's name.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.client.config().name
     }
 
     /// The token that agents check.
-    pub(crate) fn token(&self) -> LeaderToken {
+    pub fn token(&self) -> LeaderToken {
         self.token
     }
 
@@ -70,7 +71,7 @@ impl Term {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn health(&self) -> MutexGuard<'_, Health> {
+    pub fn health(&self) -> MutexGuard<'_, Health> {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -78,7 +79,7 @@ impl Term {
     ///
     /// # Errors
     /// [`StoreError::NotLeader`], from then on.
-    pub(crate) fn check(&self) -> Result<(), StoreError> {
+    pub fn check(&self) -> Result<(), StoreError> {
         let until = self.until().clone();
         match until {
             Ok(until) if Instant::now() < until => Ok(()),
@@ -88,7 +89,7 @@ impl Term {
     }
 
     /// Ends the term. The first reason stays.
-    pub(crate) fn end(&self, why: impl ToString) -> StoreError {
+    pub fn end(&self, why: impl ToString) -> StoreError {
         let mut until = self.until();
         let why = until.clone().err().unwrap_or_else(|| why.to_string());
         *until = Err(why.clone());
@@ -99,7 +100,7 @@ impl Term {
     ///
     /// # Errors
     /// [`StoreError::NotLeader`] if the term has ended.
-    pub(crate) fn renew(&self) -> Result<(), StoreError> {
+    pub fn renew(&self) -> Result<(), StoreError> {
         self.check()?;
         let sent = Instant::now();
         match self.client.renew(self.lease) {
@@ -118,7 +119,7 @@ impl Term {
     }
 
     /// Ends the term, and lets another plane take over without waiting for the lease.
-    pub(crate) fn resign(&self) {
+    pub fn resign(&self) {
         self.end("it stepped down");
         // Otherwise the lease expires.
         let _ = self.client.revoke(self.lease);

@@ -5,13 +5,14 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_config::secret::Secret;
+use quorate_config::store::EtcdConfig;
+use quorate_model::WallTime;
+
 use super::layout::Layout;
 use super::*;
-use crate::config::secret::Secret;
-use crate::config::store::EtcdConfig;
-use crate::model::WallTime;
-use crate::store::conformance::{keeps_what_it_was_given, key, record};
-use crate::store::{Keys, StateDir, verify};
+use crate::conformance::{keeps_what_it_was_given, key, record};
+use crate::{Keys, StateDir, verify};
 
 struct Server {
     process: Child,
@@ -281,7 +282,7 @@ fn the_etcd_data_of_the_last_release_gives_a_new_leader_the_whole_cluster() {
     std::fs::create_dir(directory.path().join("plane-1")).unwrap();
     for name in ["snapshot.db", "plane-1/plane.sqlite"] {
         let packed =
-            format!("tests/formats/0de2d45-etcd/{}.gz", name.trim_start_matches("plane-1/"));
+            format!("../../tests/formats/0de2d45-etcd/{}.gz", name.trim_start_matches("plane-1/"));
         let mut from = flate2::read::GzDecoder::new(std::fs::File::open(packed).unwrap());
         let mut to = std::fs::File::create(directory.path().join(name)).unwrap();
         std::io::copy(&mut from, &mut to).unwrap();
@@ -297,14 +298,14 @@ fn the_etcd_data_of_the_last_release_gives_a_new_leader_the_whole_cluster() {
     let term = until("the end of the old leases", || standby.take_over(WallTime(0)).ok());
     let store = Etcd::open(term, lab.clone(), state.open(&lab).unwrap()).unwrap();
     assert!(verify(&store).unwrap().is_ok_and(|records| records > 10));
-    let saved: crate::engine::Snapshot =
+    let saved: quorate_engine::Snapshot =
         serde_json::from_str(&store.document("engine").unwrap().unwrap()).unwrap();
     assert!(saved.hold.is_some());
 }
 
 #[test]
 fn a_member_that_never_starts_costs_no_quorum_and_is_named_to_the_next() {
-    use crate::config::member::{MemberFlags, Version};
+    use quorate_config::member::{MemberFlags, Version};
     let server = Server::without_authentication(&["--strict-reconfig-check=false"]);
     let client = server.client("a", "secret");
     let installed = Command::new("etcd").arg("--version").output().unwrap().stdout;

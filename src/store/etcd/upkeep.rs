@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_model::ClusterId;
+use quorate_model::leader::PlaneStatus;
+
 use super::client::{self, Client};
 use super::layout::{self, Layout, Overview, Segment};
 use super::proto::{Operation, Transaction};
 use super::term::Term;
-use crate::model::ClusterId;
-use crate::model::leader::PlaneStatus;
-use crate::store::{StateDir, StoreError};
+use crate::{StateDir, StoreError};
 
 /// A backfill ends with the record that reaches this size, before compression.
 const BACKFILL_BYTES: usize = 768 << 10;
@@ -23,7 +24,7 @@ const WRITE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const COMPACT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The housekeeping of one term.
-pub(crate) struct Upkeep {
+pub struct Upkeep {
     term: Arc<Term>,
     state: StateDir,
     /// Up to which record each cluster's were removed from etcd.
@@ -40,7 +41,7 @@ pub(crate) struct Upkeep {
 
 impl Upkeep {
     /// Backfills are read from `state`.
-    pub(crate) fn new(term: Arc<Term>, state: StateDir) -> Self {
+    pub fn new(term: Arc<Term>, state: StateDir) -> Self {
         Self {
             term,
             state,
@@ -56,7 +57,7 @@ impl Upkeep {
     ///
     /// # Errors
     /// [`StoreError`]; the next round tries again.
-    pub(crate) fn step(&mut self) -> Result<Vec<PlaneStatus>, StoreError> {
+    pub fn step(&mut self) -> Result<Vec<PlaneStatus>, StoreError> {
         if self.written.is_none_or(|at| at.elapsed() >= WRITE_CHECK_INTERVAL) {
             let unwritable = self.term.client.refuses_writes()?;
             self.written = unwritable.is_none().then(Instant::now);
@@ -202,7 +203,7 @@ impl Term {
     ///
     /// # Errors
     /// [`StoreError`] if the write fails.
-    pub(crate) fn set_retired(&self, retired: bool) -> Result<(), StoreError> {
+    pub fn set_retired(&self, retired: bool) -> Result<(), StoreError> {
         let operation = match retired {
             true => client::put(self.layout.retired(), &*self.client.config().name),
             false => client::delete(self.layout.retired(), String::new()),
@@ -216,7 +217,7 @@ impl Term {
 ///
 /// # Errors
 /// [`StoreError`], also if the plane is running or unknown.
-pub(crate) fn forget(client: &Client, name: &str) -> Result<(), StoreError> {
+pub fn forget(client: &Client, name: &str) -> Result<(), StoreError> {
     let layout = Layout::of(client);
     let overview = Overview::read(client)?;
     let was_member = client.config().member.is_some()

@@ -4,18 +4,17 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_config::conninfo::Conninfo;
+use quorate_pgclient::remote::Remote;
+use quorate_pgclient::session::Session;
+use quorate_pgclient::sql::{CANNOT_CONNECT_NOW, LookError};
+use quorate_pgdata::passfile;
+use quorate_wire::{libpq_tls, outbound};
 use secrecy::ExposeSecret as _;
 use tokio_postgres::Config;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres_rustls::MakeRustlsConnect;
-
-use crate::agent::adapter::postgres::passfile;
-use crate::agent::adapter::postgres::remote::Remote;
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::sql::{CANNOT_CONNECT_NOW, LookError};
-use crate::config::conninfo::Conninfo;
-use crate::wire::{libpq_tls, outbound};
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The options that the driver understands as libpq does.
@@ -119,7 +118,7 @@ impl Target {
         let database = options.get("dbname").unwrap_or(&user);
         config.host(options.host()).port(options.port()).user(&user).dbname(database);
         config.application_name(options.get("application_name").unwrap_or("quorate"));
-        let of_file = crate::supervised::password(self.password_file.as_ref())?;
+        let of_file = crate::password(self.password_file.as_ref())?;
         let given = options.get("password").or(of_file.as_ref().map(|own| own.expose_secret()));
         let listed = || {
             let file = self.file("passfile", ".pgpass")?;

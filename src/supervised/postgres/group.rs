@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::observation::{ResourceState, STREAMING, StandbyFacts};
+use quorate_model::queried::{Gap, QueriedServers};
+use quorate_model::supervised::{Observation, Server};
+use quorate_model::view::Verdict;
+use quorate_model::vitals::Vital;
+use quorate_model::{Lsn, NodeId, Position, Span, Timestamp};
+use quorate_pgclient::remote::{Polled, Stream};
+
 use super::connect::{Cause, Failure};
-use crate::agent::adapter::postgres::remote::{Polled, Stream};
-use crate::model::observation::{ResourceState, STREAMING, StandbyFacts};
-use crate::model::queried::{Gap, QueriedServers};
-use crate::model::supervised::{Observation, Server};
-use crate::model::view::Verdict;
-use crate::model::vitals::Vital;
-use crate::model::{Lsn, NodeId, Position, Span, Timestamp};
 
 /// An older answer does not describe the present. A distant server gets the time of some round trips more.
 const ANSWER_AGE_MAX: Span = Span::secs(3);
@@ -453,7 +454,7 @@ mod tests {
     #[test]
     fn a_subscriber_is_no_stranger_and_not_the_primary() {
         let subscriber = seen("b", 0, |own| {
-            let mut vitals = crate::model::vitals::Vitals::default();
+            let mut vitals = quorate_model::vitals::Vitals::default();
             vitals.set_each(Vital::SubscriptionDown, [("s".into(), 0)]);
             own.system = 7;
             own.queried.vitals = Some((Default::default(), vitals));

@@ -9,18 +9,19 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use self::connect::{Cause, Failure, Target};
-use self::group::{Group, Sighting};
-use super::{ASKED_MAX, all};
-use crate::agent::adapter::postgres::remote::{Polled, Remote};
-use crate::config::conninfo::Conninfo;
-use crate::model::drift::Settings;
-use crate::model::inspection::{Inquiry, Inspection};
-use crate::model::queried::{Gap, Queried, QueriedServers};
-use crate::model::supervised::{Observation, Supervisor};
-use crate::model::{NodeId, Span};
-use crate::os;
-use crate::wire::redis::host_and_port;
+use quorate_config::conninfo::Conninfo;
+use quorate_model::drift::Settings;
+use quorate_model::inspection::{Inquiry, Inspection};
+use quorate_model::queried::{Gap, Queried, QueriedServers};
+use quorate_model::supervised::{Observation, Supervisor};
+use quorate_model::{NodeId, Span};
+use quorate_os as os;
+use quorate_pgclient::remote::{Polled, Remote};
+use quorate_wire::redis::host_and_port;
+
+use crate::{ASKED_MAX, all};
+use connect::{Cause, Failure, Target};
+use group::{Group, Sighting};
 
 /// How long a round waits for a server before it uses the previous answer.
 const ROUND_MAX: Duration = Duration::from_millis(700);
@@ -33,7 +34,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// How to log in to each server of a group.
 #[derive(Clone)]
-pub(crate) struct Logins(Vec<Target>);
+pub struct Logins(Vec<Target>);
 
 impl Logins {
     /// The endpoints of `supervisor`. Its other keys come before a service and the environment.
@@ -42,7 +43,7 @@ impl Logins {
     }
 
     /// The same with more options, which also come before those.
-    pub(crate) fn with(
+    pub fn with(
         supervisor: &Supervisor,
         mut defaults: Vec<(&'static str, Option<String>)>,
     ) -> Result<Self, String> {
@@ -80,25 +81,25 @@ impl Logins {
     }
 
     /// A login for the servers that a tool will list.
-    pub(crate) fn of_members(login: &str) -> Result<Self, String> {
+    pub fn of_members(login: &str) -> Result<Self, String> {
         let mut options = Conninfo::parse(login)?;
         options.complete(&|name| std::env::var(name).ok())?;
         Ok(Self(vec![Target { options, password_file: None }]))
     }
 
     /// The options of other drivers that have no effect.
-    pub(crate) fn ignored(&self) -> BTreeSet<&str> {
+    pub fn ignored(&self) -> BTreeSet<&str> {
         self.0.iter().flat_map(|own| &own.options.ignored).map(String::as_str).collect()
     }
 
     /// Sets the password of this user.
-    pub(crate) fn add_password(&mut self, user: &str, password: &str) {
+    pub fn add_password(&mut self, user: &str, password: &str) {
         let lacks = |own: &&mut Target| own.user() == user && own.options.get("password").is_none();
         self.0.iter_mut().filter(lacks).for_each(|own| own.options.set("password", password));
     }
 
     /// One connection string for each server, without its password.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.0.iter().map(|target| target.options.written(|key| key != "password")).collect()
     }
 
@@ -180,7 +181,7 @@ impl Member {
 }
 
 /// The connections to a group of servers.
-pub(crate) struct Servers {
+pub struct Servers {
     logins: Logins,
     members: Mutex<Vec<Arc<Member>>>,
     group: Mutex<Group>,
@@ -262,7 +263,7 @@ impl Servers {
     }
 
     /// The user of a server that has asked for a password in vain.
-    pub(crate) fn user_without_password(&self) -> Option<String> {
+    pub fn user_without_password(&self) -> Option<String> {
         let lacks = |own: &Arc<Member>| {
             locked(&own.last).as_ref().is_some_and(|last| last.fails_with(Cause::NoPassword))
         };
@@ -270,13 +271,13 @@ impl Servers {
     }
 
     /// Whether a server has refused the last login for lack of a free connection.
-    pub(crate) fn is_any_full(&self) -> bool {
+    pub fn is_any_full(&self) -> bool {
         let is_full = |last: &Sighting| last.fails_with(Cause::Full);
         self.members().iter().any(|member| locked(&member.last).as_ref().is_some_and(is_full))
     }
 
     /// Each server's error, if none has answered.
-    pub(crate) fn failure(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<String> {
         let why = |member: &Arc<Member>| {
             let Sighting { address, result, .. } = locked(&member.last).clone()?;
             Some(format!("cannot query PostgreSQL at {address}: {}", result.err()?.why))
@@ -286,15 +287,11 @@ impl Servers {
     }
 
     /// The address of each server that has a login.
-    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+    pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.members().iter().map(|own| (own.node.clone(), own.target.address())).collect()
     }
 
-    pub(crate) async fn inspect(
-        &self,
-        node: &NodeId,
-        what: &Inquiry,
-    ) -> Result<Inspection, String> {
+    pub async fn inspect(&self, node: &NodeId, what: &Inquiry) -> Result<Inspection, String> {
         let member = self.members().into_iter().find(|member| member.node == *node);
         let member = member.ok_or_else(|| format!("add the URL of {node} to see inside it"))?;
         let mut remote = member.connection().await?;
@@ -307,7 +304,7 @@ impl Servers {
         found.map_err(|error| error.to_string())
     }
 
-    pub(crate) async fn settings(&self) -> Vec<(NodeId, Result<Settings, String>)> {
+    pub async fn settings(&self) -> Vec<(NodeId, Result<Settings, String>)> {
         let read = |member: Arc<Member>| async move {
             let found = match member.connection().await {
                 Ok(mut remote) => remote.settings().await.map_err(|error| error.to_string()),

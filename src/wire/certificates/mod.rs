@@ -16,18 +16,19 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tonic::{Response, Status};
 
-pub(crate) use self::recipient::Recipient;
-use super::proto::Envelope;
-use super::signing::Authorities;
-use super::tls::Credentials;
-use super::{Client, Refused};
-use crate::access::certificates::CertificateChange;
-use crate::model::seal::Seal;
-use crate::model::{Digest, NotDone};
-use crate::os;
+use quorate_access::certificates::CertificateChange;
+use quorate_model::seal::Seal;
+use quorate_model::{Digest, NotDone};
+use quorate_os as os;
+pub use recipient::Recipient;
+
+use crate::proto::Envelope;
+use crate::signing::Authorities;
+use crate::tls::Credentials;
+use crate::{Client, Refused};
 
 /// The kind of these messages' envelopes.
-pub(crate) const KIND: &str = "certificates";
+pub const KIND: &str = "certificates";
 const KEY_REQUEST: &str = "quorate certificate request\n";
 /// A plane may have to ask each etcd member.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -35,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Each `Seal` is the permit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Request {
+pub enum Request {
     /// Returns a [`Description`].
     Describe,
     /// Returns the revocation list that was delivered, if any. Nodes and planes may ask.
@@ -55,7 +56,7 @@ pub(crate) enum Request {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum LeaderRequest {
+pub enum LeaderRequest {
     /// Keeps a change for its approvers to read. Returns the sign-off that it needs, if any.
     Propose(CertificateChange),
     /// Returns such a change, by the start of its digest.
@@ -68,7 +69,7 @@ pub(crate) enum LeaderRequest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// The agent's or the plane's own connections.
     Service,
     Etcd,
@@ -76,29 +77,29 @@ pub(crate) enum Purpose {
 
 /// What an agent or a plane runs with.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Description {
+pub struct Description {
     /// The name of one of several planes.
-    pub(crate) plane: Option<String>,
-    pub(crate) has_opted_in: bool,
-    pub(crate) has_member: bool,
+    pub plane: Option<String>,
+    pub has_opted_in: bool,
+    pub has_member: bool,
     /// That of its own certificate.
-    pub(crate) serial: String,
-    pub(crate) revoked: BTreeSet<String>,
+    pub serial: String,
+    pub revoked: BTreeSet<String>,
     /// The names that it admits only with particular certificates.
-    pub(crate) pinned: BTreeSet<String>,
+    pub pinned: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct KeyRequest {
+pub struct KeyRequest {
     /// The digest of the permit, so that a request cannot be used again.
-    pub(crate) permit: Digest,
+    pub permit: Digest,
     /// A certificate signing request as PEM. Only its key counts.
-    pub(crate) csr: String,
+    pub csr: String,
 }
 
 impl KeyRequest {
     /// The request in a seal, and the certificate that has signed it.
-    pub(crate) fn open(seal: &Seal, trusted: &Authorities) -> Result<(Self, Vec<u8>), String> {
+    pub fn open(seal: &Seal, trusted: &Authorities) -> Result<(Self, Vec<u8>), String> {
         let signer = trusted.signer(KEY_REQUEST, seal, os::wall())?;
         Ok((
             serde_json::from_str(&seal.statement).map_err(|error| error.to_string())?,
@@ -107,23 +108,23 @@ impl KeyRequest {
     }
 }
 
-pub(crate) type Reply = Result<serde_json::Value, NotDone>;
+pub type Reply = Result<serde_json::Value, NotDone>;
 
-pub(crate) fn refusal(why: impl std::fmt::Display) -> NotDone {
+pub fn refusal(why: impl std::fmt::Display) -> NotDone {
     NotDone::new(KIND, why.to_string())
 }
 
 /// Answers on another thread, because that waits for the disk.
-pub(crate) async fn respond(
+pub async fn respond(
     answer: impl FnOnce() -> Reply + Send + 'static,
 ) -> Result<Response<Envelope>, Status> {
     let reply = tokio::task::spawn_blocking(answer).await;
     let reply = reply.map_err(|_| Status::unavailable("the service is shutting down"))?;
-    Ok(Response::new(super::seal(KIND, &reply)))
+    Ok(Response::new(crate::seal(KIND, &reply)))
 }
 
 impl Client {
-    pub(crate) async fn certificates<T: DeserializeOwned>(
+    pub async fn certificates<T: DeserializeOwned>(
         &self,
         request: &Request,
     ) -> Result<Result<T, NotDone>, Refused> {
@@ -131,7 +132,7 @@ impl Client {
     }
 
     /// Takes this agent's revocation list, if it has more than the one in `own`.
-    pub(crate) async fn fetch_revocations(&self, own: &Credentials) -> Result<(), String> {
+    pub async fn fetch_revocations(&self, own: &Credentials) -> Result<(), String> {
         let reply =
             self.certificates::<Option<String>>(&Request::List).await.map_err(|error| error.why)?;
         let Some(list) = reply.map_err(|refusal| refusal.why)? else { return Ok(()) };

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
+use quorate_access::certificates::CertificateChange;
+use quorate_config::{AgentConfig, TlsFiles};
+use quorate_model::plan::digest_of;
+use quorate_model::seal::Seal;
+use quorate_model::{NotDone, Span, WallTime};
+use quorate_os as os;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::json;
 
 use super::{Description, KEY_REQUEST, KeyRequest, Purpose, Reply, Request, refusal};
-use crate::access::certificates::CertificateChange;
-use crate::config::{AgentConfig, TlsFiles};
-use crate::model::plan::digest_of;
-use crate::model::seal::Seal;
-use crate::model::{NotDone, Span, WallTime};
-use crate::os;
-use crate::wire::revocable::serial_of;
-use crate::wire::signing::Authorities;
-use crate::wire::tls::{Credentials, common_name};
+use crate::revocable::serial_of;
+use crate::signing::Authorities;
+use crate::tls::{Credentials, common_name};
 
 const PERMIT: &str = "quorate certificate permit\n";
 const PERMIT_VALIDITY: Span = Span::secs(15 * 60);
 
-pub(crate) struct Recipient {
+pub struct Recipient {
     own: Credentials,
     /// The files of a plane's etcd member, and the plane's state directory.
     member: Option<(TlsFiles, PathBuf)>,
@@ -30,7 +30,7 @@ pub(crate) struct Recipient {
 }
 
 impl Recipient {
-    pub(crate) fn new(own: Credentials, member: Option<(TlsFiles, PathBuf)>) -> Self {
+    pub fn new(own: Credentials, member: Option<(TlsFiles, PathBuf)>) -> Self {
         Self { own, member, new_keys: Mutex::default() }
     }
 
@@ -42,7 +42,7 @@ impl Recipient {
         Ok(all)
     }
 
-    pub(crate) fn describe(&self, has_opted_in: bool) -> Description {
+    pub fn describe(&self, has_opted_in: bool) -> Description {
         self.own.look();
         Description {
             plane: None,
@@ -54,12 +54,12 @@ impl Recipient {
         }
     }
 
-    pub(crate) fn sign_permit(&self, change: &CertificateChange) -> Result<Seal, NotDone> {
+    pub fn sign_permit(&self, change: &CertificateChange) -> Result<Seal, NotDone> {
         self.own.sign(PERMIT, &(change, os::wall() + PERMIT_VALIDITY)).map_err(refusal)
     }
 
     /// The change that a plane has permitted this user.
-    pub(crate) fn permitted(&self, who: &str, permit: &Seal) -> Result<CertificateChange, NotDone> {
+    pub fn permitted(&self, who: &str, permit: &Seal) -> Result<CertificateChange, NotDone> {
         let invalid = |why: &str| refusal(format!("the permit is not valid: {why}"));
         let trusted = Authorities::read(&self.own.configured().ca).map_err(refusal)?;
         let signer = trusted.signer(PERMIT, permit, os::wall()).map_err(|why| invalid(&why))?;
@@ -78,19 +78,14 @@ impl Recipient {
         }
     }
 
-    pub(crate) fn answer_as_agent(
-        &self,
-        config: &AgentConfig,
-        who: &str,
-        request: Request,
-    ) -> Reply {
+    pub fn answer_as_agent(&self, config: &AgentConfig, who: &str, request: Request) -> Reply {
         self.answer(who, request, config.sources.allowed().is_some(), |change| {
             change.authorize(&config.cluster.cluster_id, &config.allowlist, os::wall()).map(drop)
         })
     }
 
     /// `check` is what this service asks of a change besides its permit.
-    pub(crate) fn answer(
+    pub fn answer(
         &self,
         who: &str,
         request: Request,

@@ -3,12 +3,12 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorate::engine::PersonOrder;
-use quorate::model::WallTime;
-use quorate::model::plan::Proposal;
-use quorate::model::view::ClusterView;
-use quorate::os;
-use quorate::wire::message::{CallReply, CallRequest};
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::WallTime;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::view::ClusterView;
+use quorate_os as os;
 use serde_json::Value;
 
 use crate::harness::Cluster;
@@ -77,7 +77,7 @@ impl Cluster {
     pub(crate) fn move_away(&self, from: &str) {
         let key = self.identity.approval_key.as_ref().unwrap();
         let key = std::fs::read_to_string(key).unwrap();
-        let key = quorate::access::ApprovalKey::from_hex(&key).unwrap();
+        let key = quorate_access::ApprovalKey::from_hex(&key).unwrap();
         let order = |order| self.runtime.block_on(self.client.call(&CallRequest::Order(order)));
         let end = Instant::now() + Duration::from_secs(60);
         let mut last = String::new();

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate::model::outlook::{IfDied, Then};
-use quorate::model::view::ClusterView;
-use quorate::model::{Epoch, NodeId};
+use quorate_model::outlook::{IfDied, Then};
+use quorate_model::view::ClusterView;
+use quorate_model::{Epoch, NodeId};
 
 use crate::harness::ledger::{Acknowledged, is_proved, received};
 

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use quorate::lab::Options;
-use quorate::os::Process;
+use quorate_lab::Options;
+use quorate_os::Process;
 
 use crate::harness::{Cluster, NODES};
 
@@ -31,7 +31,7 @@ pub fn signal(name: &str, pid: &str) {
 }
 
 pub fn as_user(command: &mut Command) {
-    if let Some(user) = quorate::lab::User::unprivileged() {
+    if let Some(user) = quorate_lab::User::unprivileged() {
         std::os::unix::process::CommandExt::uid(command, user.uid);
         std::os::unix::process::CommandExt::gid(command, user.gid);
     }
@@ -53,7 +53,7 @@ impl Cluster {
 
     pub(crate) fn server(&self, node: &str) -> Process {
         let state = self.node(node).join("state");
-        quorate::agent::fencing::managed_server::recorded(&state)
+        quorate_fencing::managed_server::recorded(&state)
             .unwrap()
             .expect("the server is recorded")
             .process

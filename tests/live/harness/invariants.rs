@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate::config::Identity;
-use quorate::lab::measure;
-use quorate::model::loss::FenceRung;
-use quorate::model::observation::{NodeReport, ResourceState};
-use quorate::model::topology::Role;
-use quorate::model::view::{ClusterState, ClusterView, NodeView, Verdict};
-use quorate::model::{DataFault, Digest, NodeId};
-use quorate::wire::Client;
-use quorate::wire::message::{CallReply, CallRequest};
+use quorate_config::Identity;
+use quorate_lab::measure;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::loss::FenceRung;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterState, ClusterView, NodeView, Verdict};
+use quorate_model::{DataFault, Digest, NodeId};
+use quorate_wire::Client;
 
 use crate::harness::forecasts::Foreseen;
 use crate::harness::ledger::Ledger;

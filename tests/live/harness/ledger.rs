@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate::model::loss::LossAccount;
-use quorate::model::reason::StateReason;
-use quorate::model::record::ChainedRecord;
-use quorate::model::view::{ClusterState, ClusterView, Verdict};
-use quorate::model::{Epoch, Span};
+use quorate_model::loss::LossAccount;
+use quorate_model::reason::StateReason;
+use quorate_model::record::ChainedRecord;
+use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::{Epoch, Span};
 use tokio_postgres::{AsyncMessage, NoTls, SimpleQueryMessage};
 
 /// Timeout for a server's response.
@@ -383,7 +383,7 @@ fn a_missing_row_under_none_proved_is_found() {
     let mut cluster = crate::harness::Cluster::start(crate::harness::quick());
     cluster.steady();
     // A real assessment, from a real failover.
-    cluster.once(quorate::lab::measure::Event::Kill);
+    cluster.once(quorate_lab::measure::Event::Kill);
     let view = cluster.steady();
     let real = view.run.as_ref().and_then(|run| run.rpo.clone()).unwrap();
     assert!(is_proved(&real) && !real.excluded().is_empty(), "{real:?}");

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate::lab::{Target, What, load};
-use quorate::model::view::Verdict;
+use quorate_lab::{Target, What, load};
+use quorate_model::view::Verdict;
 
 use crate::harness::Cluster;
 

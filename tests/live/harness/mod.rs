@@ -16,10 +16,10 @@ use std::path::Path;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
-use quorate::config::Identity;
-use quorate::lab::ports::Block;
-use quorate::lab::{Engine, Lab, Options, measure};
-use quorate::wire::Client;
+use quorate_config::Identity;
+use quorate_lab::ports::Block;
+use quorate_lab::{Engine, Lab, Options, measure};
+use quorate_wire::Client;
 
 pub(crate) use self::disks::{FailingDisk, SmallDisk};
 pub(crate) use self::host::{Killed, as_user, comes_true, edit, signal};
@@ -77,9 +77,9 @@ impl Cluster {
     /// Waits until the nodes are up, if the lab starts them and its plane. A timeout there is the only
     /// failure that gets a second attempt, because a later one may be a missing failover.
     pub(crate) fn start_in(directory: fn() -> tempfile::TempDir, options: Options) -> Self {
-        let is_up = |view: &quorate::model::view::ClusterView| {
-            let is_healthy = |node: &quorate::model::view::NodeView| {
-                node.verdict == quorate::model::view::Verdict::Healthy
+        let is_up = |view: &quorate_model::view::ClusterView| {
+            let is_healthy = |node: &quorate_model::view::NodeView| {
+                node.verdict == quorate_model::view::Verdict::Healthy
             };
             view.primary.is_some() && view.nodes.iter().all(is_healthy)
         };
@@ -116,7 +116,7 @@ impl Cluster {
     pub(crate) fn lab(&mut self) -> &mut Lab {
         self.lab.as_mut().unwrap()
     }
-    pub(crate) fn once(&mut self, event: measure::Event) -> quorate::lab::load::Report {
+    pub(crate) fn once(&mut self, event: measure::Event) -> quorate_lab::load::Report {
         let lab = self.lab.as_mut().unwrap();
         let report = self.runtime.block_on(measure::once(lab, &self.client, &self.identity, event));
         let report = report.unwrap_or_else(|e| panic!("{e}"));
@@ -127,8 +127,8 @@ impl Cluster {
         &self,
         what: &str,
         seconds: u64,
-        holds: impl Fn(&quorate::model::view::ClusterView) -> bool,
-    ) -> quorate::model::view::ClusterView {
+        holds: impl Fn(&quorate_model::view::ClusterView) -> bool,
+    ) -> quorate_model::view::ClusterView {
         let found = self.runtime.block_on(measure::until(
             &self.client,
             Duration::from_secs(seconds),
@@ -137,12 +137,12 @@ impl Cluster {
         ));
         found.unwrap_or_else(|e| panic!("{e}"))
     }
-    pub(crate) fn steady(&self) -> quorate::model::view::ClusterView {
+    pub(crate) fn steady(&self) -> quorate_model::view::ClusterView {
         self.until("a healthy, steady cluster", 90, measure::is_calm)
     }
     /// Waits for a steady cluster with `node` as primary. Switches over if needed, because load on
     /// the machine may have caused a failover.
-    pub(crate) fn steady_at(&self, node: &str) -> quorate::model::view::ClusterView {
+    pub(crate) fn steady_at(&self, node: &str) -> quorate_model::view::ClusterView {
         for _ in 0..3 {
             let view = self.steady();
             let holder = view.primary.as_ref().expect("a steady cluster has a primary");
@@ -225,7 +225,7 @@ pub(crate) fn free_port() -> u16 {
 }
 
 /// Asserts that the primary changed, with no data loss and no split brain.
-pub(crate) fn nothing_lost(report: &quorate::lab::load::Report) {
+pub(crate) fn nothing_lost(report: &quorate_lab::load::Report) {
     assert_eq!(report.unverified, "", "{report:?}");
     assert_eq!(report.lost, 0, "acknowledged rows are missing: {report:?}");
     assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");

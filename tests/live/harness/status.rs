@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::lab::measure;
-use quorate::model::ClusterId;
-use quorate::model::loss::LossAccount;
-use quorate::model::view::ClusterView;
-use quorate::wire::Client;
-use quorate::wire::message::{CallReply, CallRequest};
+use quorate_lab::measure;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::ClusterId;
+use quorate_model::loss::LossAccount;
+use quorate_model::view::ClusterView;
+use quorate_wire::Client;
 
 use crate::harness::{Cluster, NODES};
 
@@ -25,7 +25,7 @@ impl Cluster {
     pub fn expected_loss(&self) -> LossAccount {
         let output = self
             .runtime
-            .block_on(self.client.call(&CallRequest::Why { within: quorate::model::Span::secs(1) }))
+            .block_on(self.client.call(&CallRequest::Why { within: quorate_model::Span::secs(1) }))
             .unwrap();
         let CallReply::Why(explained) = output else { panic!("{output:?}") };
         explained.loss.unwrap()

@@ -4,13 +4,14 @@ mod three;
 
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use quorate::lab::{Options, What, measure};
-use quorate::model::route::Login;
-use quorate::model::view::ClusterView;
-use quorate::wire::outbound::Postgres;
+use quorate_lab::{Options, What, measure};
+use quorate_model::route::Login;
+use quorate_model::view::ClusterView;
+use quorate_wire::outbound::Postgres;
 
 use crate::harness::{Cluster, comes_true, quick};
 use crate::slots::programs_that_carry;
@@ -52,8 +53,8 @@ impl Writer {
 }
 
 impl Cluster {
-    fn side(&self, at: usize) -> quorate::lab::Lab {
-        quorate::lab::Lab::open(&self.directory.path().join(["lab", "lab/lab-2", "lab/lab-3"][at]))
+    fn side(&self, at: usize) -> quorate_lab::Lab {
+        quorate_lab::Lab::open(&self.directory.path().join(["lab", "lab/lab-2", "lab/lab-3"][at]))
             .unwrap()
     }
 
@@ -511,7 +512,7 @@ fn replication_a_link_and_a_probe_log_in_with_a_password_from_a_command() {
             let mut lab = cluster.side(at);
             let ended = lab.kill(node, What::Agent).unwrap();
             comes_true("the agent has ended", 10, || {
-                !ended.iter().any(|pid| quorate::os::runs(*pid))
+                !ended.iter().any(|pid| quorate_os::runs(*pid))
             });
             lab.start_agent(node).unwrap();
         }
@@ -542,7 +543,7 @@ fn replication_a_link_and_a_probe_log_in_with_a_password_from_a_command() {
         &format!("probes: [{{name: p, sql: {sql}}}]"),
     );
     cluster.runs(&["reload", "--cluster", "lab", "--reason", "a probe"]);
-    let healthy = quorate::model::probe::ProbeState::Healthy;
+    let healthy = quorate_model::probe::ProbeState::Healthy;
     cluster.until_in("lab", "the probe", |view| {
         view.probes.iter().any(|probe| probe.state == healthy)
     });

@@ -1,6 +1,6 @@
 //! Three writing regions.
 
-use quorate::model::loss::LossAccount;
+use quorate_model::loss::LossAccount;
 
 use super::*;
 use crate::harness::edit;

@@ -1,7 +1,7 @@
 //! The example runbook that fails over a Redis Cluster shard.
 
-use quorate::lab::Options;
-use quorate::model::runbook::{Awaits, Progress};
+use quorate_lab::Options;
+use quorate_model::runbook::{Awaits, Progress};
 use rustix::process::Signal;
 
 use super::{install_commands, shell};
@@ -54,7 +54,7 @@ fn a_shard_fails_over_with_an_approval_and_a_new_leader_repeats_nothing() {
         &["approve", pending["commands"][0]["digest"].as_str().unwrap(), "--reason", "CHG-8"],
     );
     assert_eq!(cluster.quorate(&["runbook", "run", RUNBOOK, "promote"]).0, 3);
-    quorate::os::signal(process.0.id(), Signal::STOP);
+    quorate_os::signal(process.0.id(), Signal::STOP);
     let plane = cluster.lab().plane_pid().unwrap();
     std::thread::scope(|scope| {
         let command =
@@ -62,7 +62,7 @@ fn a_shard_fails_over_with_an_approval_and_a_new_leader_repeats_nothing() {
         cluster.until("the start", 30, |view| {
             view.runbooks.runs[1].current.as_ref().unwrap().awaits == Awaits::Cluster
         });
-        quorate::os::signal(plane, Signal::KILL);
+        quorate_os::signal(plane, Signal::KILL);
         assert_eq!(command.join().unwrap(), 4);
     });
     cluster.led_by_another(&leader);

@@ -1,7 +1,7 @@
 //! Alertmanager, OpenTelemetry's definitions, OpenSearch and MinIO.
 
-use quorate::lab::{Options, What};
-use quorate::model::probe::ProbeState::{self, Failed, Healthy, Unknown};
+use quorate_lab::{Options, What};
+use quorate_model::probe::ProbeState::{self, Failed, Healthy, Unknown};
 use serde_json::Value;
 
 use super::{bash, install_commands, installed, serve, shell};

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate::lab::{Engine, Options, What};
+use quorate_lab::{Engine, Options, What};
 
 use crate::harness::{Cluster, Killed, comes_true, quick};
 

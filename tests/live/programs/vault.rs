@@ -1,7 +1,7 @@
 //! Every kind of secret in a real Vault, which is then sealed, and hangs.
 
-use quorate::lab::{Engine, Options, What};
-use quorate::model::view::{ClusterState, ClusterView, Outcome};
+use quorate_lab::{Engine, Options, What};
+use quorate_model::view::{ClusterState, ClusterView, Outcome};
 use rustix::process::Signal;
 
 use super::{bash, installed, serve, shell};
@@ -100,7 +100,7 @@ fn a_sealed_or_hung_vault_is_a_finding_and_delays_no_failover() {
     let leader = cluster.redundant();
     cluster.runs(&["store", "rotate-key", "--online"]);
     assert_ne!(vault("kv get -field=key secret/store"), first_key);
-    let target = quorate::lab::Target { redis: None, ..cluster.lab().target() };
+    let target = quorate_lab::Target { redis: None, ..cluster.lab().target() };
     cluster.runtime.block_on(target.prepare(std::time::Duration::from_secs(20))).unwrap();
     let (before, load) = (cluster.steady(), cluster.load_on(target));
 
@@ -110,7 +110,7 @@ fn a_sealed_or_hung_vault_is_a_finding_and_delays_no_failover() {
     };
     cluster.until("the findings", 120, is_reported);
     assert_eq!(cluster.quorate(&["store", "rotate-key", "--online"]).0, 5);
-    quorate::os::signal(server.0.id(), Signal::STOP);
+    quorate_os::signal(server.0.id(), Signal::STOP);
     cluster.lab().kill_plane().unwrap();
     cluster.led_by_another(&leader);
     let primary = before.primary.unwrap();
@@ -137,7 +137,7 @@ fn a_sealed_or_hung_vault_is_a_finding_and_delays_no_failover() {
     load.reach(200);
     nothing_lost(&load.end(&cluster));
 
-    quorate::os::signal(server.0.id(), Signal::CONT);
+    quorate_os::signal(server.0.id(), Signal::CONT);
     unseal();
     set_pooler_password(&mut cluster, "s3cret-2");
     cluster.until("the old password to fail", 90, |view| !are_routed(view));
@@ -158,7 +158,7 @@ fn a_sealed_or_hung_vault_is_a_finding_and_delays_no_failover() {
     cluster.until("the refused password", 120, say("does not accept it"));
     assert_eq!(shell(cluster.lab().dir(), "cat node-1/state/passwords/redis"), "s3cret-r");
     let old =
-        quorate::wire::redis::Login { password: Some("s3cret-r".into()), ..Default::default() };
+        quorate_wire::redis::Login { password: Some("s3cret-r".into()), ..Default::default() };
     let on_each = |cluster: &Cluster, words: &[&str]| {
         NODES.map(|node| cluster.redis_as::<()>(&old, node, words).unwrap())
     };

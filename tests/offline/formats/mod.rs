@@ -8,15 +8,16 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate::config::{AgentConfig, PlaneConfig};
-use quorate::engine::Snapshot;
-use quorate::engine::journal::{self, Entry};
-use quorate::lease::VoterRecord;
-use quorate::model::plan::Plan;
-use quorate::model::record::Record;
-use quorate::model::view::ClusterView;
-use quorate::store::{self, Batch, Sqlite, Store as _, StoreError};
-use quorate::wire;
+use quorate_config::{AgentConfig, PlaneConfig};
+use quorate_engine::Snapshot;
+use quorate_engine::journal::{self, Entry};
+use quorate_lease::VoterRecord;
+use quorate_messages as message;
+use quorate_model::plan::Plan;
+use quorate_model::record::Record;
+use quorate_model::view::ClusterView;
+use quorate_store as store;
+use quorate_store::{Batch, Sqlite, Store as _, StoreError};
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -187,12 +188,12 @@ fn version_1_wire_messages_are_read_and_written_with_every_key() {
     let samples = std::fs::read_to_string(version_1().path().join("wire.txt")).unwrap();
     for (kind, body) in samples.lines().filter_map(|line| line.split_once(' ')) {
         match kind {
-            "PeerMessage" => _ = assert_round_trip::<wire::PeerMessage>(body),
-            "PeerReply" => _ = assert_round_trip::<wire::PeerReply>(body),
-            "FromAgent" => _ = assert_round_trip::<wire::FromAgent>(body),
-            "ToAgent" => _ = assert_round_trip::<wire::ToAgent>(body),
-            "CallRequest" => _ = assert_round_trip::<wire::CallRequest>(body),
-            "CallReply" => _ = assert_round_trip::<wire::CallReply>(body),
+            "PeerMessage" => _ = assert_round_trip::<message::PeerMessage>(body),
+            "PeerReply" => _ = assert_round_trip::<message::PeerReply>(body),
+            "FromAgent" => _ = assert_round_trip::<message::FromAgent>(body),
+            "ToAgent" => _ = assert_round_trip::<message::ToAgent>(body),
+            "CallRequest" => _ = assert_round_trip::<message::CallRequest>(body),
+            "CallReply" => _ = assert_round_trip::<message::CallReply>(body),
             other => panic!("no such message: {other}"),
         }
     }

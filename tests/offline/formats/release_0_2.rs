@@ -1,8 +1,8 @@
 //! What commit 0de2d45 stored and printed. Its etcd data is tested in `store::etcd`.
 
-use quorate::control::Saved;
-use quorate::model::incident::Incident;
-use quorate::model::seal::Seal;
+use quorate_control::Saved;
+use quorate_model::incident::Incident;
+use quorate_model::seal::Seal;
 
 use super::*;
 

@@ -1,10 +1,10 @@
 //! What 0.6.0, 0.12.0, 0.13.0, 0.16.2 and 0.18.0 stored and printed, after a revision, a change of settings, a job and a
 //! switchover.
 
-use quorate::control::Saved;
-use quorate::model::revision::Revision;
-use quorate::model::runbook::RunbookRun;
-use quorate::model::seal::Seal;
+use quorate_control::Saved;
+use quorate_model::revision::Revision;
+use quorate_model::runbook::RunbookRun;
+use quorate_model::seal::Seal;
 
 use super::*;
 
@@ -59,7 +59,7 @@ fn the_agents_state_and_both_configurations_load() {
         assert_eq!(vote.voters.unwrap().members.len(), 3);
         let heads = read(&files, "node-1/state/audit-heads.jsonl");
         heads.lines().for_each(|line| _ = assert_round_trip::<Seal>(line));
-        assert_round_trip::<quorate::agent::adapter::postgres::archive::Archive>(&read(
+        assert_round_trip::<quorate_postgres::archive::Archive>(&read(
             &files,
             "node-1/state/restore.json",
         ));

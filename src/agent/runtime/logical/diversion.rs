@@ -4,24 +4,25 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_config::AgentConfig;
+use quorate_model::command::Order;
+use quorate_model::link::Diversion;
+use quorate_model::logical::LogicalReport;
+use quorate_model::loss::LossAccount;
+use quorate_model::message::message;
+use quorate_model::plan::{Plan, StepKind};
+use quorate_os as os;
+use quorate_postgres::logical::Result;
+use quorate_routing::facts::RouterFacts;
+
 use super::{Logical, links};
-use crate::agent::adapter::postgres::logical::Result;
-use crate::agent::http::RouterFacts;
-use crate::config::AgentConfig;
-use crate::model::command::Order;
-use crate::model::link::Diversion;
-use crate::model::logical::LogicalReport;
-use crate::model::loss::LossAccount;
-use crate::model::message::message;
-use crate::model::plan::{Plan, StepKind};
-use crate::os;
 
 const FILE: &str = "diversion.json";
 
 /// The first report of an agent. After an unreadable file, the diversion is unknown until a peer or a plan
 /// supplies one.
 pub(super) fn load(state_dir: &Path) -> LogicalReport {
-    match crate::config::read_state(&state_dir.join(FILE)) {
+    match quorate_config::read_state(&state_dir.join(FILE)) {
         Ok(stored) => {
             LogicalReport { diversion: stored.unwrap_or_default(), ..LogicalReport::default() }
         }
@@ -69,7 +70,7 @@ async fn drain(config: &AgentConfig, plan: &Plan) -> Result {
 
 impl Logical {
     /// The answer to a command, if it is one of a diversion.
-    pub(in crate::agent::runtime) fn command(
+    pub(in crate::runtime) fn command(
         &self,
         order: &Order,
         authority: &std::result::Result<(), String>,
@@ -106,7 +107,7 @@ impl Logical {
     }
 
     /// Adopts a diversion if it is newer than this agent's.
-    pub(in crate::agent::runtime) fn offer(&self, diversion: &Diversion) {
+    pub(in crate::runtime) fn offer(&self, diversion: &Diversion) {
         if self.context.report.borrow().diversion.version >= diversion.version {
             return;
         }
@@ -131,7 +132,7 @@ impl Logical {
         });
     }
 
-    pub(in crate::agent::runtime) fn observe(&mut self, facts: &RouterFacts, config: &AgentConfig) {
+    pub(in crate::runtime) fn observe(&mut self, facts: &RouterFacts, config: &AgentConfig) {
         let was = self.outage.is_stranded;
         self.outage.observe(facts, &config.cluster, config.policy.strategy);
         if self.outage.is_stranded != was {
@@ -141,12 +142,12 @@ impl Logical {
     }
 
     /// Waits for something that a plan or the routes must hear of at once.
-    pub(in crate::agent::runtime) async fn news(&self) {
+    pub(in crate::runtime) async fn news(&self) {
         self.context.news.notified().await;
     }
 
     /// Tells the routes where the poolers lead.
-    pub(in crate::agent::runtime) fn update(&self, facts: &mut RouterFacts) {
+    pub(in crate::runtime) fn update(&self, facts: &mut RouterFacts) {
         let report = self.context.report.borrow();
         facts.diversion = report.diversion.clone();
         facts.diversion_problem.clone_from(&report.diversion_problem);
@@ -157,7 +158,7 @@ impl Logical {
 mod tests {
     #[test]
     fn the_first_format_opens() {
-        let stored = super::load("tests/formats/0.5.0".as_ref()).diversion;
+        let stored = super::load("../../tests/formats/0.5.0".as_ref()).diversion;
         assert_eq!((stored.version, stored.to), (1_798_594_000_000, Some("lab-2".into())));
     }
 

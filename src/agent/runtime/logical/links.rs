@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_model::NotDone;
+use quorate_model::link::{Link, LinkReply, LinkReport, LinkRequest};
+use quorate_model::observation::ResourceState;
+use quorate_os as os;
+use quorate_postgres::logical::monitor::Monitor;
+use quorate_postgres::logical::{LinkSession, Result};
+
 use super::{Context, Logical};
-use crate::agent::adapter::postgres::logical::monitor::Monitor;
-use crate::agent::adapter::postgres::logical::{LinkSession, Result};
-use crate::config::AgentConfig;
-use crate::model::NotDone;
-use crate::model::link::{Link, LinkReply, LinkReport, LinkRequest};
-use crate::model::observation::ResourceState;
-use crate::os;
 
 const POLL_MAX: Duration = Duration::from_secs(10);
 
@@ -64,7 +65,7 @@ pub(super) async fn run(mut context: Context) {
 
 impl Logical {
     /// A request that only reads ends if its caller goes away.
-    pub(in crate::agent::runtime) async fn call(
+    pub(in crate::runtime) async fn call(
         &self,
         who: String,
         request: LinkRequest,

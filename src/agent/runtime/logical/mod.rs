@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use quorate_config::AgentConfig;
+use quorate_model::logical::LogicalReport;
+use quorate_model::observation::{Found, NodeReport};
+use quorate_os as os;
 use tokio::sync::{mpsc, watch};
 
 use super::{Request, Shown};
-use crate::config::AgentConfig;
-use crate::model::logical::LogicalReport;
-use crate::model::observation::{Found, NodeReport};
-use crate::os;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const CHANGES_MAX: usize = 8;

@@ -1,9 +1,9 @@
 //! An agent's own evidence for an automatic diversion, which no user has signed. No I/O.
 
-use crate::agent::http::RouterFacts;
-use crate::model::link::Diversion;
-use crate::model::topology::{Cluster, Strategy};
-use crate::model::{Span, Timestamp, WallTime};
+use quorate_model::link::Diversion;
+use quorate_model::topology::{Cluster, Strategy};
+use quorate_model::{Span, Timestamp, WallTime};
+use quorate_routing::facts::RouterFacts;
 
 /// A version further ahead of the clock would outrank the plans that return the clients.
 const AHEAD_MAX_MS: u64 = 86_400_000;
@@ -70,7 +70,7 @@ mod tests {
             };
             outage.observe(
                 &facts,
-                &crate::config::cluster::parse("f".as_ref(), &file).unwrap(),
+                &quorate_config::cluster::parse("f".as_ref(), &file).unwrap(),
                 strategy,
             );
             outage

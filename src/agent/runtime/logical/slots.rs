@@ -1,19 +1,19 @@
 //! Keeps a copy of each logical slot on this node, and decides when it may restart for a new one.
 
+use quorate_config::AgentConfig;
+use quorate_model::backoff::{Attempts, Backoff};
+use quorate_model::message::{Message, message};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::readiness::Slot;
+use quorate_model::{NodeId, Span, Timestamp, freshness};
+use quorate_os as os;
+use quorate_pgclient::session::Session;
+use quorate_postgres::logical::copies::{self, Standby, Thresholds};
+use quorate_postgres::logical::{Result, configure, has_failover_slots};
+use quorate_postgres::settings::needed::HAS_SLOTS;
+
 use super::Context;
-use crate::agent::adapter::postgres::logical::copies::{self, Standby, Thresholds};
-use crate::agent::adapter::postgres::logical::{Result, configure, has_failover_slots};
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::settings::needed::HAS_SLOTS;
-use crate::agent::runtime::inputs::restart_standby;
-use crate::config::AgentConfig;
-use crate::model::backoff::{Attempts, Backoff};
-use crate::model::freshness;
-use crate::model::message::{Message, message};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::readiness::Slot;
-use crate::model::{NodeId, Span, Timestamp};
-use crate::os;
+use crate::runtime::inputs::restart_standby;
 
 /// The least time between two restarts.
 const RESTART_PAUSE: Span = Span::secs(30);

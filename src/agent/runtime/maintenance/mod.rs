@@ -8,20 +8,22 @@ mod worker;
 
 use std::path::Path;
 
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_model::command::Order;
+use quorate_model::maintenance::{
+    Changes, ClusterSettings, MaintenanceReport, NodeSettings, Stage,
+};
+use quorate_model::message::{Message, message};
+use quorate_model::plan::Plan;
+use quorate_model::{Digest, NotDone, WallTime};
+use quorate_postgres::settings::{cluster_wide, needed};
+use quorate_wire::tls::Credentials;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use super::reload::Reloader;
 use super::{Request, Shown};
-use crate::agent::adapter::postgres::settings::{cluster_wide, needed};
-use crate::config::AgentConfig;
-use crate::config::agent::PostgresConfig;
-use crate::model::command::Order;
-use crate::model::maintenance::{Changes, ClusterSettings, MaintenanceReport, NodeSettings, Stage};
-use crate::model::message::{Message, message};
-use crate::model::plan::Plan;
-use crate::model::{Digest, NotDone, WallTime};
-use crate::wire::tls::Credentials;
 
 const FILE: &str = "settings.json";
 
@@ -49,7 +51,7 @@ struct Trial {
 
 impl Saved {
     fn load(state_dir: &Path) -> Result<Self, Message> {
-        let saved = crate::config::read_state(&state_dir.join(FILE)).map_err(|problem| {
+        let saved = quorate_config::read_state(&state_dir.join(FILE)).map_err(|problem| {
             message!("{problem}").hint(
                 "the agent fetches them from a peer; without one, remove the file \
                  and restart the agent",
@@ -88,7 +90,7 @@ impl Maintainer {
                 shown,
                 reported,
             };
-            crate::os::on_own_thread("settings", || worker::run(agent, queue))?;
+            quorate_os::on_own_thread("settings", || worker::run(agent, queue))?;
         }
         Ok(Self { jobs, report })
     }
@@ -158,13 +160,13 @@ mod tests {
 
     #[test]
     fn the_stored_settings_of_the_first_version_open() {
-        let Saved { committed, trial } = Saved::load("tests/formats/0.4.0".as_ref()).unwrap();
+        let Saved { committed, trial } = Saved::load("../../tests/formats/0.4.0".as_ref()).unwrap();
         assert_eq!(
             (committed.version.0, committed.values["work_mem"].as_deref()),
             (2, Some("8MB"))
         );
         assert_eq!(trial.unwrap().stage, Stage::Committed);
-        let later = Saved::load("tests/formats/e70c99ba/node-1/state".as_ref()).unwrap();
+        let later = Saved::load("../../tests/formats/e70c99ba/node-1/state".as_ref()).unwrap();
         assert_eq!(later.committed.version.0, 1);
     }
 

@@ -3,26 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_messages::{CallReply, CallRequest};
+use quorate_model::maintenance::{
+    Changes, ClusterSettings, MaintenanceReport, Repair, RepairError, STANDBY_LIMITS, Stage, Task,
+};
+use quorate_model::message::{Kind, Message};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::Plan;
+use quorate_model::{Digest, Span, Timestamp};
+use quorate_os as os;
+use quorate_pgclient::{prepared, remedies};
+use quorate_postgres::lifecycle::lowering;
+use quorate_postgres::rebuild;
+use quorate_postgres::settings::{cluster_wide, needed};
+use quorate_wire::channel;
+use quorate_wire::tls::Credentials;
 use tokio::sync::{mpsc, watch};
 
 use super::{FILE, Job, Saved, Trial, postgres, validate};
-use crate::agent::adapter::postgres::lifecycle::lowering;
-use crate::agent::adapter::postgres::settings::{cluster_wide, needed};
-use crate::agent::adapter::postgres::{prepared, rebuild, remedies};
-use crate::agent::runtime::inputs::restart_standby;
-use crate::agent::runtime::reload::Reloader;
-use crate::agent::runtime::{Request, Shown, revisions};
-use crate::config::AgentConfig;
-use crate::model::maintenance::{
-    Changes, ClusterSettings, MaintenanceReport, Repair, RepairError, STANDBY_LIMITS, Stage, Task,
-};
-use crate::model::message::{Kind, Message};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::Plan;
-use crate::model::{Digest, Span, Timestamp};
-use crate::os;
-use crate::wire::message::{CallReply, CallRequest};
-use crate::wire::tls::Credentials;
+use crate::runtime::inputs::restart_standby;
+use crate::runtime::reload::Reloader;
+use crate::runtime::{Request, Shown};
 
 const TRIAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the files are compared with the committed settings, and a failed catch-up is repeated.
@@ -368,7 +370,7 @@ impl Worker {
             return Ok(());
         }
         self.catch_up_at = os::now() + STEADY_INTERVAL;
-        let Some(client) = revisions::client(&self.config, &self.agent.credentials, peer) else {
+        let Some(client) = channel::client_for(&self.config, &self.agent.credentials, peer) else {
             return Ok(());
         };
         let Ok(CallReply::NodeSettings(theirs)) =

@@ -8,23 +8,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_config::AgentConfig;
+use quorate_machine::{Goal, Transferred, Transferring};
+use quorate_model::avoidable_loss::UnloggedPolicy;
+use quorate_model::unlogged::Speed;
+use quorate_model::{Digest, NodeId, Span};
+use quorate_os as os;
+use quorate_pgdata::control::Control;
+use quorate_pgdata::programs::Programs;
+use quorate_postgres::unlogged::transfer::{self, Sink};
+use quorate_wire::Client;
+use quorate_wire::proto::Envelope;
+use quorate_wire::tls::Credentials;
+use quorate_wire::unlogged::{Request, SAMPLE_BYTES};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::Agent;
-use crate::agent::adapter::postgres::Programs;
-use crate::agent::adapter::postgres::files::Control;
-use crate::agent::adapter::postgres::unlogged::transfer::{self, Sink};
-use crate::agent::machine::{Goal, Transferred, Transferring};
-use crate::config::AgentConfig;
-use crate::model::avoidable_loss::UnloggedPolicy;
-use crate::model::unlogged::Speed;
-use crate::model::{Digest, NodeId, Span};
-use crate::os;
-use crate::wire::Client;
-use crate::wire::proto::Envelope;
-use crate::wire::tls::Credentials;
-use crate::wire::unlogged::{Request, SAMPLE_BYTES};
 
 /// The most messages between the network and the disk.
 const QUEUE: usize = 16;

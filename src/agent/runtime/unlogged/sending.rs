@@ -3,26 +3,26 @@
 use std::io;
 use std::sync::Arc;
 
+use quorate_config::AgentConfig;
+use quorate_model::observation::NodeReport;
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
+use quorate_postgres::unlogged::transfer;
+use quorate_wire::proto::Envelope;
+use quorate_wire::unlogged::{self, Request};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::agent::adapter::postgres::unlogged::transfer;
-use crate::agent::runtime::Request as Inward;
-use crate::config::AgentConfig;
-use crate::model::observation::NodeReport;
-use crate::model::{Span, Timestamp};
-use crate::os;
-use crate::wire::proto::Envelope;
-use crate::wire::unlogged::{self, Request};
+use crate::runtime::Request as Inward;
 
 /// How often the main loop is told that the transfer goes on.
 const PROGRESS_INTERVAL: Span = Span::millis(100);
 
-pub(in crate::agent::runtime) type Stream = ReceiverStream<Result<Envelope, Status>>;
+pub(in crate::runtime) type Stream = ReceiverStream<Result<Envelope, Status>>;
 
 /// `own` is this agent's last report. The caller may try again after `Unavailable`.
-pub(in crate::agent::runtime) fn answer(
+pub(in crate::runtime) fn answer(
     config: Arc<AgentConfig>,
     caller: &str,
     request: Request,
@@ -49,7 +49,7 @@ pub(in crate::agent::runtime) fn answer(
         if own.is_none_or(|own| own.data_fault.is_some()) {
             return Err(Status::aborted("its data is not known to be the cluster's"));
         }
-        crate::agent::runtime::last_wal::send(config, from, messages);
+        crate::runtime::last_wal::send(config, from, messages);
         return Ok(stream.into());
     }
     let rules = &config.policy.constraints.residency;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorate_config::AgentConfig;
+use quorate_model::warming::HotRanges;
+use quorate_pgclient::hot_ranges;
+use quorate_wire as wire;
+use quorate_wire::proto::Envelope;
+use quorate_wire::warming;
 use tokio::sync::Mutex;
-
-use crate::agent::adapter::postgres::hot_ranges;
-use crate::config::AgentConfig;
-use crate::model::warming::HotRanges;
-use crate::wire::proto::Envelope;
-use crate::wire::{self, warming};
 
 /// Listing takes at most one part in this many of the time, however many standbys ask.
 const REST_FACTOR: u32 = 20;
@@ -18,7 +18,7 @@ const REST_FACTOR: u32 = 20;
 static LAST: Mutex<Option<(Instant, Envelope)>> = Mutex::const_new(None);
 
 /// The list is large, so it is read and encoded on another thread than the lease.
-pub(in crate::agent::runtime) async fn answer(config: Arc<AgentConfig>) -> Envelope {
+pub(in crate::runtime) async fn answer(config: Arc<AgentConfig>) -> Envelope {
     let seal = |listed: Result<HotRanges, String>| wire::seal(warming::HOT_RANGES, &listed);
     let mut last = LAST.lock().await;
     let began = Instant::now();
@@ -37,7 +37,7 @@ pub(in crate::agent::runtime) async fn answer(config: Arc<AgentConfig>) -> Envel
 
 fn list(config: &AgentConfig) -> Result<HotRanges, String> {
     let postgres = config.postgres.as_ref().ok_or("the primary has no PostgreSQL")?;
-    let runtime = crate::os::threads::local_runtime().map_err(|error| error.to_string())?;
+    let runtime = quorate_os::threads::local_runtime().map_err(|error| error.to_string())?;
     let listed = runtime.block_on(async {
         tokio::time::timeout(warming::LISTING_MAX, hot_ranges::list(postgres)).await
     });

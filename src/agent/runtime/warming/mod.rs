@@ -7,17 +7,17 @@ mod reading;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_config::AgentConfig;
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::warming::{Pass, PassState, Pressure, WarmingRequest, Warmth};
+use quorate_model::{NodeId, Span};
+use quorate_os as os;
+use quorate_wire::tls::Credentials;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use self::reading::Reading;
 use super::Shown;
-use crate::config::AgentConfig;
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::warming::{Pass, PassState, Pressure, WarmingRequest, Warmth};
-use crate::model::{NodeId, Span};
-use crate::os;
-use crate::wire::tls::Credentials;
+use reading::Reading;
 
 /// The least time between two continuous passes.
 const REST_MIN: Duration = Duration::from_secs(60);
@@ -117,7 +117,7 @@ impl Context {
         self.publish(&pass);
         pass.state = match self.read(request, &mut pass, &mut cost).await {
             Ok(()) => PassState::Done,
-            Err(why) => PassState::Failed(crate::model::text::shortened(&why, 300)),
+            Err(why) => PassState::Failed(quorate_model::text::shortened(&why, 300)),
         };
         if pass.state == PassState::Done {
             self.warmth.send_modify(|warmth| warmth.warmed = Some(os::wall()));
@@ -146,7 +146,7 @@ impl Context {
         let primary = &request.primary;
         let usual = self.shown.borrow().peers.get(primary).and_then(|(it, _)| it.commit_time());
         self.pressure(&config, primary, usual)?;
-        let peer = super::revisions::client(&config, &self.credentials, primary.as_str());
+        let peer = quorate_wire::channel::client_for(&config, &self.credentials, primary.as_str());
         let asked = Instant::now();
         let list = peer.ok_or("the primary's address is unknown")?.hot_ranges().await?;
         *cost = asked.elapsed();

@@ -5,9 +5,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use crate::agent::adapter::postgres::hot_ranges::file_of;
-use crate::model::warming::{HotRange, HotRanges, Pass, RANGE_BYTES_MAX, RANGES_MAX};
-use crate::os::sys;
+use quorate_model::warming::{HotRange, HotRanges, Pass, RANGE_BYTES_MAX, RANGES_MAX};
+use quorate_os::sys;
+use quorate_pgclient::hot_ranges::file_of;
 
 pub(super) struct Reading<'a> {
     data_dir: &'a Path,

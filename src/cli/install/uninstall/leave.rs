@@ -5,23 +5,27 @@ use std::sync::Arc;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_config as config;
+use quorate_config::AgentConfig;
+use quorate_config::agent::PostgresConfig;
+use quorate_model::words::joined;
+use quorate_model::{ClusterId, NodeId};
+use quorate_os as os;
+use quorate_os::account::Account;
+use quorate_os::errln;
+use quorate_pgclient::session::Session;
+use quorate_pgdata::conf as files;
+use quorate_pgdata::directory::STANDBY_SIGNAL;
+use quorate_postgres::archive::backlog;
+use quorate_postgres::lifecycle::release::query_peer;
 
 use super::{Arguments, delete_sudoers, disable};
-use crate::agent::adapter::postgres::archive::backlog;
-use crate::agent::adapter::postgres::lifecycle::release::query_peer;
-use crate::agent::adapter::postgres::session::Session;
-use crate::agent::adapter::postgres::{STANDBY_SIGNAL, files};
-use crate::cli::adopt::hello;
-use crate::cli::install::node::{AGENT_UNIT, reports, stop_server};
-use crate::cli::install::plan::{Access, Plan, systemctl};
-use crate::cli::install::services::{ETCD_UNIT, PLANE_UNIT};
-use crate::cli::output::say;
-use crate::cli::{host, release, runtime};
-use crate::config::agent::PostgresConfig;
-use crate::config::{self, AgentConfig};
-use crate::model::words::joined;
-use crate::model::{ClusterId, NodeId};
-use crate::os::{self, account::Account};
+use crate::adopt::hello;
+use crate::install::node::{AGENT_UNIT, reports, stop_server};
+use crate::install::plan::{Access, Plan, systemctl};
+use crate::install::services::{ETCD_UNIT, PLANE_UNIT};
+use crate::output::say;
+use crate::{host, release, runtime};
 
 /// Nothing advances these once the primary is released.
 const DROP_SLOTS: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \

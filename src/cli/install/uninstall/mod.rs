@@ -12,18 +12,18 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use color_eyre::Result;
+use quorate_model::topology::Cluster;
 
 use super::plan::{Consent, Plan, systemctl};
 use super::{list, lock_host, refuse};
-use crate::cli::Outcome;
-use crate::cli::identity::IdentityArguments;
-use crate::cli::release::Progress;
-use crate::model::topology::Cluster;
+use crate::Outcome;
+use crate::identity::IdentityArguments;
+use crate::release::Progress;
 
 const COMMAND: &str = "uninstall";
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// On the workstation: export the audit log, suspend automatic failover, and print the hosts' commands in order.
     #[arg(long, conflicts_with_all = ["retired", "released", "primary", "keep_synchronous"])]
     prepare: bool,
@@ -70,7 +70,7 @@ fn delete_sudoers(cluster: &Cluster, plan: &mut Plan) {
     }
 }
 
-pub(in crate::cli) fn run(arguments: &Arguments) -> Result<Outcome> {
+pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     if arguments.prepare {
         return prepare::run(arguments);
     }

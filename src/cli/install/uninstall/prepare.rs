@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
+use quorate_client::node_changes::holder;
+use quorate_model::NodeId;
+use quorate_model::topology::Role;
+use quorate_os as os;
 
 use super::{Arguments, COMMAND};
-use crate::cli::identity::IdentityArguments;
-use crate::cli::install::plan::Plan;
-use crate::cli::output::say;
-use crate::cli::{Outcome, audit, hold, runtime};
-use crate::model::NodeId;
-use crate::model::topology::Role;
-use crate::os;
-use crate::wire::node_changes::holder;
+use crate::identity::IdentityArguments;
+use crate::install::plan::Plan;
+use crate::output::say;
+use crate::{Outcome, audit, hold, runtime};
 
 const HOLD: Duration = Duration::from_secs(2 * 3_600);
 
@@ -84,7 +84,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::words::joined;
+    use quorate_model::words::joined;
 
     #[test]
     fn the_primary_leaves_when_it_has_just_a_majority_and_witnesses_last() {

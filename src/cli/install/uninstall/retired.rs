@@ -4,26 +4,26 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bstr::ByteSlice as _;
 use color_eyre::Result;
 use futures_util::future::join_all;
-
-use bstr::ByteSlice as _;
+use quorate_config as config;
+use quorate_config::AgentConfig;
+use quorate_config::agent::TLS_DIRECTORY;
+use quorate_os as os;
+use quorate_routing::pooler_files::{self, Features};
+use quorate_setup::bundle;
+use quorate_setup::production::BACKUP_CONFIG;
+use quorate_wire::credentials::certificates;
+use quorate_wire::tls::common_name;
 
 use super::{delete, delete_sudoers, disable};
-use crate::agent::routing::pooler_files::{self, Features};
-use crate::cli::host::{self, AGENT, ETC, PLANE};
-use crate::cli::install::node::{AGENT_UNIT, reports, stop_server};
-use crate::cli::install::pgbouncer::PGBOUNCER_INI;
-use crate::cli::install::plan::{self, Plan};
-use crate::cli::install::services::{ETCD_UNIT, INSTALLED_FROM, PLANE_UNIT};
-use crate::cli::{release, runtime};
-use crate::config::agent::TLS_DIRECTORY;
-use crate::config::{self, AgentConfig};
-use crate::os;
-use crate::setup::production::BACKUP_CONFIG;
-use crate::setup::{bundle, files};
-use crate::wire::credentials::certificates;
-use crate::wire::tls::common_name;
+use crate::host::{self, AGENT, ETC, PLANE};
+use crate::install::node::{AGENT_UNIT, reports, stop_server};
+use crate::install::pgbouncer::PGBOUNCER_INI;
+use crate::install::plan::{self, Plan};
+use crate::install::services::{ETCD_UNIT, INSTALLED_FROM, PLANE_UNIT};
+use crate::{release, runtime};
 
 const CONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
@@ -51,7 +51,7 @@ pub(super) fn plan() -> Result<Plan> {
             // PgBouncer would not start with the name of a certificate that is gone.
             let text = pooler_files::settings(pooler, &Features::default());
             plan.change("", &pooler.settings_file(), move |file| {
-                files::replace(file, text.as_bytes()).map_err(std::io::Error::other)
+                quorate_os::files::replace(file, text.as_bytes()).map_err(std::io::Error::other)
             });
             secrets.push(pooler.pair_file());
         }
@@ -75,7 +75,7 @@ pub(super) fn plan() -> Result<Plan> {
 
 /// The copies that `install` has kept of a file.
 fn earlier_versions(file: &Path) -> Vec<PathBuf> {
-    let first = file.with_added_extension(files::ASIDE).to_string_lossy().into_owned();
+    let first = file.with_added_extension(quorate_os::files::ASIDE).to_string_lossy().into_owned();
     let beside = file.with_file_name("").read_dir().into_iter().flatten().flatten();
     beside.map(|entry| entry.path()).filter(|it| it.to_string_lossy().starts_with(&first)).collect()
 }
@@ -179,7 +179,7 @@ fn stop_pooler(plan: &mut Plan) -> Result<()> {
         if kept != users {
             let what = format!("remove quorate's users from {}", file.display());
             plan.change(&what, &file, move |file| {
-                files::replace(file, &kept).map_err(std::io::Error::other)
+                quorate_os::files::replace(file, &kept).map_err(std::io::Error::other)
             });
         }
     }

@@ -3,25 +3,23 @@
 
 pub(crate) mod older_records;
 
+use quorate_audit::Verifier;
+use quorate_model::record::{ChainedRecord, RecordKind};
+use quorate_model::text::counted;
+use quorate_model::view::{ClusterView, Maker};
+use quorate_model::{WallTime, rules};
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::{Ink, Said, number};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
-use crate::audit::Verifier;
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::input::menu::Menu;
-use crate::console::input::navigation;
-use crate::console::model::{Model, Screen};
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, beginning, left, right};
-use crate::console::view::{parts, piece};
-use crate::engine::rules;
-use crate::model::WallTime;
-use crate::model::record::{ChainedRecord, RecordKind};
-use crate::model::text::counted;
-use crate::model::view::{ClusterView, Maker};
-use crate::presentation::headline::Mark;
-use crate::presentation::{Ink, Said, headline, number};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::input::menu::Menu;
+use crate::input::navigation;
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel, beginning, left, right};
+use crate::view::{self, parts, piece};
 
 pub(super) struct AuditScreen;
 
@@ -154,7 +152,7 @@ impl Component for AuditScreen {
         };
         let mut lines = vec![first, headline::Line::quiet("showing", sentence)];
         if let (Some(old), Some(new)) = (all.first(), all.last()) {
-            let span = number::span(crate::model::Span::millis(
+            let span = number::span(quorate_model::Span::millis(
                 u64::try_from(new.record.wall.0 - old.record.wall.0).unwrap_or(0),
             ));
             let sentence = Said::text(format!(

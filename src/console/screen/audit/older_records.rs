@@ -3,12 +3,13 @@
 
 use std::cell::OnceCell;
 
-use crate::audit::Verifier;
-use crate::console::event::Command;
-use crate::console::model::{Model, Screen};
-use crate::model::ClusterId;
-use crate::model::record::ChainedRecord;
-use crate::model::view::ClusterView;
+use quorate_audit::Verifier;
+use quorate_model::ClusterId;
+use quorate_model::record::ChainedRecord;
+use quorate_model::view::ClusterView;
+
+use crate::event::Command;
+use crate::model::{Model, Screen};
 
 /// Records fetched per request.
 const PAGE: u64 = 500;

@@ -2,18 +2,20 @@
 
 use std::borrow::Cow;
 
-use crate::console::model::Model;
-use crate::console::view::list::{self, List};
-use crate::console::view::page::Panel;
-use crate::model::WallTime;
-use crate::model::drill::DrillReport;
-use crate::model::history::{Change, History, Refusal};
-use crate::model::incident::Incident;
-use crate::model::text::counted;
-use crate::model::words::joined;
-use crate::presentation::{Ink, Said, incident};
+use quorate_incident::changes::change_of_plan;
+use quorate_model::WallTime;
+use quorate_model::drill::DrillReport;
+use quorate_model::history::{Change, History, Refusal};
+use quorate_model::incident::Incident;
+use quorate_model::text::counted;
+use quorate_model::words::joined;
+use quorate_presentation::{Ink, Said, incident};
 
-pub(in crate::console::screen) const ID: &str = "happenings";
+use crate::model::Model;
+use crate::view::list::{self, List};
+use crate::view::page::Panel;
+
+pub(in crate::screen) const ID: &str = "happenings";
 
 #[derive(Clone)]
 enum Happening<'a> {
@@ -102,7 +104,7 @@ pub(super) fn all_changes(history: &History) -> Vec<Cow<'_, Change>> {
         Some(overview) => overview.changes.items.iter().map(Cow::Borrowed).collect(),
         None => {
             let plans = history.role_changes.items.iter();
-            plans.map(|plan| Cow::Owned(Change::of_plan(plan, None, None))).collect()
+            plans.map(|plan| Cow::Owned(change_of_plan(plan, None, None))).collect()
         }
     }
 }

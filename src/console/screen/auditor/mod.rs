@@ -3,24 +3,23 @@
 pub(super) mod happenings;
 mod overview;
 
+use quorate_model::incident::Incident;
+use quorate_model::seal::Filter;
+use quorate_model::view::ClusterView;
+use quorate_model::{WallTime, rules};
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::{Ink, Said, approval, incident, number};
+
 use super::{Component, Done, Selection};
-use crate::console::event::{Command, Proof};
-use crate::console::input::command::Action;
-use crate::console::input::intent::Subject;
-use crate::console::input::menu::{Menu, item};
-use crate::console::input::navigation;
-use crate::console::model::{Model, Screen};
-use crate::console::state::readings::Topic;
-use crate::console::view;
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::parts;
-use crate::engine::rules;
-use crate::model::WallTime;
-use crate::model::incident::Incident;
-use crate::model::seal::Filter;
-use crate::model::view::ClusterView;
-use crate::presentation::headline::Mark;
-use crate::presentation::{Ink, Said, approval, headline, incident, number};
+use crate::event::{Command, Proof};
+use crate::input::command::Action;
+use crate::input::intent::Subject;
+use crate::input::menu::{Menu, item};
+use crate::input::navigation;
+use crate::model::{Model, Screen};
+use crate::state::readings::Topic;
+use crate::view::page::{Page, Panel};
+use crate::view::{self, parts};
 
 /// The periods that a key steps through, in days; `None` is the whole log.
 const PERIODS: [Option<u64>; 6] = [Some(90), Some(365), None, Some(1), Some(7), Some(30)];

@@ -1,20 +1,20 @@
 //! What an auditor asks first: the period's figures, as `quorate report` has them.
 
+use quorate_evidence::pack::OBJECTIVE;
+use quorate_incident::report::percent;
+use quorate_model::history::History;
+use quorate_model::incident::{Incident, Outage};
+use quorate_model::loss::LossAccount;
+use quorate_model::text::counted;
+use quorate_model::view::ClusterView;
+use quorate_model::words::joined;
+use quorate_model::{Span, WallTime};
+use quorate_presentation::{Ink, Said, number};
 use ratatui::text::Line;
 
-use crate::console::model::Model;
-use crate::console::view::page::{Panel, left};
-use crate::console::view::{chart, parts, piece};
-use crate::evidence::pack::OBJECTIVE;
-use crate::incident::report::percent;
-use crate::model::history::History;
-use crate::model::incident::{Incident, Outage};
-use crate::model::loss::LossAccount;
-use crate::model::text::counted;
-use crate::model::view::ClusterView;
-use crate::model::words::joined;
-use crate::model::{Span, WallTime};
-use crate::presentation::{Ink, Said, number};
+use crate::model::Model;
+use crate::view::page::{Panel, left};
+use crate::view::{chart, parts, piece};
 
 const LABEL: usize = 15;
 

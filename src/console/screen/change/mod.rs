@@ -6,21 +6,21 @@ mod steps;
 
 use ratatui::text::Line;
 
-pub(crate) use self::overview::expected_pause;
+pub(crate) use overview::expected_pause;
+use quorate_model::approval::{Ending, PastRequest, RequestView};
+use quorate_model::plan::Plan;
+use quorate_model::view::{ClusterView, Outcome, RunView};
+use quorate_model::{Span, WallTime};
+use quorate_presentation::next_step::{self, NextStep};
+use quorate_presentation::{Ink, Said, approval, headline};
+
 use super::{Component, Done, Selection};
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::input::menu::{self, Item, Menu, item};
-use crate::console::model::{Model, Screen};
-use crate::console::view;
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::{chart, list, node_table, parts};
-use crate::model::approval::{Ending, PastRequest, RequestView};
-use crate::model::plan::Plan;
-use crate::model::view::{ClusterView, Outcome, RunView};
-use crate::model::{Span, WallTime};
-use crate::presentation::next_step::NextStep;
-use crate::presentation::{Ink, Said, approval, headline, next_step};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::input::menu::{self, Item, Menu, item};
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel};
+use crate::view::{self, chart, list, node_table, parts};
 
 /// For this long after a plan has ended, the screen opens with it.
 const SHOWN_FOR: Span = Span::secs(600);

@@ -1,20 +1,20 @@
 //! What a change does and costs. The first panel has all that a signature authorises, and is laid out before
 //! any other.
 
+use quorate_model::approval::RequestView;
+use quorate_model::plan::{Plan, PlanKind};
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterView, Outcome, Verdict};
+use quorate_model::words::joined;
+use quorate_model::{NodeId, Span};
+use quorate_presentation::phases::Stop;
+use quorate_presentation::{Ink, Said, answers, approval, number, outlook, recovery_options};
 use ratatui::text::Line;
 
 use super::{Shown, status};
-use crate::console::model::Model;
-use crate::console::view::page::Panel;
-use crate::console::view::{parts, piece, states};
-use crate::model::approval::RequestView;
-use crate::model::plan::{Plan, PlanKind};
-use crate::model::topology::Role;
-use crate::model::view::{ClusterView, Outcome, Verdict};
-use crate::model::words::joined;
-use crate::model::{NodeId, Span};
-use crate::presentation::phases::Stop;
-use crate::presentation::{Ink, Said, answers, approval, number, outlook, recovery_options};
+use crate::model::Model;
+use crate::view::page::Panel;
+use crate::view::{parts, piece, states};
 
 const INDENT: usize = 13;
 
@@ -261,9 +261,9 @@ pub(super) fn panel(
         }
         _ => format!("epoch {}", plan.epoch),
     };
-    let title = answers::sentence(view, &crate::presentation::next_step::title(plan));
+    let title = answers::sentence(view, &quorate_presentation::next_step::title(plan));
     let rows = all.len();
-    Panel::lines("request", crate::model::text::visible(&title), all)
+    Panel::lines("request", quorate_model::text::visible(&title), all)
         .fact(Ink::Muted, fact)
         .least(rows)
         .before(rows)

@@ -1,12 +1,13 @@
 //! The first line of the summary: where the change stands.
 
+use quorate_model::plan::PlanKind;
+use quorate_model::text::counted;
+use quorate_model::view::{ClusterView, Maker, Outcome, RunView, StepState};
+use quorate_presentation::headline::{Line, Mark};
+use quorate_presentation::{Ink, Said, approval, next_step};
+
 use super::Shown;
-use crate::console::model::Model;
-use crate::model::plan::PlanKind;
-use crate::model::text::counted;
-use crate::model::view::{ClusterView, Maker, Outcome, RunView, StepState};
-use crate::presentation::headline::{Line, Mark};
-use crate::presentation::{Ink, Said, approval, next_step};
+use crate::model::Model;
 
 pub(super) fn line(model: &Model, view: &ClusterView, shown: Option<Shown<'_>>) -> Line {
     let unknown =
@@ -90,7 +91,7 @@ fn ended(view: &ClusterView, run: &RunView, outcome: Outcome) -> Line {
             next_step::title(&run.body)
         )),
         Outcome::Verified
-            if let Some(problem) = crate::model::words::slot_problem(&run.verification) =>
+            if let Some(problem) = quorate_model::words::slot_problem(&run.verification) =>
         {
             Said::text(format!("{} became primary; ", run.body.to.node)).say(Ink::Warn, problem)
         }

@@ -1,15 +1,15 @@
 //! The steps of a change, one line each. The selected one, and one that has failed, also show their checks.
 
+use quorate_model::Span;
+use quorate_model::view::StepState;
+use quorate_presentation::{Ink, Said, number};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
 use super::Shown;
-use crate::console::model::Model;
-use crate::console::view::page::{Panel, beginning, left, right};
-use crate::console::view::{parts, piece};
-use crate::model::Span;
-use crate::model::view::StepState;
-use crate::presentation::{Ink, Said, number};
+use crate::model::Model;
+use crate::view::page::{Panel, beginning, left, right};
+use crate::view::{parts, piece};
 
 pub(super) const ID: &str = "steps";
 

@@ -6,22 +6,21 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorate_model::ClusterId;
+use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::summary::{Attention, Summary};
+use quorate_presentation::{Ink, Said, answers, events, number};
 use ratatui::text::Line;
 
 use super::{Component, Done};
-use crate::console::event::Link;
-use crate::console::input::command::Action;
-use crate::console::input::confirm::STALE;
-use crate::console::input::{menu, navigation};
-use crate::console::model::{Door, Model, Screen};
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, left, right};
-use crate::console::view::{parts, piece};
-use crate::model::ClusterId;
-use crate::model::view::{ClusterState, ClusterView, NodeView};
-use crate::presentation::headline::Mark;
-use crate::presentation::summary::{Attention, Summary};
-use crate::presentation::{Ink, Said, answers, events, headline, number};
+use crate::event::Link;
+use crate::input::command::Action;
+use crate::input::confirm::STALE;
+use crate::input::{menu, navigation};
+use crate::model::{Door, Model, Screen};
+use crate::view::page::{Page, Panel, left, right};
+use crate::view::{self, parts, piece};
 
 /// Maximum number of clusters in the events panel, and in the list of others that need action.
 const NAMED_MAX: usize = 20;
@@ -440,7 +439,7 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     let mut panels = vec![Panel::lines("cluster", name(model, s), lines).least(needed)];
     let of_node = |node: &NodeView| {
         let (mark, ink) = model.glyphs.verdict(node.verdict);
-        let role = crate::presentation::nodes::role(view, node);
+        let role = quorate_presentation::nodes::role(view, node);
         let words = Said::text(format!("{} {role}", node.node)).say(
             Ink::Muted,
             match &*node.why {

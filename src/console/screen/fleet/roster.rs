@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use quorate_model::view::ClusterState;
+use quorate_model::{ClusterId, Span, Timestamp, WallTime};
+use quorate_presentation::summary::{Attention, Summary, order};
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::console::input::confirm::STALE;
-use crate::console::model::Seen;
-use crate::model::view::ClusterState;
-use crate::model::{ClusterId, Span, Timestamp, WallTime};
-use crate::presentation::summary::{Attention, Summary, order};
+use crate::input::confirm::STALE;
+use crate::model::Seen;
 
 /// One cluster, with its keys in the indexes.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ struct Entry {
 
 /// The healthy clusters of one region.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Region {
+pub struct Region {
     lags: BTreeSet<(Option<u64>, u64, ClusterId)>,
     spares: BTreeSet<(usize, ClusterId)>,
 }

@@ -3,19 +3,20 @@
 
 use std::rc::Rc;
 
-use super::groups::{self, Layout};
-use crate::console::input::command::Action;
-use crate::console::model::Model;
-use crate::console::view::list::{self, List};
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::{self};
-use crate::model::WallTime;
-use crate::model::inspection::{
+use quorate_model::WallTime;
+use quorate_model::inspection::{
     Activity, Backend, Clients, Inspection, Prepared, RedisClient, RoleLimit,
 };
-use crate::model::sessions::Group;
-use crate::presentation::activity::{self, Grouped};
-use crate::presentation::{Ink, Said, headline};
+use quorate_model::sessions::Group;
+use quorate_presentation::activity::{self, Grouped};
+use quorate_presentation::{Ink, Said, headline};
+
+use super::groups::{self, Layout};
+use crate::input::command::Action;
+use crate::model::Model;
+use crate::view;
+use crate::view::list::{self, List};
+use crate::view::page::{Page, Panel};
 
 pub(super) const SESSIONS: &str = "sessions";
 pub(super) const PREPARED: &str = "prepared";
@@ -200,7 +201,7 @@ pub(super) fn summary(found: &Inspection) -> Option<Vec<headline::Line>> {
             line("sessions", activity::transactions(found)),
         ]),
         Inspection::Statements(found) => {
-            Some(vec![line("last 30 s", crate::presentation::statements::load(found))])
+            Some(vec![line("last 30 s", quorate_presentation::statements::load(found))])
         }
         Inspection::Clients(found) => Some(vec![line("load", activity::redis_load(found))]),
         _ => None,

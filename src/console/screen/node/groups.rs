@@ -3,14 +3,15 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 
-use crate::console::model::{Model, Screen};
-use crate::console::view::list::{self, List};
-use crate::console::view::page::Panel;
-use crate::model::finding::Action;
-use crate::model::inspection::{Backend, Inspection, RedisClient};
-use crate::model::sessions::{self, Doing, Group, Grouping};
-use crate::presentation::Ink;
-use crate::presentation::activity::{self, Grouped};
+use quorate_model::finding::Action;
+use quorate_model::inspection::{Backend, Inspection, RedisClient};
+use quorate_model::sessions::{self, Doing, Group, Grouping};
+use quorate_presentation::Ink;
+use quorate_presentation::activity::{self, Grouped};
+
+use crate::model::{Model, Screen};
+use crate::view::list::{self, List};
+use crate::view::page::Panel;
 
 pub(super) const ID: &str = "groups";
 

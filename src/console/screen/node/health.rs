@@ -2,19 +2,18 @@
 
 use std::borrow::Cow;
 
+use quorate_model::Span;
+use quorate_model::observation::{ResourceState, VoteFacts};
+use quorate_model::view::{ClusterView, Maker, NodeView, Verdict};
+use quorate_presentation::headline::{self, Mark};
+use quorate_presentation::{Gauge, Ink, Said, nodes, number};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::console::input::command::Action;
-use crate::console::model::Model;
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, left, right};
-use crate::console::view::{parts, piece};
-use crate::model::Span;
-use crate::model::observation::{ResourceState, VoteFacts};
-use crate::model::view::{ClusterView, Maker, NodeView, Verdict};
-use crate::presentation::headline::Mark;
-use crate::presentation::{Gauge, Ink, Said, headline, nodes, number};
+use crate::input::command::Action;
+use crate::model::Model;
+use crate::view::page::{Page, Panel, left, right};
+use crate::view::{self, parts, piece};
 
 /// The node's location and PostgreSQL version.
 fn location_and_version(node: &NodeView) -> String {
@@ -88,7 +87,7 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
         if r.resource.sessions > 0 {
             second = second.then(1, " · ").say(
                 Ink::Text,
-                crate::model::text::counted(r.resource.sessions as usize, "client session"),
+                quorate_model::text::counted(r.resource.sessions as usize, "client session"),
             );
         }
         let vitals = view.vitals().find(|(id, _)| **id == node.node);
@@ -111,7 +110,7 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
         }
     }
     sentence.push(second);
-    if node.role == crate::model::topology::Role::Secondary && view.primary.is_some() {
+    if node.role == quorate_model::topology::Role::Secondary && view.primary.is_some() {
         sentence.push(match node.lag_bytes {
             Some(lag) => {
                 let flushed = number::of_limit(lag, view.rpo_bytes);

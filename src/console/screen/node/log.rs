@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
-use crate::console::model::{Model, Screen};
-use crate::console::view::page::{Page, Panel, fit};
-use crate::console::view::{list, piece};
-use crate::model::inspection::{Inspection, LogTail};
-use crate::model::text::has_words;
-use crate::presentation::{Ink, Said};
+use quorate_model::inspection::{Inspection, LogTail};
+use quorate_model::text::has_words;
+use quorate_presentation::{Ink, Said};
+
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel, fit};
+use crate::view::{list, piece};
 
 const LINES: &str = "lines";
 

@@ -10,25 +10,25 @@ mod replication;
 mod settings;
 mod statements;
 
+use quorate_messages::CallRequest;
+use quorate_model::finding::{self, Finding};
+use quorate_model::inspection::{Inquiry, Inspection, Intervention, LogSource, Remedy};
+use quorate_model::maintenance::{Repair, Task};
+use quorate_model::topology::Role;
+use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::{DatabaseKind, NodeId};
+use quorate_presentation::{Ink, Said, headline, next_step};
+
 use super::{Component, Done, Selection};
-use crate::console::event::{Command, Found, Reading};
-use crate::console::input::command::Action;
-use crate::console::input::intent::{Intent, Subject};
-use crate::console::input::menu::{Menu, item};
-use crate::console::input::{menu, navigation};
-use crate::console::model::{Model, Overlay, Screen};
-use crate::console::state::readings::Topic;
-use crate::console::view;
-use crate::console::view::list;
-use crate::console::view::page::Page;
-use crate::model::finding::Finding;
-use crate::model::inspection::{Inquiry, Inspection, Intervention, LogSource, Remedy};
-use crate::model::maintenance::{Repair, Task};
-use crate::model::topology::Role;
-use crate::model::view::{ClusterView, NodeView, Verdict};
-use crate::model::{DatabaseKind, NodeId, finding};
-use crate::presentation::{Ink, Said, headline, next_step};
-use crate::wire::CallRequest;
+use crate::event::{Command, Found, Reading};
+use crate::input::command::Action;
+use crate::input::intent::{Intent, Subject};
+use crate::input::menu::{self, Menu, item};
+use crate::input::navigation;
+use crate::model::{Model, Overlay, Screen};
+use crate::state::readings::Topic;
+use crate::view::page::Page;
+use crate::view::{self, list};
 pub(crate) use health::in_words;
 
 #[derive(Clone, Debug, Default)]
@@ -172,8 +172,8 @@ pub(crate) fn repair(repair: Repair) -> Intent {
         Task::Rebuild => format!("Rebuild {}", repair.node),
         Task::Finish(it) => format!("{} {}", it.either("Commit", "Roll back"), it.gid),
     };
-    let order = crate::engine::PersonOrder::Propose(repair.proposal());
-    Action::Remedy.asking(title, crate::console::input::form::ONLY_PLANS, CallRequest::Order(order))
+    let order = quorate_model::request::PersonOrder::Propose(repair.proposal());
+    Action::Remedy.asking(title, crate::input::form::ONLY_PLANS, CallRequest::Order(order))
 }
 
 /// The remedies of the node's findings that have no command of their own, worst first.
@@ -273,7 +273,7 @@ impl Component for NodeScreen {
         };
         let current = tab(model);
         let mut lines = match view.supervisor {
-            Some(_) => crate::presentation::answers::lines(view, model.since()),
+            Some(_) => quorate_presentation::answers::lines(view, model.since()),
             None => health::summary_lines(view, node),
         };
         if current != Tab::Health {
@@ -426,7 +426,7 @@ pub(crate) fn menu(view: &ClusterView, node: &NodeView) -> Menu {
             .unless(is_primary, "it is the primary; switch over first")
             .unless(node.role == Role::Witness, "a witness has no server")
             .unless(
-                !crate::presentation::votes::heard(node, crate::model::Span::ZERO),
+                !quorate_presentation::votes::heard(node, quorate_model::Span::ZERO),
                 "it does not report",
             ),
         match node.drained {

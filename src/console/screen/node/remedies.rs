@@ -1,21 +1,22 @@
 //! What can be done to a selected session, group, prepared transaction or connection limit.
 
+use quorate_model::finding::Code;
+use quorate_model::inspection::{Activity, Backend, Inspection, Prepared, Remedy, RoleLimit};
+use quorate_model::maintenance::{Finish, Repair, Task};
+use quorate_model::sessions::{Doing, Group, Grouping, Selection};
+use quorate_model::text::counted;
+use quorate_model::{NodeId, WallTime};
+use quorate_presentation::activity::{self, Grouped};
+use quorate_presentation::next_step::Offer;
+
 use super::activity::{LIMITS, PREPARED, SESSIONS, key, origin, tables};
 use super::groups::{self, Layout};
 use super::{inspection, intervention};
-use crate::console::input::command::Action;
-use crate::console::input::intent::Intent;
-use crate::console::input::menu::{Item, Menu, item};
-use crate::console::input::{form, navigation};
-use crate::console::model::{Model, Overlay, Screen};
-use crate::model::finding::Code;
-use crate::model::inspection::{Activity, Backend, Inspection, Prepared, Remedy, RoleLimit};
-use crate::model::maintenance::{Finish, Repair, Task};
-use crate::model::sessions::{Doing, Group, Grouping, Selection};
-use crate::model::text::counted;
-use crate::model::{NodeId, WallTime};
-use crate::presentation::activity::{self, Grouped};
-use crate::presentation::next_step::Offer;
+use crate::input::command::Action;
+use crate::input::intent::Intent;
+use crate::input::menu::{Item, Menu, item};
+use crate::input::{form, navigation};
+use crate::model::{Model, Overlay, Screen};
 
 fn terminate(node: &NodeId, found: &Activity, session: &Backend) -> Intent {
     let effect = format!(
@@ -133,7 +134,7 @@ fn of_prepared(node: &NodeId, one: &Prepared) -> Menu {
         one.owner,
         one.gid,
         one.database,
-        crate::presentation::number::lasting(crate::model::Span::millis(one.age_ms)),
+        quorate_presentation::number::lasting(quorate_model::Span::millis(one.age_ms)),
     );
     let items = vec![finish("Commit it…", true), finish("Roll it back…", false)];
     Menu { title: "Prepared transaction".into(), question, items, at: None }

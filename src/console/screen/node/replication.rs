@@ -1,12 +1,12 @@
 //! A node's Replication tab: its slots, and the WAL that waits for the archive.
 
-use crate::console::model::Model;
-use crate::console::view::list;
-use crate::console::view::list::List;
-use crate::console::view::page::Page;
-use crate::model::inspection::Replication;
-use crate::model::text::counted;
-use crate::presentation::{Ink, Said, number};
+use quorate_model::inspection::Replication;
+use quorate_model::text::counted;
+use quorate_presentation::{Ink, Said, number};
+
+use crate::model::Model;
+use crate::view::list::{self, List};
+use crate::view::page::Page;
 
 pub(super) fn page<'a>(model: &'a Model, found: &'a Replication) -> Page<'a> {
     let list = List {

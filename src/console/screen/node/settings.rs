@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::console::model::Model;
-use crate::console::view::list;
-use crate::console::view::list::List;
-use crate::console::view::page::Page;
-use crate::model::NodeId;
-use crate::model::drift::{Setting, Settings};
-use crate::model::text::counted;
-use crate::presentation::{Ink, Said};
+use quorate_model::NodeId;
+use quorate_model::drift::{Setting, Settings};
+use quorate_model::text::counted;
+use quorate_presentation::{Ink, Said};
+
+use crate::model::Model;
+use crate::view::list::{self, List};
+use crate::view::page::Page;
 
 type Values = BTreeMap<String, Setting>;
 

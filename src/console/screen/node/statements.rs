@@ -1,14 +1,15 @@
 //! A node's Statements tab: what its clients run, now and an hour ago, and the errors that they get.
 
-use crate::console::input::command::Action;
-use crate::console::model::Model;
-use crate::console::view::list::{self, List};
-use crate::console::view::page::{Page, Panel};
-use crate::console::view::{self, chart, parts};
-use crate::model::inspection::Inspection;
-use crate::model::statements::{ErrorRate, Source, Statement, Statements};
-use crate::model::view::ClusterView;
-use crate::presentation::{Ink, Said, before, statements};
+use quorate_model::inspection::Inspection;
+use quorate_model::statements::{ErrorRate, Source, Statement, Statements};
+use quorate_model::view::ClusterView;
+use quorate_presentation::{Ink, Said, before, statements};
+
+use crate::input::command::Action;
+use crate::model::Model;
+use crate::view::list::{self, List};
+use crate::view::page::{Page, Panel};
+use crate::view::{self, chart, parts};
 
 const STATEMENTS: &str = "statements";
 const ERRORS: &str = "errors";

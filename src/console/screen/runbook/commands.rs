@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::access::Verdict;
-use crate::console::event::Change;
-use crate::console::input::command::Action;
-use crate::console::input::{form, navigation};
-use crate::console::model::{Model, Screen};
-use crate::console::screen;
-use crate::console::screen::Done;
-use crate::model::runbook::{
+use quorate_access::Verdict;
+use quorate_model::runbook::{
     CurrentStep, RunbookRequest, RunbookRun, StepInput, StepRef, StepType,
 };
-use crate::model::{Digest, Timestamp, WallTime};
+use quorate_model::{Digest, Timestamp, WallTime};
+
+use crate::event::Change;
+use crate::input::command::Action;
+use crate::input::{form, navigation};
+use crate::model::{Model, Screen};
+use crate::screen::{self, Done};
 
 /// The console's own state for runbooks and approvals.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +34,7 @@ pub(crate) struct RunbookInput {
 
 impl Model {
     /// The command at which the run on the screen waits.
-    pub(crate) fn pending_command(&self) -> Option<&crate::model::invocation::PendingCommand> {
+    pub(crate) fn pending_command(&self) -> Option<&quorate_model::invocation::PendingCommand> {
         self.view()?
             .approvals
             .command_of(self.screens.runbook.run.filter(|_| self.place() == Screen::Runbook)?)
@@ -162,7 +162,7 @@ pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Resul
         Action::CloseReview => {
             let review = model.view().and_then(|view| view.approvals.reviews.first());
             let plan = review.ok_or("no break-glass review is open")?.plan.clone();
-            let (shown, all) = crate::console::view::lines_in_view(model, "reviews", 0);
+            let (shown, all) = crate::view::lines_in_view(model, "reviews", 0);
             if shown < all.min(3) {
                 navigation::to(model, Screen::Approvals);
                 model.focus.insert(Screen::Approvals, "reviews");

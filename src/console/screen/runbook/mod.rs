@@ -2,27 +2,25 @@
 
 pub(crate) mod commands;
 
+use quorate_model::runbook::{Awaits, Progress, RunState, RunbookRun};
+use quorate_model::text::visible;
+use quorate_model::view::{ClusterView, Maker};
+use quorate_presentation::headline::{self, Label, Mark};
+use quorate_presentation::next_step::{self, NextStep};
+use quorate_presentation::runbook::{
+    check_in_words, details, instructions, mark, outcome, waiting_for,
+};
+use quorate_presentation::{Ink, Said, answers};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
-use crate::console::event::Command;
-use crate::console::input::command::Action;
-use crate::console::input::intent::Subject;
-use crate::console::input::menu;
-use crate::console::input::menu::{Item, Menu, item};
-use crate::console::model::{Model, Screen};
-use crate::console::view;
-use crate::console::view::page::{Page, Panel, left, right};
-use crate::console::view::{parts, piece};
-use crate::model::runbook::{Awaits, Progress, RunState, RunbookRun};
-use crate::model::text::visible;
-use crate::model::view::{ClusterView, Maker};
-use crate::presentation::headline::{Label, Mark};
-use crate::presentation::next_step::NextStep;
-use crate::presentation::runbook::{
-    check_in_words, details, instructions, mark, outcome, waiting_for,
-};
-use crate::presentation::{Ink, Said, answers, headline, next_step};
+use crate::event::Command;
+use crate::input::command::Action;
+use crate::input::intent::Subject;
+use crate::input::menu::{self, Item, Menu, item};
+use crate::model::{Model, Screen};
+use crate::view::page::{Page, Panel, left, right};
+use crate::view::{self, parts, piece};
 
 pub(super) struct RunbookScreen;
 
@@ -88,12 +86,12 @@ impl Component for RunbookScreen {
 /// The cluster's state and whether applications can write, as one line of the summary.
 pub(crate) fn cluster_line(view: &ClusterView) -> headline::Line {
     let (mark, ink) = headline::state(view.state);
-    let ink = if view.writes() == crate::model::writes::Writes::No { Ink::Bad } else { ink };
+    let ink = if view.writes() == quorate_model::writes::Writes::No { Ink::Bad } else { ink };
     let label = Label::Word(mark, ink, view.state.word().to_owned());
-    let sentence = answers::writes(view, crate::model::Span::ZERO);
+    let sentence = answers::writes(view, quorate_model::Span::ZERO);
     headline::Line {
         label,
-        said: sentence.and(crate::presentation::SPARE, ". ", answers::cause(view)),
+        said: sentence.and(quorate_presentation::SPARE, ". ", answers::cause(view)),
     }
 }
 
@@ -154,7 +152,7 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
         page.panels.push(Panel::lines("step", title, lines).fact(Ink::Muted, fact).least(least));
     }
     let commands = run.steps.iter().filter(|step| {
-        step.kind == crate::model::runbook::StepType::Run && step.state != Progress::Active
+        step.kind == quorate_model::runbook::StepType::Run && step.state != Progress::Active
     });
     if let Some((step, result)) = commands
         .filter_map(|step| Some((step, step.result.as_ref()?)))
@@ -188,7 +186,7 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
     let nodes = view::node_table::panel(model, view, side.unwrap_or(width));
     match side {
         Some(side) => {
-            let (have, _) = crate::presentation::votes::votes(view, model.since());
+            let (have, _) = quorate_presentation::votes::votes(view, model.since());
             let ink = if have >= view.quorum { Ink::Good } else { Ink::Bad };
             page.side.push(nodes.only_fact(ink, format!("quorum {have} of {}", view.voters)));
             page.side.extend(view::applications::panel(model, view, side));

@@ -1,14 +1,15 @@
 //! Starts a diversion without an operator, when the cluster is lost and its links have `divert_after_s`.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Automation, Planner};
-use crate::engine::planning::plans::{PlanRequest, summary};
-use crate::engine::planning::triggers::is_new_refusal;
-use crate::engine::{Engine, RETRY_PLANNED, rules};
-use crate::model::link::Divert;
-use crate::model::plan::{self, Plan};
-use crate::model::topology::Strategy;
-use crate::model::{NodeId, Span, freshness};
+use quorate_model::link::Divert;
+use quorate_model::plan::{self, Plan};
+use quorate_model::topology::Strategy;
+use quorate_model::{NodeId, Span, freshness, rules};
+
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Automation, Planner};
+use crate::planning::plans::{PlanRequest, summary};
+use crate::planning::triggers::is_new_refusal;
+use crate::{Engine, RETRY_PLANNED};
 
 impl Automation<'_> {
     /// Called after a failover has had its chance to start.
@@ -75,7 +76,7 @@ impl Automation<'_> {
 
 impl Engine {
     /// Why an automatic diversion is overdue.
-    pub(crate) fn diversion_refusal(&self) -> Option<&str> {
+    pub fn diversion_refusal(&self) -> Option<&str> {
         let is_waiting = self.planner().diverts_after().is_some() && self.durable.run.is_none();
         Some(self.triggers.diversion_refusal.as_str()).filter(|why| is_waiting && !why.is_empty())
     }

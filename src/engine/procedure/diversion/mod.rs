@@ -6,18 +6,19 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use quorate_model::command::{Command, Order};
+use quorate_model::plan::{Plan, StepKind};
+use quorate_model::view::{Outcome, StepState, Verdict};
+use quorate_model::words::{Begun, Moved, PartName, Progress, Proof};
+use quorate_model::{Span, Timestamp};
+
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change};
-use crate::engine::Run;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::execution::run::step_id;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::model::command::{Command, Order};
-use crate::model::plan::{Plan, StepKind};
-use crate::model::view::{Outcome, StepState, Verdict};
-use crate::model::words::{Begun, Moved, PartName, Progress, Proof};
-use crate::model::{Span, Timestamp};
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::execution::run::step_id;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest};
 
 pub(super) struct ClientDiversion;
 
@@ -71,7 +72,7 @@ impl Procedure for ClientDiversion {
         let primary = &run.plan.to.node;
         (!is_routing(run) && planner.nodes.get(primary)?.verdict == Verdict::Failed).then(|| {
             Ending::new(
-                crate::engine::rules::OVERTAKEN,
+                quorate_model::rules::OVERTAKEN,
                 Outcome::Aborted,
                 format!("{primary} has failed"),
             )

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::engine::handlers::Planner;
-use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
-use crate::model::link::Diversion;
-use crate::model::loss::LossAccount;
-use crate::model::plan::{Plan, PlanKind, Step, StepKind, is_policy};
-use crate::model::words::{Refusal, joined};
-use crate::model::{NodeId, Span};
+use quorate_model::link::Diversion;
+use quorate_model::loss::LossAccount;
+use quorate_model::plan::{Plan, PlanKind, Step, StepKind, is_policy};
+use quorate_model::words::{Refusal, joined};
+use quorate_model::{NodeId, Span};
+
+use crate::handlers::Planner;
+use crate::planning::plans::{NoPlan, PlanRequest, in_place};
 
 /// Clients wait while the links drain.
 const DRAIN_MAX: Span = Span::secs(10);

@@ -1,16 +1,19 @@
 //! Diversions of a lost cluster, from the reports to the commands.
 
-use crate::engine::tests::{World, report};
-use crate::engine::{Input, PersonOrder};
-use crate::model::Span;
-use crate::model::link::{Divert, Peers};
-use crate::model::loss::LossAccount;
-use crate::model::observation::NodeReport;
-use crate::model::plan::Proposal;
-use crate::model::route::{RouteReport, Written};
-use crate::model::topology::Strategy;
-use crate::model::view::{Outcome, RunView};
-use crate::model::words::PartName;
+use quorate_model::Span;
+use quorate_model::fixtures::report;
+use quorate_model::link::{Divert, Peers};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::Proposal;
+use quorate_model::request::PersonOrder;
+use quorate_model::route::{RouteReport, Written};
+use quorate_model::topology::Strategy;
+use quorate_model::view::{Outcome, RunView};
+use quorate_model::words::PartName;
+
+use crate::Input;
+use crate::testing::World;
 
 /// A steady cluster with a PgBouncer on n2 and n3, whose clients would go to `far` after 20 s.
 fn world() -> World {
@@ -20,7 +23,8 @@ fn world() -> World {
     );
     let text = "cluster_id: c\nname: C\nregions: [r]\nnodes: [{node_id: n3, hostname: h, role: primary, region: r}]
 routes: [{name: pool, nodes: [n3], client: {address: 'h:1'}, pgbouncer: {file: f, databases: {d: ''}}}]";
-    world.engine.cluster.routes = crate::config::cluster::parse("c".as_ref(), text).unwrap().routes;
+    world.engine.cluster.routes =
+        quorate_config::cluster::parse("c".as_ref(), text).unwrap().routes;
     world.engine.cluster.routes[0].nodes.push("n2".into());
     world.engine.policy.strategy = Strategy::Automatic;
     world.input(Input::Peers(Peers { target: Some(Ok("far".into())), ..Peers::default() }));
@@ -62,7 +66,7 @@ fn a_lost_cluster_is_diverted_after_the_set_time_with_an_unknown_loss() {
     assert_eq!(world.orders(), [""; 0]);
     only(&mut world, &own, 2);
     assert_eq!(world.orders()[0], "divert");
-    assert!(world.rules.contains(&crate::engine::rules::DIVERTS));
+    assert!(world.rules.contains(&quorate_model::rules::DIVERTS));
     let run = routed(&mut world);
     assert!(matches!(run.rpo, Some(LossAccount::Unknown { .. })) && run.rto > Some(Span::secs(20)));
     assert!(run.verification.iter().all(|part| part.0 != PartName::Quorum));
@@ -120,8 +124,8 @@ fn a_diversion_does_not_claim_a_lost_primarys_quorum() {
 
 #[test]
 fn a_table_that_is_not_linked_refuses_a_diversion_until_its_loss_is_accepted() {
-    use crate::engine::planning::plans::PlanRequest;
-    use crate::model::avoidable_loss::LossKind;
+    use crate::planning::plans::PlanRequest;
+    use quorate_model::avoidable_loss::LossKind;
 
     let mut world = world();
     let mut primary = report("n1");

@@ -8,19 +8,20 @@ mod progress;
 mod steps;
 mod warming;
 
+use quorate_model::command::Order;
+use quorate_model::observation::ArmedStage;
+use quorate_model::plan::{Plan, PlanKind, StepKind};
+use quorate_model::view::{Outcome, StepState, StepView};
+use quorate_model::words::{Begun, Moved};
+use quorate_model::{NodeId, Span, Timestamp, rules};
+
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::planning::unlogged::has_stopped_with_unlogged;
-use crate::engine::{Fallen, Run, remember, rules};
-use crate::model::command::Order;
-use crate::model::observation::ArmedStage;
-use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::view::{Outcome, StepState, StepView};
-use crate::model::words::{Begun, Moved};
-use crate::model::{NodeId, Span, Timestamp};
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest};
+use crate::planning::unlogged::has_stopped_with_unlogged;
+use crate::{Fallen, Run, remember};
 
 pub(super) struct LeaseChange;
 

@@ -1,16 +1,17 @@
 //! The plan of a lease change, and what makes it out of date.
 
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::plan::{self, Check, Plan, PlanKind};
+use quorate_model::view::Verdict;
+use quorate_model::words::{CheckName, Moved, Refusal};
+use quorate_model::{Member, NodeId};
+
 use super::steps::steps;
 use super::warming;
-use crate::engine::handlers::Planner;
-use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
-use crate::engine::planning::readiness;
-use crate::engine::procedure::{epoch_change, new_losses, source_change};
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::plan::{Check, Plan, PlanKind};
-use crate::model::view::Verdict;
-use crate::model::words::{CheckName, Moved, Refusal};
-use crate::model::{Member, NodeId, plan};
+use crate::handlers::Planner;
+use crate::planning::plans::{NoPlan, PlanRequest, choose};
+use crate::planning::readiness;
+use crate::procedure::{epoch_change, new_losses, source_change};
 
 pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {
     let what = &request.what;
@@ -296,8 +297,7 @@ pub(super) fn changes(planner: &Planner<'_>, plan: &Plan) -> Vec<Moved> {
     moved.extend(source_change(planner, plan, has_stepped_down));
     let overruled = |c: &Check| {
         plan.accept_unknown_loss && planner.ranking().is_waived_by_accepted_loss(c)
-            || !plan.kind.is_planned()
-                && crate::engine::planning::candidates::is_waived_in_outage(c)
+            || !plan.kind.is_planned() && crate::planning::candidates::is_waived_in_outage(c)
             || c.name == CheckName::Replays && plan.frees_replay()
             || c.name == CheckName::CrashLoop
     };

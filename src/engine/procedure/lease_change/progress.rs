@@ -1,14 +1,15 @@
 //! The status of each step of a lease change, derived from the agents' reports.
 
-use crate::engine::Run;
-use crate::engine::execution::run::step_id;
-use crate::engine::handlers::Planner;
-use crate::engine::procedure::StepStatus;
-use crate::model::observation::{ArmedStage, Checkpoint, ResourceState};
-use crate::model::plan::{PlanKind, StepKind};
-use crate::model::view::Verdict;
-use crate::model::words::{Moved, Progress};
-use crate::model::{NodeId, Span};
+use quorate_model::observation::{ArmedStage, Checkpoint, ResourceState};
+use quorate_model::plan::{PlanKind, StepKind};
+use quorate_model::view::Verdict;
+use quorate_model::words::{Moved, Progress};
+use quorate_model::{NodeId, Span};
+
+use crate::Run;
+use crate::execution::run::step_id;
+use crate::handlers::Planner;
+use crate::procedure::StepStatus;
 
 /// How long an automatic switchover from an unhealthy primary waits for the checkpoint.
 const CHECKPOINT_WAIT: Span = Span::secs(5);
@@ -32,7 +33,7 @@ pub(super) fn recheck_plan(planner: &Planner<'_>, run: &mut Run, done: StepStatu
         return done;
     }
     if planner.now.since(*run.doubted.get_or_insert(planner.now))
-        < crate::engine::planning::triggers::OUTDATED_AFTER
+        < crate::planning::triggers::OUTDATED_AFTER
     {
         return StepStatus::Running(Progress::Hesitates { moved: against });
     }

@@ -1,9 +1,10 @@
 //! The steps of a role change, each with its check, its compensation and its time budget.
 
-use crate::engine::evidence::disk_space;
-use crate::engine::handlers::Planner;
-use crate::model::plan::{PlanKind, Step, StepKind};
-use crate::model::{NodeId, Span};
+use quorate_model::plan::{PlanKind, Step, StepKind};
+use quorate_model::{NodeId, Span};
+
+use crate::evidence::disk_space;
+use crate::handlers::Planner;
 
 /// The checkpoint of a large server may take minutes.
 const CHECKPOINT_MAX: Span = Span::secs(600);

@@ -3,16 +3,17 @@
 //! The plane passes the request to the agents, and the engine follows their reports. A warming that fails or
 //! is late never stops a plan.
 
-use crate::engine::evidence::disk_space;
-use crate::engine::handlers::Planner;
-use crate::engine::planning::plans::PlanRequest;
-use crate::engine::procedure::StepStatus;
-use crate::engine::{Engine, Run};
-use crate::model::plan::{PlanKind, Step, StepKind, is_policy};
-use crate::model::view::{StepState, StepView, Verdict};
-use crate::model::warming::{PassState, WarmingRequest};
-use crate::model::words::Progress;
-use crate::model::{NodeId, Span};
+use quorate_model::plan::{PlanKind, Step, StepKind, is_policy};
+use quorate_model::view::{StepState, StepView, Verdict};
+use quorate_model::warming::{PassState, WarmingRequest};
+use quorate_model::words::Progress;
+use quorate_model::{NodeId, Span};
+
+use crate::evidence::disk_space;
+use crate::handlers::Planner;
+use crate::planning::plans::PlanRequest;
+use crate::procedure::StepStatus;
+use crate::{Engine, Run};
 
 /// An agent that has not begun by then has not got the request.
 const START_MAX: Span = Span::secs(5);
@@ -113,7 +114,7 @@ pub(super) fn status(planner: &Planner<'_>, run: &Run, step: &StepView) -> StepS
 
 impl Engine {
     /// What the agents should be warming now.
-    pub(crate) fn warming_request(&self) -> Option<WarmingRequest> {
+    pub fn warming_request(&self) -> Option<WarmingRequest> {
         let primary = self.durable.holder.as_ref()?.node.clone();
         if let Some(run) = &self.durable.run {
             let standbys = vec![due(run)?.node.clone()];
@@ -136,13 +137,14 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::tests::{World, report, stepped_down};
-    use crate::model::Lsn;
-    use crate::model::observation::NodeReport;
-    use crate::model::plan::Proposal;
-    use crate::model::topology::Strategy;
-    use crate::model::warming::{Pass, Pressure, Warmth};
-    use crate::model::writes::WriteRecord;
+    use crate::testing::World;
+    use quorate_model::Lsn;
+    use quorate_model::fixtures::{report, stepped_down};
+    use quorate_model::observation::NodeReport;
+    use quorate_model::plan::Proposal;
+    use quorate_model::topology::Strategy;
+    use quorate_model::warming::{Pass, Pressure, Warmth};
+    use quorate_model::writes::WriteRecord;
 
     fn able(node: &str) -> NodeReport {
         let mut report = report(node);

@@ -1,10 +1,11 @@
 //! What a plan needs to lower `max_connections` or its kin. The successor takes the values at its
 //! promotion, and the others can restart with them only once they have replayed that.
 
+use quorate_model::maintenance::Maintenance;
+use quorate_model::plan::{Plan, Step, StepKind};
+use quorate_model::words::joined;
+
 use super::plan::step;
-use crate::model::maintenance::Maintenance;
-use crate::model::plan::{Plan, Step, StepKind};
-use crate::model::words::joined;
 
 /// Whether the standbys have nothing to try out before the switchover. A reset may also raise a value.
 pub(super) fn is_all(wanted: &Maintenance) -> bool {

@@ -7,21 +7,22 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-use self::progress::{is_early, is_own};
+use quorate_model::plan::{Plan, PlanKind, StepKind};
+use quorate_model::view::{Outcome, StepState, Verdict};
+use quorate_model::words::{Begun, Moved, PartName, Progress};
+use quorate_model::{Span, Timestamp, rules};
+
 use super::lease_change::LeaseChange;
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change, source_change};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Run, rules};
-use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::view::{Outcome, StepState, Verdict};
-use crate::model::words::{Begun, Moved, PartName, Progress};
-use crate::model::{Span, Timestamp};
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest};
+use progress::{is_early, is_own};
 
 pub(super) use plan::STEP_MAX;
-pub(in crate::engine) use progress::undo_trials;
+pub(crate) use progress::undo_trials;
 
 pub(super) struct RollingChange;
 

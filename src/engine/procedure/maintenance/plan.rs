@@ -1,19 +1,20 @@
 //! The plan of a rolling restart or a change of settings.
 
+use quorate_model::maintenance::{Maintenance, check_changes, describe};
+use quorate_model::observation::ResourceState;
+use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::words::{Refusal, joined};
+use quorate_model::{Member, NodeId, Span};
+
 use super::lowering;
 use super::progress::report;
-use crate::engine::handlers::Planner;
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest, in_place};
-use crate::engine::procedure::Procedure as _;
-use crate::engine::procedure::lease_change::LeaseChange;
-use crate::model::maintenance::{Maintenance, check_changes, describe};
-use crate::model::observation::ResourceState;
-use crate::model::plan::{Plan, PlanKind, Step, StepKind};
-use crate::model::words::{Refusal, joined};
-use crate::model::{Member, NodeId, Span};
+use crate::handlers::Planner;
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest, in_place};
+use crate::procedure::Procedure as _;
+use crate::procedure::lease_change::LeaseChange;
 
-pub(in crate::engine::procedure) const STEP_MAX: Span = Span::secs(30);
+pub(in crate::procedure) const STEP_MAX: Span = Span::secs(30);
 const RESTART_MAX: Span = Span::secs(300);
 
 pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<Plan, NoPlan> {

@@ -1,16 +1,17 @@
 //! Follows the nodes through the stages of a plan, and has them undo one that did not finish.
 
-use crate::engine::Run;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::execution::run::step_id;
-use crate::engine::handlers::Planner;
-use crate::engine::procedure::StepStatus;
-use crate::model::command::{Command, Order};
-use crate::model::maintenance::{MaintenanceReport, Stage};
-use crate::model::plan::StepKind;
-use crate::model::view::StepState;
-use crate::model::words::{Progress, joined};
-use crate::model::{NodeId, Span};
+use quorate_model::command::{Command, Order};
+use quorate_model::maintenance::{MaintenanceReport, Stage};
+use quorate_model::plan::StepKind;
+use quorate_model::view::StepState;
+use quorate_model::words::{Progress, joined};
+use quorate_model::{NodeId, Span};
+
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::execution::run::step_id;
+use crate::handlers::Planner;
+use crate::procedure::StepStatus;
 
 /// How long a restarted standby has to stream. The primary's last report may still show its old connection.
 const STREAMS_FOR: Span = Span::secs(2);
@@ -143,7 +144,7 @@ pub(super) fn send_commands(
 }
 
 /// A node that has only missed the last step is left to fetch the result from its peers.
-pub(in crate::engine) fn undo_trials(planner: &Planner<'_>, decision: &mut DecisionBuilder) {
+pub(crate) fn undo_trials(planner: &Planner<'_>, decision: &mut DecisionBuilder) {
     let trials = || {
         planner
             .evidence()

@@ -1,10 +1,12 @@
 //! A rolling change that goes wrong.
 
-use crate::engine::tests::{World, report, stepped_down};
-use crate::model::maintenance::{Maintenance, MaintenanceReport, Stage};
-use crate::model::observation::NodeReport;
-use crate::model::plan::{PlanKind, Proposal, StepKind};
-use crate::model::topology::Strategy;
+use quorate_model::fixtures::{report, stepped_down};
+use quorate_model::maintenance::{Maintenance, MaintenanceReport, Stage};
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::{PlanKind, Proposal, StepKind};
+use quorate_model::topology::Strategy;
+
+use crate::testing::World;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -45,7 +47,7 @@ fn standbys_restart_after_the_switchover_for_a_lower_limit_and_before_it_for_any
         all_report(&mut world, &MaintenanceReport::default(), report);
         let words = Vec::from_iter(words.split(' ').map(String::from));
         let mut wanted = Maintenance {
-            changes: crate::model::maintenance::parse_changes(&words).unwrap(),
+            changes: quorate_model::maintenance::parse_changes(&words).unwrap(),
             running: [("max_connections".into(), "100".into())].into(),
             restarts: NODES.map(Into::into).into(),
             ..Maintenance::default()

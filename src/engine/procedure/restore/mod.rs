@@ -3,20 +3,21 @@
 mod plan;
 mod progress;
 
-use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification, epoch_change};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Run, rules};
-use crate::model::backup::BackupTask;
-use crate::model::command::Order;
-use crate::model::plan::{Plan, StepKind};
-use crate::model::view::Outcome;
-use crate::model::words::{Begun, Moved, Refusal};
-use crate::model::{Span, Timestamp};
+use quorate_model::backup::BackupTask;
+use quorate_model::command::Order;
+use quorate_model::plan::{Plan, StepKind};
+use quorate_model::view::Outcome;
+use quorate_model::words::{Begun, Moved, Refusal};
+use quorate_model::{Span, Timestamp, rules};
 
-pub(in crate::engine) use progress::cancel_restores;
+use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification, epoch_change};
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest};
+
+pub(crate) use progress::cancel_restores;
 
 pub(super) struct PointInTimeRestore;
 

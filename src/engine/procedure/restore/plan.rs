@@ -1,12 +1,13 @@
 //! The plan of a restore.
 
-use crate::engine::JUDGE_INTERVAL_CALM;
-use crate::engine::handlers::Planner;
-use crate::engine::planning::plans::PlanRequest;
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::plan::{Plan, PlanKind, Step, StepKind};
-use crate::model::restore::{Restore, RestoreRequest};
-use crate::model::{DatabaseKind, NodeId, Span};
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::restore::{Restore, RestoreRequest};
+use quorate_model::{DatabaseKind, NodeId, Span};
+
+use crate::JUDGE_INTERVAL_CALM;
+use crate::handlers::Planner;
+use crate::planning::plans::PlanRequest;
 
 /// The timelines that are left to the old cluster, whose primary may resume while the restore runs.
 const SPARE_TIMELINES: u32 = 10;

@@ -1,18 +1,19 @@
 //! Follows a restore through the agents' reports. Once its target is fenced, the agents finish it without
 //! the plane.
 
-use crate::engine::Run;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::execution::run::step_id;
-use crate::engine::handlers::Planner;
-use crate::engine::procedure::StepStatus;
-use crate::model::command::{Command, Order};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::StepKind;
-use crate::model::restore::{RestoreReport, RestoreStage, RestoreStep};
-use crate::model::view::Verdict;
-use crate::model::words::{Part, PartName, Progress, joined};
-use crate::model::{Digest, NodeId};
+use quorate_model::command::{Command, Order};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::StepKind;
+use quorate_model::restore::{RestoreReport, RestoreStage, RestoreStep};
+use quorate_model::view::Verdict;
+use quorate_model::words::{Part, PartName, Progress, joined};
+use quorate_model::{Digest, NodeId};
+
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::execution::run::step_id;
+use crate::handlers::Planner;
+use crate::procedure::StepStatus;
 
 fn restore_report<'a>(planner: &Planner<'a>, node: &NodeId) -> Option<&'a RestoreReport> {
     planner.evidence().report(node)?.backup.as_ref()?.restore.as_ref()
@@ -134,9 +135,10 @@ pub(super) fn send_restore_commands(
 }
 
 /// Has the agents discard a restore that was aborted.
-pub(in crate::engine) fn cancel_restores(planner: &Planner<'_>, decision: &mut DecisionBuilder) {
+pub(crate) fn cancel_restores(planner: &Planner<'_>, decision: &mut DecisionBuilder) {
     let aborted = planner.durable.last_run.as_ref().filter(|run| run.body.restore.is_some());
-    let Some(run) = aborted.filter(|run| run.outcome == Some(crate::model::view::Outcome::Aborted))
+    let Some(run) =
+        aborted.filter(|run| run.outcome == Some(quorate_model::view::Outcome::Aborted))
     else {
         return;
     };

@@ -3,18 +3,19 @@
 
 mod plan;
 
+use quorate_model::plan::{Plan, StepKind};
+use quorate_model::supervised::{Attempt, Tool};
+use quorate_model::view::{Outcome, StepState, Verdict};
+use quorate_model::words::{Basis, Begun, Moved, PartName, Progress};
+use quorate_model::{Span, Timestamp, rules};
+
 use super::lease_change::LeaseChange;
 use super::{Ending, Procedure, StepStatus, Verification};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::Footprint;
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Effect, Run, rules};
-use crate::model::plan::{Plan, StepKind};
-use crate::model::supervised::{Attempt, Tool};
-use crate::model::view::{Outcome, StepState, Verdict};
-use crate::model::words::{Basis, Begun, Moved, PartName, Progress};
-use crate::model::{Span, Timestamp};
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::Footprint;
+use crate::planning::plans::{NoPlan, PlanRequest};
+use crate::{Effect, Run};
 
 pub(super) struct SupervisedSwitchover(pub(super) Tool);
 

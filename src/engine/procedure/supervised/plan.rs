@@ -1,14 +1,15 @@
 //! The plan of a switchover that the tool carries out.
 
-use crate::engine::handlers::Planner;
-use crate::engine::planning::plans::{NoPlan, PlanRequest, choose};
-use crate::engine::supervised::state::member;
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::plan::{Plan, PlanKind, Step, StepKind};
-use crate::model::supervised::Tool;
-use crate::model::view::Verdict;
-use crate::model::words::{Basis, Refusal};
-use crate::model::{NodeId, Span};
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::supervised::Tool;
+use quorate_model::view::Verdict;
+use quorate_model::words::{Basis, Refusal};
+use quorate_model::{NodeId, Span};
+
+use crate::handlers::Planner;
+use crate::planning::plans::{NoPlan, PlanRequest, choose};
+use crate::supervised::state::member;
 
 fn unsupported(why: String) -> NoPlan {
     NoPlan::new(Refusal::Supervised { why })

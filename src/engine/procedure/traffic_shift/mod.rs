@@ -11,16 +11,17 @@
 mod plan;
 mod progress;
 
+use quorate_model::plan::{Plan, PlanKind, StepKind};
+use quorate_model::view::Outcome;
+use quorate_model::words::{Begun, Moved, joined};
+use quorate_model::{NodeId, Span, Timestamp, rules};
+
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change, source_change};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::Footprint;
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Run, rules};
-use crate::model::plan::{Plan, PlanKind, StepKind};
-use crate::model::view::Outcome;
-use crate::model::words::{Begun, Moved, joined};
-use crate::model::{NodeId, Span, Timestamp};
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::Footprint;
+use crate::planning::plans::{NoPlan, PlanRequest};
 
 pub(super) struct TrafficShift;
 
@@ -55,7 +56,7 @@ impl Procedure for TrafficShift {
             .demoted()
             .filter(|from| plan.shares.iter().all(|s| s.node != **from || s.after < s.before));
         let now = planner.ranking().candidates(away);
-        let gains = |c: &&crate::model::plan::Candidate| {
+        let gains = |c: &&quorate_model::plan::Candidate| {
             plan.shares.iter().any(|s| s.node == c.node && s.after > s.before)
         };
         let mut moved = Vec::from_iter(epoch_change(planner, plan));

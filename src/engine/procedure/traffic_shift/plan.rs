@@ -1,16 +1,17 @@
 //! The plan of a traffic shift: its shares, steps and effect on clients.
 
-use crate::engine::handlers::Planner;
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::sharing::distribute::Distribution;
-use crate::engine::sharing::units_of;
-use crate::model::loss::{FenceRung, LossAccount};
-use crate::model::plan::{Plan, PlanKind, Step, StepKind};
-use crate::model::share::{Conflicts, ShareChange};
-use crate::model::topology::Node;
-use crate::model::view::Verdict;
-use crate::model::words::{Basis, Excluded, Refusal, joined};
-use crate::model::{Member, NodeId, Span};
+use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::share::{Conflicts, ShareChange};
+use quorate_model::topology::Node;
+use quorate_model::view::Verdict;
+use quorate_model::words::{Basis, Excluded, Refusal, joined};
+use quorate_model::{Member, NodeId, Span};
+
+use crate::handlers::Planner;
+use crate::planning::plans::{NoPlan, PlanRequest};
+use crate::sharing::distribute::Distribution;
+use crate::sharing::units_of;
 
 /// Builds a plan that changes the traffic shares.
 ///

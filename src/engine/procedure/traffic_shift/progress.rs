@@ -1,16 +1,17 @@
 //! The status of each step of a traffic shift, its commands, and the final verification.
 
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::execution::run::step_id;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::procedure::StepStatus;
-use crate::engine::{Run, rules};
-use crate::model::command::{Command, Order};
-use crate::model::plan::StepKind;
-use crate::model::share::ShareChange;
-use crate::model::view::Verdict;
-use crate::model::words::{Part, PartName, Progress, Proof};
-use crate::model::{NodeId, Span};
+use quorate_model::command::{Command, Order};
+use quorate_model::plan::StepKind;
+use quorate_model::share::ShareChange;
+use quorate_model::view::Verdict;
+use quorate_model::words::{Part, PartName, Progress, Proof};
+use quorate_model::{NodeId, Span, rules};
+
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::execution::run::step_id;
+use crate::handlers::{Planner, Runner};
+use crate::procedure::StepStatus;
 
 /// How long load is observed after a change. Routers need time to follow, and load is measured over
 /// seconds.
@@ -163,7 +164,7 @@ fn drained(
             return StepStatus::Running(Progress::Silent { node: s.node.clone() });
         };
         if report.resource.sessions > 0
-            || report.resource.state == crate::model::observation::ResourceState::Primary
+            || report.resource.state == quorate_model::observation::ResourceState::Primary
         {
             return StepStatus::Running(Progress::Sessions {
                 node: s.node.clone(),

@@ -4,26 +4,27 @@
 mod plan;
 mod progress;
 
+use quorate_model::backup::BackupTask;
+use quorate_model::command::Order;
+use quorate_model::plan::{Plan, StepKind};
+use quorate_model::upgrade::{Survey, Upgrade};
+use quorate_model::view::Outcome;
+use quorate_model::words::{Begun, Moved, PartName};
+use quorate_model::{Span, Timestamp};
+
 use super::lease_change::LeaseChange;
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification, epoch_change, reinstalled};
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::handlers::{Planner, Runner};
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest};
-use crate::engine::{Engine, Run};
-use crate::model::backup::BackupTask;
-use crate::model::command::Order;
-use crate::model::plan::{Plan, StepKind};
-use crate::model::upgrade::{Survey, Upgrade};
-use crate::model::view::Outcome;
-use crate::model::words::{Begun, Moved, PartName};
-use crate::model::{Span, Timestamp};
+use crate::decision::DecisionBuilder;
+use crate::handlers::{Planner, Runner};
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest};
+use crate::{Engine, Run};
 
-pub(in crate::engine) use progress::{cancel_upgrades, request_abort};
+pub(crate) use progress::{cancel_upgrades, request_abort};
 
 impl Engine {
     /// The obstacles that no single host shows.
-    pub(crate) fn survey_upgrade(&self, wanted: &Upgrade) -> Survey {
+    pub fn survey_upgrade(&self, wanted: &Upgrade) -> Survey {
         Survey { obstacles: plan::obstacles(&self.planner(), wanted), ..Survey::default() }
     }
 }

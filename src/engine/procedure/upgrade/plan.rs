@@ -1,15 +1,16 @@
 //! The plan of a major upgrade, and what the plane refuses one for.
 
-use crate::engine::handlers::Planner;
-use crate::engine::planning::footprint::{Destination, Footprint};
-use crate::engine::planning::plans::{NoPlan, PlanRequest, choose, in_place};
-use crate::model::backup::{BackupTask, TaskReport};
-use crate::model::loss::LossAccount;
-use crate::model::observation::NodeReport;
-use crate::model::plan::{Plan, PlanKind, Step, StepKind};
-use crate::model::upgrade::Upgrade;
-use crate::model::words::{Excluded, Refusal};
-use crate::model::{DatabaseKind, NodeId, Span};
+use quorate_model::backup::{BackupTask, TaskReport};
+use quorate_model::loss::LossAccount;
+use quorate_model::observation::NodeReport;
+use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::upgrade::Upgrade;
+use quorate_model::words::{Excluded, Refusal};
+use quorate_model::{DatabaseKind, NodeId, Span};
+
+use crate::handlers::Planner;
+use crate::planning::footprint::{Destination, Footprint};
+use crate::planning::plans::{NoPlan, PlanRequest, choose, in_place};
 
 /// The limit for the steps that take as long as the database is large.
 const LONG: Span = Span::secs(48 * 3_600);

@@ -1,18 +1,19 @@
 //! Follows a major upgrade through the agents' reports.
 
-use crate::engine::Run;
-use crate::engine::decision::DecisionBuilder;
-use crate::engine::execution::run::step_id;
-use crate::engine::handlers::Planner;
-use crate::engine::procedure::StepStatus::{self, Done, Failed, Running};
-use crate::model::backup::{BackupTask, TaskReport};
-use crate::model::command::{Command, Order};
-use crate::model::observation::{NodeReport, ResourceState};
-use crate::model::plan::StepKind;
-use crate::model::upgrade::{Choice, Stage, UpgradeState, UpgradeStep};
-use crate::model::view::Verdict;
-use crate::model::words::{Progress, joined};
-use crate::model::{Digest, NodeId, Span};
+use quorate_model::backup::{BackupTask, TaskReport};
+use quorate_model::command::{Command, Order};
+use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::plan::StepKind;
+use quorate_model::upgrade::{Choice, Stage, UpgradeState, UpgradeStep};
+use quorate_model::view::Verdict;
+use quorate_model::words::{Progress, joined};
+use quorate_model::{Digest, NodeId, Span};
+
+use crate::Run;
+use crate::decision::DecisionBuilder;
+use crate::execution::run::step_id;
+use crate::handlers::Planner;
+use crate::procedure::StepStatus::{self, Done, Failed, Running};
 
 /// How long the agents get to restore writes after an abort or a failure. Then the run ends, and the policy applies.
 const RETURN_MAX: Span = Span::secs(20);
@@ -230,7 +231,7 @@ pub(super) fn send_commands(
 }
 
 /// Asks every node that has not voted to vote for an abort.
-pub(in crate::engine) fn request_abort(
+pub(crate) fn request_abort(
     planner: &Planner<'_>,
     decision: &mut DecisionBuilder,
     plan: &Digest,
@@ -253,7 +254,7 @@ pub(in crate::engine) fn request_abort(
 }
 
 /// Ends the suspension of failover after a run that ended without a decision.
-pub(in crate::engine) fn cancel_upgrades(planner: &Planner<'_>, decision: &mut DecisionBuilder) {
+pub(crate) fn cancel_upgrades(planner: &Planner<'_>, decision: &mut DecisionBuilder) {
     if let Some(run) = planner.durable.last_run.as_ref().filter(|run| run.body.upgrade.is_some()) {
         request_abort(planner, decision, &run.plan, &run.why);
     }

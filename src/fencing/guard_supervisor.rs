@@ -1,0 +1,244 @@
+//! The guard's supervisor: a dedicated thread that starts the guard, sends it every deadline, and
+//! replaces it if it dies, disagrees or has another version. It always works on the newest order.
+//! The agent's loop never waits for it, and is notified of what the guard acknowledged.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use quorate_model::Timestamp;
+use quorate_os as os;
+use tokio::sync::mpsc;
+
+use crate::demotion::Demoter;
+use crate::guard::{Armed, Guard};
+use crate::managed_server::ManagedServer;
+
+/// How often to check that the guard is alive, in case its exit is not signalled.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The delay between attempts to start a guard.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// A numbered deadline for the guard; `until` is `None` to disarm it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Order {
+    number: u64,
+    until: Option<Timestamp>,
+}
+
+/// The supervisor's status, sent to the agent's loop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Kept {
+    /// The number of the newest order that the guard has acknowledged.
+    pub(crate) confirmed: u64,
+    /// The guard's PID; `None` if no guard responds.
+    pub pid: Option<u32>,
+    /// Why there is no guard; empty if there is one.
+    pub trouble: String,
+}
+
+/// The agent loop's handle to the supervisor thread.
+#[derive(Debug)]
+pub struct Keeper {
+    order: Arc<(Mutex<Order>, Condvar)>,
+    /// Status updates, oldest first.
+    pub kept: mpsc::UnboundedReceiver<Kept>,
+    /// The numbers and times of unacknowledged orders, oldest first.
+    pending: std::collections::VecDeque<(u64, Timestamp)>,
+    /// A deadline was acknowledged since the guard was last disarmed.
+    guarded: bool,
+    /// An earlier guard that could not be adopted is being left running.
+    waits: bool,
+}
+
+impl Keeper {
+    /// Starts the thread, with the adopted guard if there is one. A guard that could not be adopted
+    /// (it has another version, or the state directory was lost) may be armed with the only known
+    /// deadline for the local server. It is left running until there is a deadline for a new guard,
+    /// or the server is not writable.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn start(
+        state_dir: &Path,
+        server: ManagedServer,
+        demoter: Option<Demoter>,
+        adopted: Option<Guard>,
+        armed: Option<Timestamp>,
+    ) -> std::io::Result<Self> {
+        let (told, kept) = mpsc::unbounded_channel();
+        let guarded = armed.is_some();
+        let waits = adopted.is_none() && Guard::is_left(state_dir);
+        let order = Arc::new((Mutex::new(Order { number: 0, until: armed }), Condvar::new()));
+        let work = Work {
+            state_dir: state_dir.to_owned(),
+            managed: server,
+            outdated: adopted.as_ref().is_some_and(Guard::is_outdated),
+            guard: adopted,
+            demoter,
+            knows_target: None,
+            waits,
+            order: Arc::clone(&order),
+            done: guarded.then_some(Order { number: 0, until: armed }),
+            told,
+        };
+        os::threads::named("guard-keeper").spawn(move || work.run())?;
+        let pending = std::collections::VecDeque::new();
+        Ok(Self { order, kept, pending, guarded, waits })
+    }
+
+    /// Sets the time at which the guard kills the server (`None`: never). Does not block.
+    pub fn order(&mut self, until: Option<Timestamp>) {
+        let mut order = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *order = Order { number: order.number + 1, until };
+        self.order.1.notify_all();
+        if until.is_some() {
+            self.pending.push_back((order.number, os::now()));
+        } else {
+            // No acknowledgement is needed: a guard that misses this finds the server already
+            // stopped.
+            self.pending.clear();
+            self.guarded = false;
+        }
+    }
+
+    /// Call when a health check finds no writable server, so an earlier guard is no longer needed.
+    pub fn nothing_writes(&mut self) {
+        if std::mem::take(&mut self.waits) {
+            self.order(None);
+        }
+    }
+
+    /// Records a status update from the thread.
+    pub fn note(&mut self, kept: &Kept) {
+        let before = self.pending.len();
+        self.pending.retain(|(number, _)| *number > kept.confirmed);
+        self.guarded |= self.pending.len() < before;
+    }
+
+    /// When the oldest unacknowledged deadline was sent; `None` if all are acknowledged.
+    pub fn unconfirmed(&self) -> Option<Timestamp> {
+        self.pending.front().map(|(_, at)| *at)
+    }
+
+    /// Whether the guard is armed and has acknowledged the newest deadline.
+    pub fn is_guarded(&self) -> bool {
+        self.guarded && self.pending.is_empty()
+    }
+}
+
+struct Work {
+    state_dir: PathBuf,
+    managed: ManagedServer,
+    guard: Option<Guard>,
+    /// `None` without Redis.
+    demoter: Option<Demoter>,
+    /// The PID of the guard that was told how to demote Redis.
+    knows_target: Option<u32>,
+    /// The guard runs an older binary. It is replaced at the first order, or at once if it would
+    /// kill a Redis that a new one demotes.
+    outdated: bool,
+    /// An earlier guard is left running until the first order.
+    waits: bool,
+    order: Arc<(Mutex<Order>, Condvar)>,
+    /// The last order that the current guard acknowledged.
+    done: Option<Order>,
+    told: mpsc::UnboundedSender<Kept>,
+}
+
+impl Work {
+    /// Runs until the agent's loop has exited.
+    fn run(mut self) {
+        let (mut last, mut watched) = (None, None);
+        let mut came = Instant::now();
+        loop {
+            let trouble = self.work().map_or_else(|e| e.to_string(), |()| String::new());
+            let pid = self.guard.as_ref().map(|g| g.pid);
+            if std::mem::replace(&mut watched, pid) != pid {
+                self.wake_on_guard_exit();
+                came = Instant::now();
+            }
+            let confirmed = self.done.map_or(0, |order| order.number);
+            let kept = Kept { confirmed, pid, trouble };
+            let pause = if kept.trouble.is_empty() { POLL_INTERVAL } else { RETRY };
+            if last.as_ref() != Some(&kept) {
+                if self.told.send(kept.clone()).is_err() {
+                    return;
+                }
+                last = Some(kept);
+            }
+            let order = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let lives = !self.guard.as_ref().is_some_and(Guard::is_gone);
+            if Some(*order) == self.done && lives || pause == RETRY {
+                // Poisoned or timed out: the order is read again in either case.
+                drop(self.order.1.wait_timeout(order, pause));
+            } else {
+                drop(order);
+            }
+            if self.guard.as_ref().is_some_and(Guard::is_gone) {
+                // Limit the restart rate of guards that exit immediately.
+                std::thread::sleep(RETRY.saturating_sub(came.elapsed()));
+            }
+        }
+    }
+
+    /// Wakes the supervisor when the guard exits. If no thread can be started for that, the next
+    /// poll or order detects the exit.
+    fn wake_on_guard_exit(&self) {
+        let Some(ended) = self.guard.as_ref().and_then(Guard::wait_for_end) else { return };
+        let order = Arc::clone(&self.order);
+        let _ = os::threads::named("guard-end").spawn(move || {
+            ended();
+            // Take the lock, so that the wakeup is not lost between the supervisor's check and its
+            // wait.
+            let _held = order.0.lock();
+            order.1.notify_all();
+        });
+    }
+
+    fn newest(&self) -> Order {
+        *self.order.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// One step towards the newest order.
+    fn work(&mut self) -> std::io::Result<()> {
+        let newest = self.newest();
+        self.waits &= newest.number == 0;
+        if self.waits {
+            self.done = Some(newest);
+            return Ok(());
+        }
+        let runs = || self.managed.server().is_some_and(|server| server.process.still_runs());
+        let outdated = self.outdated && (newest.number > 0 || self.demoter.is_some() && runs());
+        self.outdated &= !outdated;
+        if outdated || self.guard.as_ref().is_none_or(Guard::is_gone) {
+            (self.guard, self.done) = (None, None);
+            self.guard = Some(Guard::replace(&self.state_dir)?);
+        }
+        let order = self.newest();
+        if self.done == Some(order) {
+            return Ok(());
+        }
+        let Some(guard) = &mut self.guard else { return Ok(()) };
+        let is_new = self.knows_target.replace(guard.pid) != Some(guard.pid);
+        let told = match self.demoter.as_ref().and_then(Demoter::target) {
+            Some(target) if is_new => guard.set_target(&target),
+            _ => Ok(()),
+        };
+        let told = told.and_then(|()| match order.until {
+            Some(until) => guard.arm(&Armed { until, folders: self.managed.folders() }),
+            None => guard.stand_down(),
+        });
+        match told {
+            Ok(()) => self.done = Some(order),
+            // The guard died, froze, guards another directory or has another version. The next step
+            // starts a new one.
+            Err(error) => {
+                os::signal(guard.pid, rustix::process::Signal::KILL);
+                (self.guard, self.done) = (None, None);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}

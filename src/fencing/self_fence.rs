@@ -1,0 +1,101 @@
+//! The self-fence: a dedicated thread that kills this node's server when the lease ends. Setting
+//! its deadline never blocks, and the kill depends on no store, socket, guard or file. The guard
+//! does the same from another process, in case the agent is frozen or dead.
+
+use std::sync::Arc;
+
+use quorate_model::{Span, Timestamp};
+use quorate_os as os;
+
+use crate::deadline::Deadline;
+use crate::demotion::Demoter;
+use crate::managed_server::ManagedServer;
+
+/// How long to keep killing processes that do not exit.
+const KILL_MAX: Span = Span::secs(30);
+
+/// The agent's handle to the self-fence thread.
+#[derive(Debug)]
+pub struct Fence {
+    deadline: Arc<Deadline<()>>,
+    /// `None` without Redis.
+    demoter: Option<Demoter>,
+}
+
+impl Fence {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// If no thread or file descriptor is available.
+    pub fn start(managed: ManagedServer, demoter: Option<Demoter>) -> std::io::Result<Self> {
+        let deadline = Arc::new(Deadline::new()?);
+        let fence = Self { deadline: Arc::clone(&deadline), demoter: demoter.clone() };
+        os::threads::named("self-fence").spawn(move || {
+            loop {
+                let (at, ()) = deadline.passed(|| ());
+                let spared = demoter.as_ref().and_then(|demoter| demoter.spared(at));
+                let mut directories = managed.known_folders();
+                directories.retain(|directory| Some(*directory) != spared);
+                let server = managed.server().filter(|server| Some(server.folder) != spared);
+                let until = os::now() + KILL_MAX;
+                let (killed, remaining) =
+                    os::kill_all_in(&directories, server.map(|server| server.process), until);
+                if spared.is_some() {
+                    tracing::error!("lease expired: Redis is read-only");
+                }
+                if spared.is_none() || killed > 0 {
+                    let late = os::now().since(at);
+                    tracing::error!(
+                        killed,
+                        survivors = remaining.len(),
+                        "lease expired: the database was killed {late} after its deadline"
+                    );
+                }
+            }
+        })?;
+        Ok(fence)
+    }
+
+    /// Kills the server at `until`, unless the deadline is changed first.
+    pub fn arm(&self, until: Timestamp) {
+        self.set(Some(until));
+    }
+
+    /// Clears the deadline. Call only when no writable server is running.
+    pub fn stand_down(&self) {
+        self.set(None);
+    }
+
+    fn set(&self, until: Option<Timestamp>) {
+        self.deadline.set(until.map(|until| (until, ())));
+        if let Some(demoter) = &self.demoter {
+            demoter.arm(until);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// The server must not outlive the lease, even if the rest of the agent hangs.
+    #[test]
+    fn the_server_is_killed_at_the_deadline_but_not_while_it_is_extended() {
+        let top = tempfile::tempdir().unwrap();
+        let (state, data) = (top.path().join("state"), top.path().join("data"));
+        std::fs::create_dir(&state).unwrap();
+        std::fs::create_dir(&data).unwrap();
+        let mut child = Command::new("sleep").arg("60").current_dir(&data).spawn().unwrap();
+        let server = ManagedServer::open(&state, &data, top.path(), 1).unwrap();
+        server.note(child.id()).unwrap();
+        std::fs::remove_dir(&data).unwrap();
+        let fence = Fence::start(server, None).unwrap();
+        let began = os::now();
+        fence.arm(began + Span::millis(150));
+        fence.arm(began + Span::millis(300));
+        assert_eq!(child.wait().unwrap().code(), None, "killed by a signal");
+        assert!(os::now() >= began + Span::millis(300), "not before the newest deadline");
+    }
+}

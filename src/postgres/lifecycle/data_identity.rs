@@ -1,0 +1,323 @@
+//! Identifies the local data: its system identifier, its timeline, and whether it has diverged. A
+//! server found writable without a lease is stopped immediately and marked as a rogue primary,
+//! because its WAL may reuse a timeline number that another node wrote.
+
+use std::path::{Path, PathBuf};
+
+use quorate_machine::{Goal, Upstream};
+use quorate_model::message::message;
+use quorate_model::observation::{ResourceState, StopEvidence};
+use quorate_model::{DataFound, Lsn, Position, TimelineHistory};
+use quorate_os as os;
+use quorate_os::processes;
+use quorate_pgclient::sql::StandbyLook;
+use quorate_pgdata::control::{Control, is_in_production, system_identifier};
+use quorate_pgdata::{directory, wal};
+
+use super::choice::Comparison;
+use super::resetwal;
+use super::stop::STARTED_BY_OTHERS;
+use crate::monitor::wal_fingerprint::EXCHANGED;
+use crate::parts::DataState;
+use crate::rebuild::owners_files;
+use crate::report::Report;
+use crate::{Done, Driver, Setup, failed};
+
+/// The marker file of a server that was writable without a lease. It is inside the data directory,
+/// so a clone or rewind removes it.
+fn rogue_marker_path(data_dir: &Path) -> PathBuf {
+    data_dir.join("quorate.stray")
+}
+
+impl DataState {
+    /// Reads the identity of the data from disk. The flushed position is updated by polling.
+    pub(crate) fn identify(&self, setup: &Setup, report: &mut Report) {
+        let data_dir = &setup.config.data_dir;
+        let mark = rogue_marker_path(data_dir);
+        if self.expected.borrow().pardoned && mark.exists() {
+            // Two operators signed an override that accepts this data as the cluster's history.
+            match std::fs::remove_file(&mark) {
+                Ok(()) => tracing::warn!(
+                    "removed the rogue primary marker, as approved by two \
+                    operators: {}",
+                    mark.display()
+                ),
+                Err(error) => tracing::error!("{}: {error}", mark.display()),
+            }
+        }
+        let known = &report.resource.data;
+        report.resource.data = DataFound {
+            system: system_identifier(data_dir),
+            line: wal::newest_timeline(data_dir).map(|t| wal::history(data_dir, t)),
+            stray: mark.exists(),
+            flushed: known.flushed,
+            print: known.print,
+            rebuilt: known.rebuilt,
+        };
+    }
+
+    pub(crate) fn reject(&self, setup: &Setup, report: &mut Report, why: String) {
+        tracing::error!("{why}");
+        mark_rogue_primary(setup, &why);
+        report.note_found(why, "diverged WAL is saved when the node is rebuilt".into());
+        self.identify(setup, report);
+    }
+
+    /// Marks a stopped data directory that was opened for writing outside the agent since this node
+    /// was last a standby.
+    pub(crate) async fn mark_if_opened(&self, setup: &Setup, report: &mut Report) -> Done {
+        let data_dir = setup.config.data_dir.clone();
+        self.identify(setup, report);
+        let pardoned = self.expected.borrow().pardoned;
+        if report.resource.data.stray || pardoned || data_dir.join("backup_label").exists() {
+            return Ok(());
+        }
+        let (line, own) = {
+            let expected = self.expected.borrow();
+            (expected.line.as_ref().map(|l| l.timeline), expected.own)
+        };
+        // Until the cluster has a timeline, there is nothing to diverge from.
+        if line.is_none() {
+            return Ok(());
+        }
+        if let Some(at) = resetwal::reset_lsn(&data_dir) {
+            self.reject(
+                setup,
+                report,
+                format!(
+                    "the WAL was reset at {at} (pg_resetwal): earlier WAL is lost, and this node's \
+                 data is not accepted as the cluster's history"
+                ),
+            );
+            return Ok(());
+        }
+        let control = Control::read(&setup.programs, &data_dir).await?;
+        // Use the timeline of the WAL, not of the last checkpoint, which can come minutes after a
+        // promotion, whether automatic or manual.
+        let newest = report.resource.data.line.as_ref().map(|l| l.timeline);
+        let wrote = own.is_some() && own == newest;
+        if !control.was_standby() && !wrote {
+            self.reject(
+                setup,
+                report,
+                format!(
+                    "the database was opened for writing, but not by this node as primary (control \
+                 file state {:?} on timeline {}; started manually, or a backup of a primary): \
+                 its data is not accepted as the cluster's history",
+                    control.state,
+                    newest.unwrap_or(control.checkpoint.timeline)
+                ),
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn compared_with<'a>(
+        &'a self,
+        report: &'a Report,
+        history: &'a TimelineHistory,
+    ) -> Comparison<'a> {
+        Comparison { data: &report.resource.data, is_own_wal: !self.fingerprints.unknown, history }
+    }
+}
+
+impl Driver {
+    /// Uses the control file to detect a writable server when polling fails. `admits`: the server's
+    /// reply shows that it is past startup, so the control file is not left over from an earlier
+    /// run.
+    pub(crate) fn detect_writable_from_control_file(&mut self, admits: bool) {
+        let Some((pid, _)) = &self.server.exit else { return };
+        let current = admits || self.server.recovering == Some(*pid);
+        if current
+            && !self.report.resource.writable
+            && is_in_production(&self.setup.config.data_dir)
+        {
+            self.report.resource.writable = true;
+            self.state(ResourceState::Primary);
+        }
+    }
+
+    /// Tracks a record boundary up to which the primary's WAL is on disk: the insert position of
+    /// the previous poll, once it has been flushed.
+    pub(crate) fn note_flushed(&mut self, timeline: u32, inserted: Lsn, flushed: Lsn) {
+        let before = self.downstream.inserted.replace(Position { timeline, lsn: inserted });
+        if let Some(before) = before.filter(|b| b.timeline == timeline && b.lsn <= flushed) {
+            self.report.resource.data.flushed = Some(before);
+            self.data.take_fingerprint(&self.setup, &mut self.report);
+        }
+    }
+
+    /// Resets what is known about the data after a rewind or clone.
+    pub(crate) fn note_rebuilt(&mut self) -> Done {
+        let mark = rogue_marker_path(&self.setup.config.data_dir);
+        if mark.exists() {
+            std::fs::remove_file(mark)?;
+        }
+        if let Err(error) = owners_files::record(&self.setup, &mut self.report) {
+            tracing::warn!("cannot list the files that were saved before the rebuild: {error}");
+        }
+        if let Err(error) = crate::monitor::server_log::put_back(&self.setup) {
+            tracing::warn!("cannot replace the server logs that were copied: {error}");
+        }
+        self.report.resource.data.rebuilt += 1;
+        self.downstream.slots.report_lost(&mut self.report);
+        (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);
+        self.report.resource.position = None;
+        self.data.fingerprints.rebuilt(self.data.expected.borrow().print);
+        self.data.identify(&self.setup, &mut self.report);
+        Ok(())
+    }
+
+    /// Fails if the data belongs to another cluster. Such data is never started, rewound or
+    /// replaced.
+    pub(crate) fn refuse_foreign(&mut self, upstream: Option<&Upstream>) -> Done {
+        self.data.identify(&self.setup, &mut self.report);
+        let expected = upstream.and_then(|u| u.system).or(self.data.expected.borrow().system);
+        let (Some(found), Some(expected)) = (self.report.resource.data.system, expected) else {
+            return Ok(());
+        };
+        if found == expected {
+            return Ok(());
+        }
+        let fault = quorate_model::DataFault::AnotherSystem { found, expected };
+        let dir = self.setup.config.data_dir.display().to_string();
+        if self.server.exit.is_none() {
+            let evidence = StopEvidence {
+                at: os::wall(),
+                how: "not started: another cluster's data".into(),
+                killed: 0,
+                remaining: 0,
+                looked: String::new(),
+                final_position: None,
+            };
+            self.report.resource.deaf = true;
+            self.report.resource.writable = false;
+            self.report.resource.position = None;
+            self.state(ResourceState::Stopped(evidence));
+        }
+        failed(format!("{dir} holds {fault}"))
+    }
+
+    /// Checks the server against the goal at every poll, and stops it if it must not run. Returns
+    /// true if the goal has to be reached again.
+    pub(crate) async fn enforce_goal(&mut self, goal: &Goal) -> bool {
+        match goal {
+            Goal::Standby { .. } if self.report.resource.writable => {
+                self.stop_rogue_primary(
+                    "the server accepted writes without a lease (promoted or started \
+                                 manually)",
+                )
+                .await;
+                true
+            }
+            // Anything it wrote continues its own WAL; the timeline check decides whether that
+            // counts.
+            Goal::Stopped(_)
+                if self.server.exit.is_none()
+                    && os::postmaster(&self.setup.config.data_dir).is_some() =>
+            {
+                self.stop_unexpected_server(STARTED_BY_OTHERS).await;
+                false
+            }
+            Goal::Primary { epoch, .. } if self.report.resource.writable => {
+                let found = self.report.facts.position.timeline;
+                let accepted = self.data.expected.borrow().line.as_ref().map(|l| l.timeline);
+                let right = u64::from(found) == epoch.0 || accepted.is_none_or(|t| t == found);
+                if !right {
+                    let why = format!(
+                        "the server accepts writes on timeline {found}, which epoch {epoch} did \
+                         not open"
+                    );
+                    self.stop_rogue_primary(&why).await;
+                }
+                false
+            }
+            Goal::Standby { .. }
+                if self.server.exit.is_none()
+                    && os::postmaster(&self.setup.config.data_dir).is_some() =>
+            {
+                self.stop_unexpected_server(STARTED_BY_OTHERS).await;
+                true
+            }
+            Goal::Standby { .. }
+            | Goal::Stopped(_)
+            | Goal::Primary { .. }
+            | Goal::HandOver { .. }
+            | Goal::Sharing { .. } => false,
+        }
+    }
+
+    /// Stops a standby that was promoted manually. Regular polling does not run until the goal is
+    /// reached, so the loops that work toward it call this.
+    pub(crate) async fn stop_if_promoted(&mut self, poll: &StandbyLook) -> Done {
+        if poll.recovery {
+            return Ok(());
+        }
+        let why = "the server accepted writes without a lease (promoted manually during a state \
+                   change)";
+        self.stop_rogue_primary(why).await;
+        failed(why)
+    }
+
+    /// Stops a rogue primary. It is marked first, so its data is distrusted even if the stop fails.
+    pub(crate) async fn stop_rogue_primary(&mut self, why: &str) {
+        mark_rogue_primary(&self.setup, why);
+        self.stop_unexpected_server(why).await;
+    }
+
+    pub(crate) async fn stop_unexpected_server(&mut self, why: &str) {
+        tracing::error!("{why}: stopping the server");
+        self.report.resource.stopped = None;
+        self.report.note_running(&self.setup, why);
+        let failure = self.kill(&format!("stopped at once: {why}")).await.err();
+        if let Some(failure) = &failure {
+            self.report.facts.trouble =
+                message!("{why}, and the server cannot be stopped: {}", failure.0);
+        }
+        self.report.note_ended(failure.as_ref().map(|f| f.0.as_str()));
+        self.data.identify(&self.setup, &mut self.report);
+    }
+
+    /// Stops the running server if it opened other files than the checked ones. Its own state
+    /// proves nothing, because the upstream's WAL may have overwritten the fingerprinted range.
+    pub(crate) async fn stop_if_data_replaced(&mut self) -> Done {
+        let Some((server, _)) = &self.server.exit else { return Ok(()) };
+        let judged = self.data.require_same_files(&processes::folder(*server));
+        if judged.is_err() {
+            self.stop_rogue_primary(EXCHANGED).await;
+        }
+        judged
+    }
+}
+
+pub(crate) fn require_tablespaces(setup: &Setup) -> Done {
+    let (data_dir, major) = (&setup.config.data_dir, setup.programs.major);
+    match directory::missing_tablespace(data_dir, major) {
+        None => Ok(()),
+        Some(what) => failed(format!(
+            "{what}: mount the volume, or bring the node back with an empty data directory; \
+             the server is not started, because it would run as if the tablespace were empty"
+        )),
+    }
+}
+
+/// Fails if the data volume is not mounted. Data cloned into the bare mount point would be
+/// hidden once the volume is mounted again.
+pub(crate) fn require_volume(setup: &Setup) -> Done {
+    let Some(volume) = setup.ours.missing_volume() else { return Ok(()) };
+    failed(format!(
+        "{} is empty, and its data was on the volume at {}, which is not mounted: mount it. \
+         To store the data here instead, remove {} and the node is cloned again",
+        setup.config.data_dir.display(),
+        volume.display(),
+        setup.ours.folders_file().display()
+    ))
+}
+
+fn mark_rogue_primary(setup: &Setup, why: &str) {
+    let mark = rogue_marker_path(&setup.config.data_dir);
+    // Mark it even if it never wrote anything, because that cannot be verified.
+    if let Err(error) = os::write_durably(&mark, format!("{}: {why}\n", os::wall().rfc3339())) {
+        tracing::error!("{}: {error}", mark.display());
+    }
+}

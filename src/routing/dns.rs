@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use quorate_model::message::{Message, message};
 use quorate_model::route::DnsName;
 
-use crate::{Target, program};
+use crate::program;
+use crate::target::Target;
 
 const EPOCH: &str = "quorate-epoch=";
 
@@ -68,7 +69,7 @@ pub async fn update(dns: &DnsName, target: &Target) -> Result<bool, Message> {
             .iter()
             .filter_map(|text| text.trim_matches('"').strip_prefix(EPOCH)?.parse().ok())
             .max();
-        crate::must_not_be_older(
+        crate::target::must_not_be_older(
             target.epoch,
             epoch,
             &format!("delete the TXT record of {}", dns.name),

@@ -13,7 +13,7 @@ use quorate_model::{Epoch, NodeId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use crate::Target;
+use crate::target::Target;
 
 const REPLY_BYTES_MAX: u64 = 1 << 20;
 /// The bit of `srv_admin_state` that `set server … state maint` sets.
@@ -126,7 +126,7 @@ async fn apply(
         let stored = state
             .split_once("value=<")
             .and_then(|(_, rest)| rest.split('>').next()?.parse::<u64>().ok());
-        crate::must_not_be_older(epoch, stored, "restart HAProxy")?;
+        crate::target::must_not_be_older(epoch, stored, "restart HAProxy")?;
         let set = (stored != Some(epoch.0)).then(|| format!("set var {variable} int({epoch})"));
         Ok::<Vec<_>, Message>(set.into_iter().chain(changes(&state)?).collect())
     };

@@ -5,7 +5,8 @@
 //! updates the route, reads it back, sends a test write through it, and reports the result. All
 //! workers run outside the main thread, so a route that hangs cannot delay the lease.
 //!
-//! `pgbouncer`, `haproxy`, `dns` and `virtual_ip` make the updates. `pause_guard` is the process that
+//! A worker acts through a `router`, for which `pgbouncer`, `haproxy`, `dns` and `virtual_ip` make the updates.
+//! `pause_guard` is the process that
 //! resumes a paused PgBouncer if the agent cannot, `pooler_files` writes its access rules, `in_flight` ends its requests
 //! to a former primary, and `pooler_ip` keeps the poolers' address. A service has no primary: `weights` runs its routes.
 //!
@@ -25,7 +26,9 @@ mod peer;
 pub mod pgbouncer;
 pub mod pooler_files;
 pub mod pooler_ip;
+mod router;
 pub mod session_reset;
+pub mod target;
 mod test_write;
 mod trust;
 pub mod virtual_ip;
@@ -38,37 +41,12 @@ use std::sync::Arc;
 use futures_util::future::{AbortHandle, BoxFuture, OptionFuture, abortable, join};
 use quorate_config::AgentConfig;
 use quorate_model::command::Order;
-use quorate_model::message::{Message, message};
 use quorate_model::route::{Route, RouteReport, VirtualIp};
-use quorate_model::{ClusterId, Digest, Epoch, NodeId};
+use quorate_model::{ClusterId, Digest, Epoch};
 use quorate_os::program;
 use tokio::sync::watch;
 
 use facts::RouterFacts;
-
-/// Where a route should lead.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
-    /// The epoch in which `node` is the primary.
-    pub epoch: Epoch,
-    /// The primary.
-    pub node: NodeId,
-    /// Its host name or address, without brackets.
-    pub host: String,
-    /// The port of its database.
-    pub port: u16,
-    /// If this leads to a peer, `node` is that cluster's id, and `epoch` its timeline.
-    pub diversion: quorate_model::link::Diversion,
-}
-
-/// Fails if the route was last updated in a newer epoch. `hint` says how to reset it.
-fn must_not_be_older(epoch: Epoch, stored: Option<u64>, hint: &str) -> Result<(), Message> {
-    match stored.filter(|stored| *stored > epoch.0) {
-        Some(stored) => Err(message!("the route has epoch {stored}, which is newer than {epoch}")
-            .hint(format!("if the cluster was bootstrapped again, {hint}"))),
-        None => Ok(()),
-    }
-}
 
 /// The plan for which the poolers are to be paused.
 type PauseRequest = Option<(Digest, Awaited)>;
@@ -154,7 +132,9 @@ impl Routing {
                 }
                 _ => Box::pin(
                     worker::Worker::new(
-                        Arc::new(config.clone()),
+                        router::Programs::new(Arc::new(config.clone()), route.clone()),
+                        config.cluster.clone(),
+                        config.node.node_id.clone(),
                         route,
                         (facts, pause.subscribe()),
                         reported,
@@ -198,3 +178,6 @@ impl Routing {
             .send_if_modified(|current| std::mem::replace(current, request.clone()) != request);
     }
 }
+
+#[cfg(test)]
+mod worker_tests;

@@ -7,7 +7,7 @@ use quorate_model::route::{Login, Written};
 use quorate_model::{Epoch, Span};
 use quorate_wire::outbound::Postgres;
 
-use crate::Target;
+use crate::target::Target;
 use crate::worker::limited;
 
 const ANSWER_MAX: Span = Span::secs(2);

@@ -22,7 +22,8 @@ use tokio::time::timeout;
 use tokio_postgres::SimpleQueryRow;
 
 use crate::pause_guard::PauseGuard;
-use crate::{Target, in_flight, kill};
+use crate::target::Target;
+use crate::{in_flight, kill};
 
 const HEADER: &str = "; Written by quorate for epoch ";
 const DIVERSION: &str = "; Diversion ";
@@ -205,7 +206,7 @@ pub async fn update(pooler: &Pooler, target: &Target) -> Result<bool, Message> {
     }
     // The epochs of two clusters cannot be compared.
     let stored = stored.filter(|_| diversion == target.diversion.version);
-    crate::must_not_be_older(target.epoch, stored, &format!("empty {path}"))?;
+    crate::target::must_not_be_older(target.epoch, stored, &format!("empty {path}"))?;
     let new = file(pooler, target);
     if new != old {
         os::write_durably(&pooler.file, &new)

@@ -4,27 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_config::AgentConfig;
 use quorate_model::backoff::{Attempts, Backoff};
 use quorate_model::error::{ErrorKind, ServerError};
 use quorate_model::link::Link;
 use quorate_model::message::{Message, message};
-use quorate_model::pooler_access::Gap;
 use quorate_model::route::{Method, Pause, Pooler, Route, RouteReport, Written};
 use quorate_model::topology::{Cluster, Role};
 use quorate_model::{ClusterId, DatabaseKind, Digest, Epoch, NodeId, Span, WallTime};
 use quorate_os as os;
-use quorate_wire::outbound::Postgres;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::facts::RouterFacts;
 use crate::peer::{self, PeerPrimary};
 use crate::pgbouncer::{self, Inspection};
-use crate::pooler_files::PoolerFiles;
-use crate::{
-    Awaited, PauseRequest, Reports, Target, dns, haproxy, program, test_write, virtual_ip,
-};
+use crate::router::Router;
+use crate::target::Target;
+use crate::{Awaited, PauseRequest, Reports, virtual_ip};
 
 const BACKOFF: Backoff = Backoff::steep(Span::millis(40), Span::secs(2));
 /// A route that works is read back, and tested with a write, this often.
@@ -44,9 +40,8 @@ fn is_pausing(all: &Reports, route: &Route) -> bool {
     all.get(&route.name).and_then(|own| own.address.as_ref()).is_some_and(|own| own.is_pausing)
 }
 
-pub(super) struct Worker {
-    /// As it was when the worker started.
-    config: Arc<AgentConfig>,
+pub(super) struct Worker<R: Router> {
+    router: R,
     cluster: Arc<Cluster>,
     me: NodeId,
     route: Route,
@@ -57,9 +52,7 @@ pub(super) struct Worker {
     /// The last target that the route was updated to, and when a test write last went through it.
     updated: Option<(Target, Option<Instant>)>,
     /// The last target of its pooler, and a connection for pausing that at once if the target ends.
-    holdable: Option<(Target, Option<Postgres>)>,
-    pool: test_write::PoolHistory,
-    files: PoolerFiles,
+    holdable: Option<(Target, Option<R::Console>)>,
     takeover_checked: Option<Instant>,
     last_success: Option<WallTime>,
     peer: Option<PeerPrimary>,
@@ -67,18 +60,19 @@ pub(super) struct Worker {
     error: Option<ServerError>,
 }
 
-impl Worker {
+impl<R: Router> Worker<R> {
     pub(super) fn new(
-        config: Arc<AgentConfig>,
+        router: R,
+        cluster: Cluster,
+        me: NodeId,
         route: Route,
         (facts, pause): (watch::Receiver<RouterFacts>, watch::Receiver<PauseRequest>),
         reports: watch::Sender<Reports>,
     ) -> Self {
         Self {
-            cluster: Arc::new(config.cluster.clone()),
-            me: config.node.node_id.clone(),
-            config,
-            files: PoolerFiles::default(),
+            router,
+            cluster: Arc::new(cluster),
+            me,
             route,
             facts,
             pause,
@@ -86,7 +80,6 @@ impl Worker {
             report: RouteReport::default(),
             updated: None,
             holdable: None,
-            pool: Default::default(),
             takeover_checked: None,
             last_success: None,
             peer: None,
@@ -200,8 +193,7 @@ impl Worker {
     async fn follow(&mut self, target: Option<&Target>) -> bool {
         let limit = self.route.timeout;
         if let Some(pooler) = self.route.pooler() {
-            // A PgBouncer that does not answer is reported by the update.
-            let _ = pgbouncer::resume_abandoned(pooler).await;
+            self.router.resume_abandoned(pooler).await;
         }
         // A test write would only wait with the clients. The route is unknown meanwhile.
         let _ = self.reports.subscribe().wait_for(|all| !is_pausing(all, &self.route)).await;
@@ -218,10 +210,7 @@ impl Worker {
             self.report.error = None;
             self.report.result = unknown.or(is_cut_off.then(cut_off)).map(Err);
             self.publish();
-            let removed = match &self.route.method {
-                Method::VirtualIp(address) => limited(limit, virtual_ip::remove(address)).await,
-                _ => Ok(()),
-            };
+            let removed = limited(limit, self.router.withdraw()).await;
             self.check_takeover().await;
             return removed.is_ok();
         };
@@ -229,8 +218,9 @@ impl Worker {
             || self.report.diversion != target.diversion
         {
             self.report.diversion = target.diversion.clone();
-            (self.report.epoch, self.report.to, self.report.result) =
-                (target.epoch, Some(target.node.clone()), None);
+            self.report.epoch = target.epoch;
+            self.report.to = Some(target.node.clone());
+            self.report.result = None;
             self.publish();
         }
         self.report.unfit = None;
@@ -264,16 +254,11 @@ impl Worker {
         let own = self.cluster.node(&self.me).filter(|node| node.role != Role::Witness);
         let is_due = self.report.unfit.is_some()
             || self.takeover_checked.is_none_or(|at| at.elapsed() >= TAKEOVER_INTERVAL);
-        let Some(own) = own.filter(|_| self.route.nodes.is_empty() && is_due) else { return };
-        let check = async {
-            quorate_wire::outbound::password(&self.route.client)?;
-            match &self.route.method {
-                Method::VirtualIp(address) => virtual_ip::check(address).await,
-                Method::Dns(name) => dns::check(name, own.hostname.trim_matches(['[', ']'])).await,
-                Method::Command(command) => program::check(&command[0]),
-                Method::Pgbouncer(_) | Method::Haproxy(_) => Ok(()),
-            }
-        };
+        if !self.route.nodes.is_empty() || !is_due {
+            return;
+        }
+        let Some(own) = own else { return };
+        let check = self.router.check_takeover(&own.hostname);
         let problem = limited(self.route.timeout, check).await.err();
         let name = &self.route.name;
         self.report.unfit = problem.map(|why| message!("cannot take over route {name}: {why}"));
@@ -290,28 +275,11 @@ impl Worker {
         let target = &peer.as_ref().map_or_else(|| target.clone(), |peer| peer.target(target));
         let known =
             self.updated.as_ref().filter(|(last, _)| last == target).map(|(_, tested)| *tested);
-        let changed = match &self.route.method {
-            Method::Pgbouncer(pooler) => {
-                // If this fails, so does `follow`, which reports it.
-                let _ = self.files.restore(&self.config, (&self.route, pooler));
-                self.pool.has_resumed |= known.is_none() && pgbouncer::has_resumed(pooler, target);
-                let changed = pgbouncer::update(pooler, target).await?;
-                let open = self.holdable.take().and_then(|(_, open)| open);
-                self.holdable = peer.is_none().then(|| (target.clone(), open));
-                changed
-            }
-            Method::Haproxy(backend) => {
-                let nodes: Vec<&str> =
-                    self.cluster.nodes.iter().map(|node| node.node_id.as_str()).collect();
-                haproxy::update(backend, &nodes, target).await?
-            }
-            Method::Dns(name) => dns::update(name, target).await?,
-            Method::VirtualIp(address) => {
-                virtual_ip::add(address, virtual_ip::lifetime_s(self.cluster.lease)).await?
-            }
-            Method::Command(_) if known.is_some() => false,
-            Method::Command(command) => self.run_command(command, target).await.map(|()| true)?,
-        };
+        let changed = self.router.update(target, known.is_some()).await?;
+        if self.route.pooler().is_some() {
+            let open = self.holdable.take().and_then(|(_, open)| open);
+            self.holdable = peer.is_none().then(|| (target.clone(), open));
+        }
         let works = !changed && matches!(self.report.result, Some(Ok(_)));
         if works && known.flatten().is_some_and(|tested| tested.elapsed() < TEST_INTERVAL * 4 / 5) {
             return Ok(None);
@@ -319,13 +287,15 @@ impl Worker {
         self.updated = Some((target.clone(), None));
         let mut admin = None;
         if let Some(pooler) = self.route.pooler() {
-            let admin = admin.insert(Postgres::connect(&pooler.admin).await?);
             let standbys = self
                 .cluster
                 .data_nodes()
                 .filter(|node| node.node_id != target.node && peer.is_none());
             let has_failed = matches!(self.report.result, Some(Err(_)));
-            match pgbouncer::inspect(admin, pooler, &Vec::from_iter(standbys), has_failed).await? {
+            let (console, found) =
+                self.router.inspect(pooler, &Vec::from_iter(standbys), has_failed).await?;
+            admin = Some(console);
+            match found {
                 Inspection::Running { warning } => self.report.warning = warning,
                 Inspection::Paused(_) if is_pausing(&self.reports.borrow(), &self.route) => {
                     return Ok(None);
@@ -343,22 +313,9 @@ impl Worker {
             }
             self.publish();
         }
-        let write = test_write::run(&self.route, self.cluster.engine, &mut self.pool);
-        let written = match &self.route.method {
-            // The address must not expire during a slow write.
-            Method::VirtualIp(address) => tokio::select! {
-                written = write => written,
-                why = virtual_ip::keep(address, self.cluster.lease) => return Err(why.into()),
-            },
-            _ => write.await,
-        };
+        let written = self.router.test_write().await?;
         if let Some((pooler, admin)) = self.route.pooler().zip(admin) {
-            let rules = self.pool.rules.take();
-            let gap = self.files.follow(&self.config, (&self.route, pooler), &admin, rules).await;
-            self.report.gap = gap.unwrap_or_else(|why| Some(Gap::Stale(why.into())));
-            self.report.leaks_sessions =
-                self.files.leaks_sessions && pooler.resets_sessions != Some(false);
-            self.report.unverified = self.files.unverified.clone();
+            self.router.follow_files(pooler, &admin, &mut self.report).await;
             if let Some((_, open)) = &mut self.holdable {
                 *open = Some(admin);
             }
@@ -372,7 +329,7 @@ impl Worker {
             ));
         }
         self.updated = Some((target.clone(), Some(Instant::now())));
-        self.pool.has_resumed = false;
+        self.router.note_tested();
         self.last_success = Some(os::wall());
         Ok(Some(written))
     }
@@ -395,18 +352,6 @@ impl Worker {
         Ok(self.peer.insert(found).clone())
     }
 
-    async fn run_command(&self, command: &[String], target: &Target) -> Result<(), String> {
-        let variables = [
-            ("QUORATE_CLUSTER", self.cluster.cluster_id.to_string()),
-            ("QUORATE_ROUTE", self.route.name.clone()),
-            ("QUORATE_EPOCH", target.epoch.to_string()),
-            ("QUORATE_PRIMARY", target.node.to_string()),
-            ("QUORATE_HOST", target.host.clone()),
-            ("QUORATE_PORT", target.port.to_string()),
-        ];
-        program::run(command, &variables, "").await.map(drop)
-    }
-
     /// Pauses the pooler until there is a primary again, or the limit is reached.
     async fn hold_through_outage(&mut self) {
         let Some(((former, open), pooler)) = self.holdable.take().zip(self.route.pooler().cloned())
@@ -414,7 +359,7 @@ impl Worker {
             return;
         };
         let route = self.route.name.clone();
-        let hold = limited(pgbouncer::COMMAND_MAX, pgbouncer::hold(&pooler, &former, open));
+        let hold = limited(pgbouncer::COMMAND_MAX, self.router.hold(&pooler, &former, open));
         let paused = match hold.await {
             Ok(paused) => paused,
             Err(why) => return tracing::warn!(route, "cannot make clients wait: {why}"),
@@ -430,8 +375,9 @@ impl Worker {
             _ if self.facts.borrow().ended == Some(former.epoch) => None,
             target => target,
         };
-        self.pool.has_resumed |= target.iter().any(|to| pgbouncer::has_resumed(&pooler, to));
-        let ended = limited(self.route.timeout, paused.end_hold(&pooler, target.as_ref())).await;
+        let ended =
+            limited(self.route.timeout, self.router.end_hold(&pooler, paused, target.as_ref()))
+                .await;
         match (ended, target) {
             (Ok(()), Some(target)) => tracing::info!(route, "clients go on to {}", target.node),
             (Ok(()), None) => {
@@ -462,7 +408,7 @@ impl Worker {
         }
         let followed = peer.filter(|_| follows_peer).and_then(|peer| self.link_to(&peer));
         let has_moved = |to: &Target| to.epoch > epoch || to.diversion != before;
-        let why = match pgbouncer::pause(pooler).await {
+        let why = match self.router.pause(pooler).await {
             Err(why) => why,
             Ok(paused) => {
                 show(self, Pause::Paused);
@@ -496,9 +442,10 @@ impl Worker {
                     .and_then(resolved)
                 {
                     // A failure is reported by the attempt that follows.
-                    let _ = limited(self.route.timeout, pgbouncer::update(pooler, &target)).await;
+                    let _ =
+                        limited(self.route.timeout, self.router.retarget(pooler, &target)).await;
                 }
-                paused.resume().await;
+                self.router.resume(paused).await;
                 // Its clients have waited for this outage already.
                 let ended = outage(&self.facts.borrow());
                 self.holdable.take_if(|(last, _)| Some(last.epoch) == ended);

@@ -20,7 +20,7 @@ pub struct Postgres {
     server: Option<ManagedServer>,
     /// Set by `prepare`.
     programs: Option<quorate_pgdata::programs::Programs>,
-    shared: crate::Shared,
+    shared: crate::driver::Shared,
 }
 
 impl Postgres {
@@ -62,7 +62,7 @@ impl Database for Postgres {
                     .of_agent(&config.state_dir),
             );
             let grace = config.busy_grace().map_err(|e| e.to_string())?;
-            self.shared.progress = crate::Progress::with_grace(grace);
+            self.shared.progress = crate::monitor::progress::Progress::with_grace(grace);
         }
         Ok(())
     }
@@ -94,7 +94,7 @@ impl Database for Postgres {
         let (programs, server) =
             prepared.ok_or(std::io::Error::other("PostgreSQL is not prepared"))?;
         let others = config.cluster.data_nodes().filter(|n| n.node_id != me);
-        let setup = crate::Setup {
+        let setup = crate::setup::Setup {
             config: self.config.clone(),
             programs,
             routes: config.routes.clone(),
@@ -105,11 +105,11 @@ impl Database for Postgres {
             region: config.node.region.clone(),
             keeps_slots: config.cluster.keeps_slots() && !config.node.non_voting,
             ours: server,
-            write_checks: crate::monitor::liveness::WriteChecks::for_lease(config.cluster.lease),
+            write_checks: crate::setup::WriteChecks::for_lease(config.cluster.lease),
             me,
         };
         let shared = self.shared.clone();
-        os::on_own_thread("database", move || crate::run_sharing(setup, port, shared))
+        os::on_own_thread("database", move || crate::driver::run::run_sharing(setup, port, shared))
     }
 
     fn add_writes(&self, facts: &mut ResourceFacts) {

@@ -22,7 +22,7 @@ const LIBRARIES: &str = "SELECT btrim(unnest(string_to_array(setting, ',')), ' \
     WHERE name LIKE '%\\_preload\\_libraries' OR name = 'archive_library' \
     UNION SELECT probin FROM pg_proc WHERE oid >= 16384 UNION SELECT plugin::text FROM pg_replication_slots";
 const EXTENSIONS: &str = "SELECT setting || '/extension/' || extname || '.control' FROM pg_extension, pg_config WHERE name = 'SHAREDIR'";
-pub(super) const INCLUDED: &str = "SELECT sourcefile FROM pg_file_settings \
+pub(crate) const INCLUDED: &str = "SELECT sourcefile FROM pg_file_settings \
     UNION SELECT setting FROM pg_settings WHERE name IN ('hba_file', 'ident_file')";
 const DIRECTORIES: &str = "SELECT current_setting('log_directory') WHERE current_setting('logging_collector')::bool \
     UNION SELECT btrim(unnest(string_to_array(current_setting('unix_socket_directories'), ',')), ' \"')";

@@ -9,7 +9,7 @@ use quorate_os as os;
 use quorate_pgclient::commit_waits::WAIT_MAX;
 use quorate_pgdata::wal;
 
-use crate::Setup;
+use crate::setup::Setup;
 
 /// How long a notice, such as one about a reverted setting, stays on the screen.
 const NOTED_MAX: Span = Span::secs(12);

@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice as _, ByteVec as _};
 use quorate_adapter::tls::{
-    AUTHORITY, PAIR, POSTGRES_REQUIRED, failed, is_set, postgres_file, postgres_requires_tls,
-    remove, write,
+    PAIR, POSTGRES_REQUIRED, failed, is_set, postgres_file, postgres_requires_tls, remove, write,
 };
 use quorate_config::agent::{PostgresConfig, is_tls_file};
 use quorate_config::{AgentConfig, hba};
@@ -22,43 +21,14 @@ use quorate_os as os;
 use quorate_pgdata::conf::{self as files, users_value};
 use quorate_pgdata::programs::{ProgramError, Programs};
 
-use crate::lifecycle::standby::{self, quoted};
+use crate::conninfo::{self, strict};
 use crate::logical::link_conninfo;
-use crate::rebuild;
 
 const SETTINGS: &str = "postgresql.conf";
 const TEST_MAX: Duration = Duration::from_secs(4);
 /// What the agent's file sets. The owner's values were unused, and may name files that do not exist.
 const NAMES: [&str; 6] =
     ["ssl", "ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file"];
-
-/// The libpq options that require TLS and authenticate the server. Without a password, only the cluster's
-/// authority can do that.
-fn strict(postgres: &PostgresConfig, has_password: bool) -> String {
-    match postgres_file(postgres, AUTHORITY).filter(|_| !has_password) {
-        Some(ca) => format!(" sslmode=verify-ca sslrootcert={}", quoted(&ca.to_string_lossy())),
-        // With a root.crt in the home directory, libpq would verify the certificate too.
-        None => " sslmode=require sslrootcert=/dev/null/none channel_binding=require".into(),
-    }
-}
-
-/// Those options once they are required, and otherwise nothing.
-pub(crate) fn options(postgres: &PostgresConfig, has_password: bool) -> String {
-    if postgres_requires_tls(postgres) { strict(postgres, has_password) } else { String::new() }
-}
-
-/// The same for the other nodes, unless the owner has chosen an `sslmode` for them.
-pub fn peer_options(postgres: &PostgresConfig) -> String {
-    match postgres.own_sslmode() {
-        Some(_) => String::new(),
-        None => options(postgres, postgres.replication_passfile.is_some()),
-    }
-}
-
-/// Whether a connection string was written while TLS was required.
-pub(crate) fn is_strict(postgres: &PostgresConfig, conninfo: &str) -> bool {
-    conninfo.contains(&strict(postgres, postgres.replication_passfile.is_some()))
-}
 
 /// The setting with which `ALTER SYSTEM` would override the agent's file.
 pub fn overriding(postgres: &PostgresConfig) -> Option<Message> {
@@ -157,14 +127,14 @@ async fn test(config: &AgentConfig, postgres: &PostgresConfig) -> Result<(), Str
     let mut tests = vec![];
     for node in config.cluster.data_nodes().filter(|node| node.node_id != config.node.node_id) {
         let mut conninfo =
-            standby::conninfo(postgres, &config.routes, &node.node_id, rebuild::TOOL)
+            conninfo::conninfo(postgres, &config.routes, &node.node_id, conninfo::TOOL)
                 .ok_or_else(|| format!("{} has no address", node.node_id))?;
         if postgres.own_sslmode().is_none() {
             conninfo += &strict(postgres, postgres.replication_passfile.is_some());
         }
         let name = node.node_id.to_string();
         tests.push((name.clone(), format!("{conninfo} replication=true"), "IDENTIFY_SYSTEM"));
-        tests.push((name, standby::in_database(&conninfo, &postgres.database), ""));
+        tests.push((name, conninfo::in_database(&conninfo, &postgres.database), ""));
     }
     for link in config.cluster.links.iter().filter(|link| link.subscribes && link.ca.is_none()) {
         let conninfo = link_conninfo(link, postgres) + &strict(postgres, link.passfile.is_some());

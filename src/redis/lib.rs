@@ -81,7 +81,7 @@ struct Peer {
 /// What the adapter needs to run one server.
 #[derive(Clone, Debug)]
 struct Setup {
-    config: RedisConfig,
+    pub config: RedisConfig,
     program: PathBuf,
     login: Login,
     node: Node,
@@ -89,7 +89,7 @@ struct Setup {
     /// The key that write checks set.
     marker: String,
     lease: Span,
-    state_dir: PathBuf,
+    pub state_dir: PathBuf,
     managed: ManagedServer,
     demoter: Demoter,
     writes: quorate_adapter::write_log::WriteLog,

@@ -8,7 +8,8 @@ use quorate_lab::{Options, What};
 use quorate_model::Epoch;
 use quorate_model::route::{Login, Method, Route, RouteState, VirtualIp};
 use quorate_model::view::{ClusterState, ClusterView, Outcome};
-use quorate_routing::{Target, dns, haproxy, pgbouncer, virtual_ip};
+use quorate_routing::target::Target;
+use quorate_routing::{dns, haproxy, pgbouncer, virtual_ip};
 use quorate_wire::outbound::Postgres;
 
 use crate::harness::{Cluster, Killed, NODES, comes_true, edit, free_port, quick};

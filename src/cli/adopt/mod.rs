@@ -27,7 +27,7 @@ use quorate_os as os;
 use quorate_os::errln;
 use quorate_pgclient::session::Session;
 use quorate_pgdata::programs::Programs;
-use quorate_postgres::lifecycle::release::query_peer;
+use quorate_postgres::conninfo::query_peer;
 use quorate_redis::unmanaged::PlainRedis;
 use quorate_wire::Client;
 use quorate_wire::renewed::Renewable as _;

@@ -7,7 +7,7 @@ use quorate_model::NotDone;
 use quorate_model::supervised::patroni_slot;
 use quorate_model::words::joined;
 use quorate_pgclient::session::Session;
-use quorate_postgres::lifecycle::release::query_peer;
+use quorate_postgres::conninfo::query_peer;
 
 use super::hello;
 use crate::Outcome;

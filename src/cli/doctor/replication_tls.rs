@@ -6,7 +6,7 @@ use quorate_config::AgentConfig;
 use quorate_config::agent::PostgresConfig;
 use quorate_pgclient::session::Session;
 use quorate_pgclient::sql::LookError;
-use quorate_postgres::tls::peer_options;
+use quorate_postgres::conninfo::peer_options;
 
 use super::{Finding, Verdict};
 

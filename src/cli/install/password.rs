@@ -10,7 +10,7 @@ use quorate_config::agent::PostgresConfig;
 use quorate_model::link::sql::{identifier, literal};
 use quorate_pgclient::session::Session;
 use quorate_pgdata::passfile;
-use quorate_postgres::lifecycle::release::query_peer;
+use quorate_postgres::conninfo::query_peer;
 
 use super::plan::{self, Plan};
 use super::roles::hashed;

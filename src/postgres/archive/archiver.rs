@@ -2,16 +2,18 @@
 //! not count a command that hangs, or one that is not found or is killed, which makes the archiver
 //! itself exit (PostgreSQL manual, "Setting Up WAL Archiving").
 
+use quorate_model::Timestamp;
 use quorate_model::readiness::ArchiveFails;
 use quorate_os as os;
 use quorate_pgclient::sql::{self, Archiver};
 use quorate_pgdata::environment::ServerEnvironment;
 
-use crate::Setup;
+use super::Archive;
+use crate::archive;
 use crate::connection::Connection;
 use crate::monitor::server_log;
-use crate::parts::Archiving;
 use crate::report::Report;
+use crate::setup::Setup;
 
 impl Archiving {
     /// Updates the archiver status for the report, and records an event when a failure starts or
@@ -54,6 +56,20 @@ impl Archiving {
         self.failure = fails.map(|fails| (now, fails));
         archives
     }
+}
+
+/// WAL archiving, and restoring from the archive.
+#[derive(Default)]
+pub(crate) struct Archiving {
+    /// The user's WAL archive, and whether WAL is being restored from it.
+    pub(crate) archive: Archive,
+    /// When the archiver was last checked, and its failure; `None` if no failure is known.
+    pub(crate) failure: Option<(Timestamp, ArchiveFails)>,
+    /// When the server was last promoted. A standby normally archives nothing before that.
+    pub(crate) promoted: Timestamp,
+    pub(crate) timeline_gaps: archive::timeline_gaps::TimelineGaps,
+    pub(crate) segment_gaps: archive::segment_gaps::SegmentGaps,
+    pub(crate) backlog: archive::backlog::Backlog,
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ use quorate_os as os;
 use quorate_os::files::remove;
 use quorate_pgclient::secrets::without_secrets;
 use quorate_pgdata::conf::users_value;
-use quorate_pgdata::control::Control;
 use quorate_pgdata::environment::ServerEnvironment;
 use quorate_pgdata::programs::Programs;
 use quorate_pgdata::wal;
@@ -26,23 +25,19 @@ use rustix::process::Signal;
 use tokio::process::Command;
 use tokio::task::JoinSet;
 
+use crate::archive;
 use crate::connection::Connection;
-use crate::parts::DataState;
 use crate::rebuild::diverged_wal;
-use crate::replication::slots::KEPT_ANYWAY;
-use crate::report::Report;
-use crate::{Done, Driver, Failed, Setup, archive, failed};
+use crate::setup::Setup;
 
 /// The directory for the backlog, next to the diverged WAL. It contains a `pg_wal` with the usual
 /// layout, for archivers that look ahead.
-const DIRECTORY: &str = "unarchived";
+pub(crate) const DIRECTORY: &str = "unarchived";
 /// A link from the data directory to the backlog while the command runs, because commands expect a
 /// relative `%p` that needs no quoting. Backups and rewinds skip the contents of `pg_stat_tmp`.
 const LINK: &str = "pg_stat_tmp/quorate.unarchived";
-/// The time limit for setting WAL aside, because commits may be waiting for this standby.
-const ASIDE_MAX: Span = Span::secs(60);
 /// The bytes to leave free for saving diverged WAL, which a rewind requires.
-const DIVERGED_WAL_RESERVE: u64 = 256 << 20;
+pub(crate) const DIVERGED_WAL_RESERVE: u64 = 256 << 20;
 /// Timeout for archiving one file.
 const COMMAND_MAX: Duration = Duration::from_secs(300);
 /// A round stops after this many failures. One rejected file thus does not block the others.
@@ -111,7 +106,7 @@ impl Backlog {
 /// Whether the WAL file `name` belongs to an ancestor timeline in `history`, no later than `own`.
 /// The segment with the switch point is excluded: the new primary archives it under the new
 /// timeline.
-pub(super) fn is_part_of(
+pub(crate) fn is_part_of(
     history: &TimelineHistory,
     own: u32,
     name: &str,
@@ -127,7 +122,7 @@ pub(super) fn is_part_of(
     name.ends_with(".history") || ends.is_some_and(|ends| ends <= left.0)
 }
 
-fn log(directory: &Path, name: &str) -> PathBuf {
+pub(crate) fn log(directory: &Path, name: &str) -> PathBuf {
     directory.join("pg_wal").join(name)
 }
 
@@ -138,7 +133,7 @@ fn status(directory: &Path, name: &str, word: &str) -> PathBuf {
 /// Copies a WAL file to `aside` if the server still needs it, and otherwise moves it. A hard link
 /// would not work, because the server recycles old segments. A status file without its WAL file is
 /// ignored.
-fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Result<()> {
+pub(crate) fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Result<()> {
     let marks = log(aside, "archive_status");
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&marks)?;
     std::fs::write(status(aside, name, "ready"), "")?;
@@ -166,7 +161,7 @@ fn set_aside(data_dir: &Path, aside: &Path, name: &str, needed: bool) -> io::Res
 }
 
 /// Adds a copy of one of the server's segments, which has `size` bytes.
-pub(super) fn add(setup: &Setup, name: &str, size: u64) -> io::Result<()> {
+pub(crate) fn add(setup: &Setup, name: &str, size: u64) -> io::Result<()> {
     let place = diverged_wal::directory_for(setup, size + DIVERGED_WAL_RESERVE);
     let place = place.map_err(|why| io::Error::other(why.0.to_string()))?;
     set_aside(&setup.config.data_dir, &place.join(DIRECTORY), name, true)
@@ -227,85 +222,6 @@ pub fn left_to_its_owner(state_dir: &Path, data_dir: &Path) -> Option<String> {
         owed.len(),
         log(aside, first).display()
     ))
-}
-
-impl Driver {
-    /// Sets unarchived WAL aside before this node follows `history`. A failure is reported but does
-    /// not stop the node from following, because commits may be waiting for it.
-    pub(crate) async fn keep_backlog(&mut self, history: &TimelineHistory) {
-        if let Err(why) = self.set_backlog_aside(history).await {
-            self.report.note_found_once(
-                "could not save unarchived WAL: take a new base backup".into(),
-                why.0.into(),
-            );
-        }
-    }
-
-    pub(crate) async fn set_backlog_aside(&mut self, history: &TimelineHistory) -> Done {
-        if set_all_aside(&self.setup, &mut self.report, &self.data, history).await? {
-            // The periodic checks archive it.
-            self.downstream.slots.checked = None;
-        }
-        Ok(())
-    }
-}
-
-/// Sets aside the WAL of `history` that is not archived. Returns whether there was any.
-async fn set_all_aside(
-    setup: &Setup,
-    report: &mut Report,
-    data: &DataState,
-    history: &TimelineHistory,
-) -> Result<bool, Failed> {
-    let data_dir = setup.config.data_dir.clone();
-    let Some(own) = data.expected.borrow().own else { return Ok(false) };
-    let mut names = wal::unarchived(&data_dir);
-    if names.is_empty() {
-        return Ok(false);
-    }
-    let Control { segment_bytes: size, redo, .. } =
-        Control::read(&setup.programs, &data_dir).await?;
-    names.retain(|name| is_part_of(history, own, name, size) && log(&data_dir, name).exists());
-    // With archive_mode = always, the standbys have archived these files too.
-    if names.is_empty() || setup.users_value("archive_mode").await? != "on" {
-        return Ok(false);
-    }
-    // A manually promoted server may have written different WAL under the same names.
-    if !data.compared_with(report, history).is_related() {
-        return failed(format!(
-            "WAL starting at {} is not archived, and the local data is not proven to be part \
-             of the cluster's history",
-            names[0]
-        ));
-    }
-    let began = os::now();
-    let places = diverged_wal::directories(&setup.state_dir, &data_dir);
-    for name in &names {
-        if os::now().since(began) > ASIDE_MAX {
-            return failed(format!("WAL starting at {name} was not set aside within {ASIDE_MAX}"));
-        }
-        // The server does not need a file that the last checkpoint would have removed once
-        // archived.
-        let old = wal::begins(name, size).is_some_and(|at| at + size + KEPT_ANYWAY <= redo.0);
-        let moved = |diverged: &PathBuf| {
-            set_aside(&data_dir, &diverged.join(DIRECTORY), name, false).is_ok()
-        };
-        if !(old && places.iter().any(moved)) {
-            set_aside(
-                &data_dir,
-                &diverged_wal::directory_for(setup, size + DIVERGED_WAL_RESERVE)?.join(DIRECTORY),
-                name,
-                true,
-            )?;
-        }
-        // Do not make a vote wait for all the files.
-        tokio::task::yield_now().await;
-    }
-    report.note_found(
-        format!("{} WAL files were not archived when this node stopped being primary", names.len()),
-        "kept until archive_command succeeds".into(),
-    );
-    Ok(true)
 }
 
 /// Archives the files in order, and returns the first error.

@@ -12,11 +12,11 @@
 //! `archiver` monitors the server's archiver, `backlog` archives what a former primary left behind,
 //! and `timeline_gaps` fills gaps in the history files.
 
-pub(super) mod archiver;
+pub(crate) mod archiver;
 pub mod backlog;
 mod recovery;
-pub(super) mod segment_gaps;
-pub(super) mod timeline_gaps;
+pub(crate) mod segment_gaps;
+pub(crate) mod timeline_gaps;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -70,7 +70,7 @@ impl Archive {
     }
 
     /// The saved state; `None` if there is none.
-    pub(super) fn read(state_dir: &Path) -> Result<Option<Self>, quorate_config::Problem> {
+    pub(crate) fn read(state_dir: &Path) -> Result<Option<Self>, quorate_config::Problem> {
         quorate_config::read_state(&state_dir.join(FILE))
     }
 
@@ -276,7 +276,7 @@ fn is_open(state_dir: &Path, archive: &Archive) -> bool {
 }
 
 /// Expands `%f`, `%p`, `%r` and `%%` in the user's command.
-pub(super) fn filled(command: &str, name: &str, path: &str, restart: &str) -> String {
+pub(crate) fn filled(command: &str, name: &str, path: &str, restart: &str) -> String {
     let mut out = String::new();
     let mut rest = command.chars();
     while let Some(c) = rest.next() {

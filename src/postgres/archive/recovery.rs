@@ -6,8 +6,9 @@ use quorate_pgclient::sql;
 
 use super::Archive;
 use crate::connection::Connection;
+use crate::failure::{Done, Failed};
 use crate::report::Report;
-use crate::{Done, Failed, Setup};
+use crate::setup::Setup;
 
 impl Archive {
     /// Loads the state saved by an earlier agent process.

@@ -17,7 +17,8 @@ use quorate_pgdata::wal;
 use quorate_pgdata::wal_bytes::segments;
 
 use super::backlog;
-use crate::{Setup, archive};
+use crate::archive;
+use crate::setup::Setup;
 
 /// The pause while the archive does not answer.
 const BACKOFF: Backoff = Backoff::steep(Span::secs(10), Span::secs(600));

@@ -13,7 +13,7 @@ const OPTIONS: &str = "-c default_transaction_read_only=off -c statement_timeout
     -c session_replication_role=replica";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum CheckError {
+pub(crate) enum CheckError {
     #[error("pg_amcheck found corruption: {0}")]
     Corruption(String),
     #[error("pg_amcheck could not check everything: {0}")]
@@ -23,7 +23,7 @@ pub(super) enum CheckError {
 }
 
 /// Says what was checked.
-pub(super) async fn run(
+pub(crate) async fn run(
     programs: &Programs,
     server: &PostgresConfig,
 ) -> Result<&'static str, CheckError> {

@@ -55,7 +55,7 @@ pub struct Carried {
 
 /// Whether a setting ties a server to its host or to its cluster. A copy that kept them could write to the
 /// original's archive, or follow its primary.
-pub(super) fn is_bound(name: &str) -> bool {
+pub(crate) fn is_bound(name: &str) -> bool {
     const NAMES: [&str; 15] = [
         "archive_library",
         "archive_mode",
@@ -92,7 +92,7 @@ fn is_withheld(name: &str, value: &str) -> bool {
 }
 
 /// The settings in these files that hold on any host, as lines of one file.
-pub(super) fn portable_lines(main_file: &Path) -> String {
+pub(crate) fn portable_lines(main_file: &Path) -> String {
     lines(
         files::configured(main_file)
             .iter()
@@ -163,7 +163,7 @@ fn masked_rules(file: &Path) -> Result<String, String> {
 
 impl Carried {
     /// For a backup that has no configuration.
-    pub(super) fn defaults(needs: Needs) -> Self {
+    pub(crate) fn defaults(needs: Needs) -> Self {
         Self { hba: DEFAULT_HBA.into(), needs, ..Self::default() }
     }
 
@@ -190,7 +190,7 @@ impl Carried {
     }
 
     /// Reads the files of this node's running server.
-    pub(super) async fn collect(config: &AgentConfig) -> Result<Self, String> {
+    pub(crate) async fn collect(config: &AgentConfig) -> Result<Self, String> {
         let postgres = config.postgres.as_ref().ok_or("this node has no PostgreSQL")?;
         let session = quorate_pgclient::session::Session::connect(postgres).await;
         let session = session.map_err(|why| why.to_string())?;
@@ -212,7 +212,7 @@ impl Carried {
         Ok(Self { superuser: postgres.user.clone(), had_certificate, needs, shared, ..carried })
     }
 
-    pub(super) async fn store(&self, tool: &PgBackRest<'_>, label: &str) -> Result<(), String> {
+    pub(crate) async fn store(&self, tool: &PgBackRest<'_>, label: &str) -> Result<(), String> {
         tool.annotate(label, ANNOTATION, &self.packed()?).await
     }
 
@@ -234,7 +234,7 @@ impl Carried {
     }
 
     /// `None` if the backup has none.
-    pub(super) async fn fetch(
+    pub(crate) async fn fetch(
         tool: &PgBackRest<'_>,
         backup: &Entry,
     ) -> Result<Option<Self>, String> {

@@ -16,7 +16,7 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The output of `pgbackrest info` for one stanza.
 #[derive(Default, Deserialize)]
-pub(super) struct Stanza {
+pub(crate) struct Stanza {
     #[serde(default)]
     archive: Vec<Archive>,
     #[serde(default)]
@@ -30,7 +30,7 @@ pub(super) struct Stanza {
     #[serde(skip)]
     held: BTreeMap<u32, BTreeSet<String>>,
     #[serde(skip)]
-    pub(super) partial: BTreeSet<String>,
+    pub(crate) partial: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -76,8 +76,8 @@ struct Range<T> {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Entry {
-    pub(super) label: String,
+pub(crate) struct Entry {
+    pub(crate) label: String,
     #[serde(rename = "type")]
     kind: String,
     database: Database,
@@ -88,7 +88,7 @@ pub(super) struct Entry {
     error: Option<bool>,
     info: Size,
     #[serde(default)]
-    pub(super) annotation: BTreeMap<String, String>,
+    pub(crate) annotation: BTreeMap<String, String>,
     /// Its own repository lacks WAL that it needs to become consistent.
     #[serde(skip)]
     lacks_wal: bool,
@@ -99,24 +99,24 @@ struct Size {
     size: u64,
 }
 
-pub(super) fn timeline_of(name: &str) -> Option<u32> {
+pub(crate) fn timeline_of(name: &str) -> Option<u32> {
     u32::from_str_radix(name.get(..8)?, 16).ok()
 }
 
 impl Entry {
-    pub(super) fn repo(&self) -> u32 {
+    pub(crate) fn repo(&self) -> u32 {
         self.database.repo
     }
 
-    pub(super) fn timeline(&self) -> Option<u32> {
+    pub(crate) fn timeline(&self) -> Option<u32> {
         timeline_of(self.archive.start.as_ref()?)
     }
 
-    pub(super) fn last_segment(&self) -> Option<&String> {
+    pub(crate) fn last_segment(&self) -> Option<&String> {
         self.archive.stop.as_ref()
     }
 
-    pub(super) fn summary(&self) -> Backup {
+    pub(crate) fn summary(&self) -> Backup {
         Backup {
             label: self.label.clone(),
             kind: self.kind.clone(),
@@ -130,7 +130,7 @@ impl Entry {
         WallTime((self.timestamp.stop + 1) * 1_000)
     }
 
-    pub(super) fn damage(&self) -> Option<Message> {
+    pub(crate) fn damage(&self) -> Option<Message> {
         let label = visible(&self.label);
         (self.error == Some(true)).then(|| {
             message!("backup {label} has pages with checksum errors")
@@ -142,7 +142,7 @@ impl Entry {
 impl Stanza {
     /// # Errors
     /// If no repository can be read.
-    pub(super) fn parse(json: &str) -> Result<Self, String> {
+    pub(crate) fn parse(json: &str) -> Result<Self, String> {
         let stanzas: Vec<Self> = serde_json::from_str(json)
             .map_err(|error| format!("unexpected output of pgbackrest info: {error}"))?;
         let stanza = stanzas.into_iter().next().unwrap_or_default();
@@ -155,11 +155,11 @@ impl Stanza {
     }
 
     /// Whether the stanza may still have to be created in some repository.
-    pub(super) fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.backup.is_empty() || self.repo.iter().any(|repo| repo.status.code == 1)
     }
 
-    pub(super) fn repositories(&self) -> Vec<u32> {
+    pub(crate) fn repositories(&self) -> Vec<u32> {
         self.repo.iter().map(|repo| repo.key).collect()
     }
 
@@ -167,7 +167,7 @@ impl Stanza {
     ///
     /// # Errors
     /// If none could be read.
-    pub(super) fn joined(parts: Vec<(u32, Result<Self, String>)>) -> Result<Self, String> {
+    pub(crate) fn joined(parts: Vec<(u32, Result<Self, String>)>) -> Result<Self, String> {
         let mut all = Self::default();
         let has_any = parts.iter().any(|(_, part)| part.is_ok());
         for (key, part) in parts {
@@ -188,7 +188,7 @@ impl Stanza {
     }
 
     /// Compares one repository's backups with the segments that it holds.
-    pub(super) fn check_wal(&mut self, repo: u32, held: &BTreeSet<String>) {
+    pub(crate) fn check_wal(&mut self, repo: u32, held: &BTreeSet<String>) {
         let bytes = self.segment_bytes();
         self.held.extend((self.repo.len() > 1).then(|| (repo, held.clone())));
         for entry in self.backup.iter_mut().filter(|entry| entry.database.repo == repo) {
@@ -203,11 +203,11 @@ impl Stanza {
     }
 
     /// The system identifier that each repository expects.
-    pub(super) fn systems(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn systems(&self) -> impl Iterator<Item = u64> {
         self.db.iter().filter(|one| self.is_current(one.database)).map(|one| one.identifier)
     }
 
-    pub(super) fn unreadable(&self) -> Option<String> {
+    pub(crate) fn unreadable(&self) -> Option<String> {
         let Repo { key, status, .. } = self.repo.iter().find(|repo| repo.status.code > 4)?;
         // The deepest cause is the last line before the hints.
         let cause = status.message.lines().rfind(|line| !line.starts_with("HINT:"));
@@ -215,7 +215,7 @@ impl Stanza {
     }
 
     /// Every backup, oldest first.
-    pub(super) fn backups(&self) -> Vec<Backup> {
+    pub(crate) fn backups(&self) -> Vec<Backup> {
         self.backup.iter().map(Entry::summary).collect()
     }
 
@@ -225,7 +225,7 @@ impl Stanza {
     }
 
     /// Each repository's number, and its directory for the current database's WAL.
-    pub(super) fn archives(&self) -> impl Iterator<Item = (u32, &str)> {
+    pub(crate) fn archives(&self) -> impl Iterator<Item = (u32, &str)> {
         let current = self.archive.iter().filter(|archive| self.is_current(archive.database));
         current.map(|archive| (archive.database.repo, archive.id.as_str()))
     }
@@ -256,22 +256,22 @@ fn archived<'a>(listing: &'a str, suffix: &'a str) -> impl Iterator<Item = Strin
     complete.filter_map(name).filter(|name| name.len() == 24 && timeline_of(name).is_some())
 }
 
-pub(super) fn segments(listing: &str) -> impl Iterator<Item = String> {
+pub(crate) fn segments(listing: &str) -> impl Iterator<Item = String> {
     archived(listing, "")
 }
 
 /// The segments in which a promotion has ended their timeline.
-pub(super) fn partial_segments(listing: &str) -> impl Iterator<Item = String> {
+pub(crate) fn partial_segments(listing: &str) -> impl Iterator<Item = String> {
     archived(listing, ".partial")
 }
 
 /// The timeline of the newest segment.
-pub(super) fn newest_timeline(segments: &BTreeSet<String>) -> Option<u32> {
+pub(crate) fn newest_timeline(segments: &BTreeSet<String>) -> Option<u32> {
     timeline_of(segments.last()?)
 }
 
 /// A repository, seen along one timeline history.
-pub(super) struct Catalog {
+pub(crate) struct Catalog {
     stanza: Stanza,
     segments: BTreeSet<String>,
     history: TimelineHistory,
@@ -279,7 +279,7 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub(super) fn new(
+    pub(crate) fn new(
         stanza: Stanza,
         segments: BTreeSet<String>,
         history: TimelineHistory,
@@ -287,16 +287,16 @@ impl Catalog {
         Self { segment_bytes: stanza.segment_bytes(), stanza, segments, history }
     }
 
-    pub(super) fn timeline(&self) -> u32 {
+    pub(crate) fn timeline(&self) -> u32 {
         self.history.timeline
     }
 
-    pub(super) fn history(&self) -> &TimelineHistory {
+    pub(crate) fn history(&self) -> &TimelineHistory {
         &self.history
     }
 
     /// The partial segment that continues the last whole one.
-    pub(super) fn partial_end(&self) -> Option<&String> {
+    pub(crate) fn partial_end(&self) -> Option<&String> {
         let next = self.number(self.last()?)? + 1;
         let is_in_history = |timeline| {
             let left = self.history.left_at(timeline);
@@ -308,18 +308,18 @@ impl Catalog {
         })
     }
 
-    pub(super) fn is_of(&self, system: u64) -> bool {
+    pub(crate) fn is_of(&self, system: u64) -> bool {
         self.stanza.systems().any(|its| its == system)
     }
 
     /// Each repository's number, and its directory for the current database's WAL.
-    pub(super) fn archives(&self) -> impl Iterator<Item = (u32, &str)> {
+    pub(crate) fn archives(&self) -> impl Iterator<Item = (u32, &str)> {
         self.stanza.archives()
     }
 
     /// The only repository that a recovery from `backup` may read, if another cannot be. pgBackRest would
     /// wait for that one at every segment.
-    pub(super) fn only_source(&self, backup: &Entry) -> Option<u32> {
+    pub(crate) fn only_source(&self, backup: &Entry) -> Option<u32> {
         self.stanza.unreadable().map(|_| backup.database.repo)
     }
 
@@ -335,7 +335,7 @@ impl Catalog {
     }
 
     /// The last archived segment of this history.
-    pub(super) fn last(&self) -> Option<&String> {
+    pub(crate) fn last(&self) -> Option<&String> {
         self.segments.iter().rfind(|name| self.belongs(name))
     }
 
@@ -344,14 +344,14 @@ impl Catalog {
     }
 
     /// The last segment that a recovery from this backup can reach, if there is a gap after it.
-    pub(super) fn before_gap(&self, backup: &Entry) -> Option<&String> {
+    pub(crate) fn before_gap(&self, backup: &Entry) -> Option<&String> {
         let missing = self.missing(backup).next()?;
         self.segments.iter().filter(|name| name[8..] < missing[8..]).max_by_key(|name| &name[8..])
     }
 
     /// The segments that a recovery from `backup` lacks: those before the last archived one, before the
     /// current timeline, and of the backup itself.
-    pub(super) fn missing(&self, backup: &Entry) -> impl Iterator<Item = String> {
+    pub(crate) fn missing(&self, backup: &Entry) -> impl Iterator<Item = String> {
         let number = |name: &Option<String>| self.number(name.as_ref()?);
         let ends = [
             self.last().and_then(|name| self.number(name)),
@@ -365,7 +365,7 @@ impl Catalog {
 
     /// The segments that a repository has skipped since its last backup, although another has them. A
     /// failover while it is down leaves such a gap.
-    pub(super) fn skipped(&self) -> impl Iterator<Item = (u32, &String)> {
+    pub(crate) fn skipped(&self) -> impl Iterator<Item = (u32, &String)> {
         self.stanza.held.iter().flat_map(move |(repo, held)| {
             let newest = self.backups().rfind(|entry| entry.database.repo == *repo);
             let first = newest.and_then(|entry| entry.archive.start.as_ref());
@@ -379,7 +379,7 @@ impl Catalog {
     }
 
     /// The backups that this history continues, oldest first. A restore leaves others behind.
-    pub(super) fn backups(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+    pub(crate) fn backups(&self) -> impl DoubleEndedIterator<Item = &Entry> {
         let end = |entry: &Entry| {
             let name = entry.archive.stop.as_ref()?;
             let lsn = entry.lsn.as_ref().and_then(|lsn| lsn.stop.as_ref()?.parse().ok());
@@ -394,7 +394,7 @@ impl Catalog {
 
     /// The backup that a recovery to `time` starts from: the last one before it, or an earlier one if
     /// that is damaged and the earlier one is not.
-    pub(super) fn backup_for(&self, time: WallTime) -> Option<&Entry> {
+    pub(crate) fn backup_for(&self, time: WallTime) -> Option<&Entry> {
         let earlier = || self.backups().rev().filter(|entry| entry.usable_from() <= time);
         let last = earlier().next()?;
         let is_as_good = |entry: &&Entry| {
@@ -404,7 +404,7 @@ impl Catalog {
     }
 
     /// Describes the first segment that a recovery from `backup` lacks.
-    pub(super) fn gap(&self, backup: &Entry) -> Option<Message> {
+    pub(crate) fn gap(&self, backup: &Entry) -> Option<Message> {
         Some(
             message!(
                 "the archive lacks WAL segment {}, so a recovery from backup {} ends there",
@@ -416,7 +416,7 @@ impl Catalog {
     }
 
     /// Describes a segment that the server counts as `archived`, if it has not reached the repository.
-    pub(super) fn discarded(&self, archived: &str) -> Option<Message> {
+    pub(crate) fn discarded(&self, archived: &str) -> Option<Message> {
         (self.belongs(archived) && self.last()?.as_str() < archived).then(|| {
             message!("archive_command reports success, but stores no WAL in the repository")
                 .hint("make it run pgbackrest archive-push, then run quorate backup run")
@@ -425,7 +425,7 @@ impl Catalog {
 
     /// The report. `archived` has the primary's last archived segment and those that wait, each with
     /// the time at which it was completed.
-    pub(super) fn report(
+    pub(crate) fn report(
         &self,
         archived: impl IntoIterator<Item = (String, WallTime)>,
     ) -> Repository {

@@ -14,11 +14,10 @@ use super::pgbackrest::{COMMIT, PgBackRest, Purpose, SWITCH};
 use super::recovery::{Omission, Recovery, RecoveryError, Target};
 use super::server::{GENERATED, Server};
 use super::{State, scratch};
-use crate::lifecycle::standby;
-use crate::rebuild;
+use crate::conninfo;
 
 /// Makes the copy follow what is wanted.
-pub(super) async fn keep(
+pub(crate) async fn keep(
     running: watch::Receiver<AgentConfig>,
     mut wanted: watch::Receiver<Option<CopyReport>>,
     state: &watch::Sender<State>,
@@ -72,9 +71,9 @@ async fn archive_now(config: &AgentConfig, tool: &PgBackRest<'_>) -> Result<(), 
     }
     let peers = config.cluster.data_nodes();
     for way in peers.filter_map(|peer| {
-        standby::conninfo(tool.postgres, &config.routes, &peer.node_id, rebuild::TOOL)
+        conninfo::conninfo(tool.postgres, &config.routes, &peer.node_id, conninfo::TOOL)
     }) {
-        let way = standby::in_database(&way, &tool.postgres.database);
+        let way = conninfo::in_database(&way, &tool.postgres.database);
         let asked = tool.programs.run("psql", |psql| {
             psql.args(["-XAtw", "-v", "ON_ERROR_STOP=1", "-d", &way]).args(PSQL_SEARCH_PATH);
             psql.args(["-c", COMMIT, "-c", SWITCH]);

@@ -10,7 +10,7 @@ use quorate_os as os;
 use quorate_os::files::is_mount_point;
 use serde::{Deserialize, Serialize};
 
-pub(super) const FILE: &str = "pitr.json";
+pub(crate) const FILE: &str = "pitr.json";
 
 /// The contents of `pitr.json` in the state directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Marker {
         }))
     }
 
-    pub(super) fn save(&self, state_dir: &Path) -> Result<(), String> {
+    pub(crate) fn save(&self, state_dir: &Path) -> Result<(), String> {
         let path = state_dir.join(FILE);
         let text = serde_json::to_string(self).unwrap_or_default();
         os::write_durably(&path, text)
@@ -63,18 +63,18 @@ impl Marker {
         Self { stage, details: details.to_owned(), ..self.clone() }
     }
 
-    pub(super) fn report(&self) -> RestoreReport {
+    pub(crate) fn report(&self) -> RestoreReport {
         RestoreReport { plan: self.plan.clone(), stage: self.stage, details: self.details.clone() }
     }
 
     /// The name under which what the restore replaces is kept.
-    pub(super) fn old_name(&self) -> String {
+    pub(crate) fn old_name(&self) -> String {
         format!("before-restore-{}", self.plan.short())
     }
 }
 
 /// The directory beside `data_dir` whose name ends with `.suffix`.
-pub(super) fn sibling(data_dir: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn sibling(data_dir: &Path, suffix: &str) -> PathBuf {
     let mut path =
         quorate_config::real(data_dir).components().collect::<PathBuf>().into_os_string();
     path.push(format!(".{suffix}"));

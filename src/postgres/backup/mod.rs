@@ -14,16 +14,15 @@
 
 mod amcheck;
 pub mod carried;
-mod catalog;
+pub(crate) mod catalog;
 mod copy;
-mod delta;
 pub mod first_primary;
 pub mod marker;
 pub(crate) mod pgbackrest;
-mod recovery;
+pub(crate) mod recovery;
 mod restore;
 mod scratch;
-mod server;
+pub(crate) mod server;
 pub mod source;
 pub mod switch;
 pub mod tablespaces;

@@ -37,11 +37,11 @@ const INFO_MAX: Duration = Duration::from_secs(45);
 const LIST_MAX: Duration = Duration::from_secs(4);
 
 /// Commits a WAL record.
-pub(super) const COMMIT: &str = "SET synchronous_commit = local; \
+pub(crate) const COMMIT: &str = "SET synchronous_commit = local; \
     SELECT pg_logical_emit_message(true, 'quorate'::text, 'restore'::text)";
 /// Completes the current segment, and returns its name.
 pub(crate) const SWITCH: &str = "SELECT pg_walfile_name(pg_switch_wal())";
-pub(super) const ARCHIVING_MAX: quorate_model::Span = quorate_model::Span::secs(60);
+pub(crate) const ARCHIVING_MAX: quorate_model::Span = quorate_model::Span::secs(60);
 /// The last archived segment, and when it was completed. A segment that was archived late is older than its
 /// archiving time, and so is any that still waits. Those follow, marked false, because all but one repository may
 /// have them.
@@ -55,7 +55,7 @@ const ARCHIVED: &str = "SELECT last_archived_wal, (extract(epoch FROM least(last
 
 /// Work that may run at the same time, and so has its own processes, socket and server log.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Recovery,
     Copy,
     Rebuild,
@@ -64,13 +64,13 @@ pub(super) enum Purpose {
 /// pgBackRest with this node's settings.
 #[derive(Clone, Debug)]
 pub(crate) struct PgBackRest<'a> {
-    pub(super) settings: &'a BackupSettings,
-    pub(super) postgres: &'a PostgresConfig,
-    pub(super) state_dir: &'a Path,
-    pub(super) programs: Programs,
-    pub(super) purpose: Purpose,
+    pub(crate) settings: &'a BackupSettings,
+    pub(crate) postgres: &'a PostgresConfig,
+    pub(crate) state_dir: &'a Path,
+    pub(crate) programs: Programs,
+    pub(crate) purpose: Purpose,
     /// The only repository to read; `None` for all.
-    pub(super) repo: Option<u32>,
+    pub(crate) repo: Option<u32>,
 }
 
 impl<'a> PgBackRest<'a> {
@@ -92,7 +92,7 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// The programs that write. They carry their own tag, so that a rebuild does not kill them.
-    pub(super) fn tagged(&self) -> Programs {
+    pub(crate) fn tagged(&self) -> Programs {
         self.programs.clone().of_agent(&match self.purpose {
             Purpose::Recovery => self.state_dir.join("backup"),
             Purpose::Copy => self.socket_dir(),
@@ -101,7 +101,7 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// The private server's socket directory.
-    pub(super) fn socket_dir(&self) -> PathBuf {
+    pub(crate) fn socket_dir(&self) -> PathBuf {
         self.state_dir.join(match self.purpose {
             Purpose::Recovery => "recovery",
             Purpose::Copy => "copy",
@@ -110,12 +110,12 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// The private server's log.
-    pub(super) fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.socket_dir().with_extension("log")
     }
 
     /// The program, and its first arguments.
-    pub(super) fn invocation(&self, log_level: &str) -> Result<(String, Vec<String>), String> {
+    pub(crate) fn invocation(&self, log_level: &str) -> Result<(String, Vec<String>), String> {
         let program = os::on_path("pgbackrest").ok_or("pgbackrest is not on the agent's PATH")?;
         let mut arguments =
             vec!["--log-level-console=off".into(), format!("--log-level-stderr={log_level}")];
@@ -128,7 +128,7 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// One for each declared repository, so that a repository that is down delays no other.
-    pub(super) fn each_repository(&self) -> Vec<Self> {
+    pub(crate) fn each_repository(&self) -> Vec<Self> {
         match &self.settings.regions[..] {
             [] | [_] => vec![self.clone()],
             several => several
@@ -138,24 +138,24 @@ impl<'a> PgBackRest<'a> {
         }
     }
 
-    pub(super) fn repo_option(&self) -> Vec<String> {
+    pub(crate) fn repo_option(&self) -> Vec<String> {
         Vec::from_iter(self.repo.map(|repo| format!("--repo={repo}")))
     }
 
     /// For the repository that has this backup.
-    pub(super) fn holding(&self, backup: &Entry) -> Self {
+    pub(crate) fn holding(&self, backup: &Entry) -> Self {
         Self { repo: Some(backup.repo()), ..self.clone() }
     }
 
     /// Puts the repository's name before a result.
-    pub(super) fn named(&self, result: Result<String, String>) -> Result<String, String> {
+    pub(crate) fn named(&self, result: Result<String, String>) -> Result<String, String> {
         let name = self.repo.map(|repo| format!("repo{repo}: ")).unwrap_or_default();
         result.map(|text| format!("{name}{text}")).map_err(|why| format!("{name}{why}"))
     }
 
     /// Works on one repository at a time, in the order in which they answer: on the declared ones, or else on all
     /// that pgBackRest has. A failure also names the successes.
-    pub(super) async fn in_turn(
+    pub(crate) async fn in_turn(
         &self,
         work: impl AsyncFn(&Self, Stanza) -> Result<String, String>,
     ) -> Result<String, String> {
@@ -188,13 +188,13 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// Waits until any repository has the segment.
-    pub(super) async fn await_archived(&self, segment: &str) -> Result<(), String> {
+    pub(crate) async fn await_archived(&self, segment: &str) -> Result<(), String> {
         let tools = self.each_repository();
         select_ok(tools.iter().map(|tool| Box::pin(tool.catalog_with(segment)))).await.map(drop)
     }
 
     /// Waits until the archive has a segment that the primary has just completed.
-    pub(super) async fn catalog_with(&self, segment: &str) -> Result<Catalog, String> {
+    pub(crate) async fn catalog_with(&self, segment: &str) -> Result<Catalog, String> {
         let until = os::now() + ARCHIVING_MAX;
         loop {
             let catalog = self.catalog(catalog::timeline_of(segment)).await?;
@@ -212,7 +212,7 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// When a repository first received this segment.
-    pub(super) async fn archived_at(
+    pub(crate) async fn archived_at(
         &self,
         catalog: &Catalog,
         segment: &str,
@@ -243,14 +243,14 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// Annotates a backup. The value goes through the environment, which other users cannot read.
-    pub(super) async fn annotate(&self, label: &str, key: &str, value: &str) -> Result<(), String> {
+    pub(crate) async fn annotate(&self, label: &str, key: &str, value: &str) -> Result<(), String> {
         let mut options = self.repo_option();
         options.extend([format!("--set={label}"), "--log-level-file=off".into()]);
         let annotation = [("PGBACKREST_ANNOTATION", format!("{key}={value}"))];
         self.run_with("annotate", &options, &annotation).await.map(drop)
     }
 
-    pub(super) async fn run(&self, command: &str, options: &[String]) -> Result<String, String> {
+    pub(crate) async fn run(&self, command: &str, options: &[String]) -> Result<String, String> {
         self.run_with(command, options, &[]).await
     }
 
@@ -326,7 +326,7 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// Reads the repository along `timeline`; by default the local primary's, or else the newest.
-    pub(super) async fn catalog(&self, timeline: Option<u32>) -> Result<Catalog, String> {
+    pub(crate) async fn catalog(&self, timeline: Option<u32>) -> Result<Catalog, String> {
         let mut stanza = self.info().await?;
         let data_dir = &self.postgres.data_dir;
         let directory = |id: &str| format!("archive/{}/{id}", self.settings.stanza);
@@ -355,7 +355,7 @@ impl<'a> PgBackRest<'a> {
         Ok(Catalog::new(stanza, segments, history))
     }
 
-    pub(super) fn is_primary(&self) -> bool {
+    pub(crate) fn is_primary(&self) -> bool {
         let data_dir = &self.postgres.data_dir;
         is_in_production(data_dir) && os::postmaster(data_dir).is_some()
     }
@@ -389,7 +389,7 @@ impl<'a> PgBackRest<'a> {
         Ok(self.info_within(LIST_MAX).await?.backups())
     }
 
-    pub(super) async fn repository(&self) -> Result<Repository, String> {
+    pub(crate) async fn repository(&self) -> Result<Repository, String> {
         let is_primary = self.is_primary();
         let archiver =
             async { Session::connect(self.postgres).await.ok()?.query(ARCHIVED, &[]).await.ok() };
@@ -407,7 +407,7 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// Archives a small file, as this node's server would after a promotion.
-    pub(super) async fn try_writing(&self) -> Result<(), String> {
+    pub(crate) async fn try_writing(&self) -> Result<(), String> {
         // The primary creates the stanza, and upgrades it after a major upgrade.
         let own = system_identifier(&self.postgres.data_dir);
         let systems = Vec::from_iter(self.info().await?.systems());
@@ -457,7 +457,7 @@ impl<'a> PgBackRest<'a> {
         stanza.unreadable().or(missing).map_or(Ok(()), Err)
     }
 
-    pub(super) async fn back_up(
+    pub(crate) async fn back_up(
         &self,
         config: &AgentConfig,
         task: BackupTask,
@@ -499,7 +499,7 @@ impl<'a> PgBackRest<'a> {
     }
 
     /// Commits a WAL record and has it archived. Recovery recognises its target only by a later commit.
-    pub(super) async fn archive_now(&self) -> Result<(), String> {
+    pub(crate) async fn archive_now(&self) -> Result<(), String> {
         let switched = async {
             let session = Session::connect(self.postgres).await?;
             session.execute(COMMIT).await?;

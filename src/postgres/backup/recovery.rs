@@ -18,7 +18,7 @@ const ENDED_EARLY: &str = "recovery ended before configured recovery target was 
 
 /// Where a recovery ends.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Target {
+pub(crate) enum Target {
     /// The end of the archive.
     End,
     /// The archive must have a later commit.
@@ -29,7 +29,7 @@ pub(super) enum Target {
 
 /// The archived WAL that a recovery may leave out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Omission {
+pub(crate) enum Omission {
     Nothing,
     AfterGap,
     /// Also what follows a segment that cannot be read.
@@ -37,7 +37,7 @@ pub(super) enum Omission {
 }
 
 #[derive(Debug)]
-pub(super) enum RecoveryError {
+pub(crate) enum RecoveryError {
     /// A segment is missing or damaged, and the archive has later ones.
     Incomplete(String),
     /// The archive is whole, and has no commit after the target.
@@ -60,17 +60,17 @@ impl From<RecoveryError> for String {
     }
 }
 
-pub(super) struct Recovery<'a> {
-    pub(super) tool: &'a PgBackRest<'a>,
-    pub(super) catalog: &'a Catalog,
-    pub(super) backup: &'a Entry,
-    pub(super) layout: Layout,
+pub(crate) struct Recovery<'a> {
+    pub(crate) tool: &'a PgBackRest<'a>,
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) backup: &'a Entry,
+    pub(crate) layout: Layout,
 }
 
 impl Recovery<'_> {
     /// The options of `pgbackrest restore` that every recovery has. They cancel the configured options that would
     /// write into the live directories, or leave databases out.
-    pub(super) fn options(&self) -> Vec<String> {
+    pub(crate) fn options(&self) -> Vec<String> {
         let resets = ["link-all", "link-map", "db-include", "db-exclude", "recovery-option"];
         let mut options = resets.map(|option| format!("--reset-{option}")).to_vec();
         // A number needs a history file, which the archive lacks for the timeline on which it began.
@@ -93,7 +93,7 @@ impl Recovery<'_> {
     }
 
     /// Restores the backup's files, with `own` as further options.
-    pub(super) async fn restore(&self, target: Target, own: &[String]) -> Result<(), String> {
+    pub(crate) async fn restore(&self, target: Target, own: &[String]) -> Result<(), String> {
         private_directory(&self.layout.data)?;
         let mut options = self.options();
         options.push("--reset-tablespace-map".into());
@@ -110,7 +110,7 @@ impl Recovery<'_> {
     }
 
     /// Restores them beside a live server, whose tablespaces and disk space must be left alone.
-    pub(super) async fn restore_aside(&self, target: Target) -> Result<(), String> {
+    pub(crate) async fn restore_aside(&self, target: Target) -> Result<(), String> {
         let Layout { data, tablespaces, .. } = &self.layout;
         private_directory(data)?;
         let needed = self.backup.summary().bytes;
@@ -127,7 +127,7 @@ impl Recovery<'_> {
     }
 
     /// Writes the timeline's history file, which the archive may lack.
-    pub(super) fn supply_history(&self) -> Result<(), String> {
+    pub(crate) fn supply_history(&self) -> Result<(), String> {
         let history = self.catalog.history();
         if history.left.is_empty() {
             return Ok(());
@@ -155,7 +155,7 @@ impl Recovery<'_> {
     }
 
     /// Replays the archive into the restored files, and returns the server once it accepts connections.
-    pub(super) async fn replay(
+    pub(crate) async fn replay(
         &self,
         target: Target,
         omission: Omission,

@@ -15,7 +15,7 @@ use super::scratch;
 use super::server::Layout;
 
 /// The suffix of the directory that a restore fills.
-pub(super) const RESTORING: &str = "restoring";
+pub(crate) const RESTORING: &str = "restoring";
 
 fn layout(data_dir: &Path, marker: &Marker) -> Layout {
     let tablespaces = sibling(data_dir, &format!("tablespaces-{}", marker.plan.short()));
@@ -23,7 +23,7 @@ fn layout(data_dir: &Path, marker: &Marker) -> Layout {
 }
 
 /// Kills and removes what a verification, or a restore that has failed, left behind.
-pub(super) async fn clean_up(config: &AgentConfig, marker: Option<&Marker>) {
+pub(crate) async fn clean_up(config: &AgentConfig, marker: Option<&Marker>) {
     let Ok(tool) = PgBackRest::of(config) else { return };
     scratch::VERIFICATION.remove(&tool).await;
     if let Some(marker) = marker.filter(|marker| marker.stage <= RestoreStage::Checked) {
@@ -34,7 +34,7 @@ pub(super) async fn clean_up(config: &AgentConfig, marker: Option<&Marker>) {
 }
 
 /// Recovers to the plan's time, and leaves the server shut down.
-pub(super) async fn recover(tool: &PgBackRest<'_>, marker: &Marker) -> Result<Marker, String> {
+pub(crate) async fn recover(tool: &PgBackRest<'_>, marker: &Marker) -> Result<Marker, String> {
     let wanted = &marker.restore;
     let catalog = &tool.catalog(Some(wanted.timeline)).await?;
     let backup = catalog.backup_for(wanted.to_time).ok_or_else(|| {

@@ -11,18 +11,18 @@ use super::pgbackrest::PgBackRest;
 use super::server::Layout;
 
 #[derive(Clone, Copy)]
-pub(super) struct Scratch {
+pub(crate) struct Scratch {
     /// Part of its name in `scratch_dir`.
     word: &'static str,
     /// The end of its name beside the data directory.
     suffix: &'static str,
 }
 
-pub(super) const VERIFICATION: Scratch = Scratch { word: "verify", suffix: "verifying" };
-pub(super) const COPY: Scratch = Scratch { word: "copy", suffix: "quorate-copy" };
+pub(crate) const VERIFICATION: Scratch = Scratch { word: "verify", suffix: "verifying" };
+pub(crate) const COPY: Scratch = Scratch { word: "copy", suffix: "quorate-copy" };
 
 impl Scratch {
-    pub(super) fn directory(self, tool: &PgBackRest<'_>) -> PathBuf {
+    pub(crate) fn directory(self, tool: &PgBackRest<'_>) -> PathBuf {
         let Self { word, suffix } = self;
         let beside = sibling(&tool.postgres.data_dir, suffix);
         let is_writable = |parent| rustix::fs::access(parent, rustix::fs::Access::WRITE_OK).is_ok();
@@ -36,7 +36,7 @@ impl Scratch {
         }
     }
 
-    pub(super) fn create(self, tool: &PgBackRest<'_>) -> Result<Layout, String> {
+    pub(crate) fn create(self, tool: &PgBackRest<'_>) -> Result<Layout, String> {
         let directory = self.directory(tool);
         private_directory(&directory)
             .map_err(|why| format!("{why}. Hint: set backup.scratch_dir in cluster.yaml"))?;
@@ -45,7 +45,7 @@ impl Scratch {
     }
 
     /// Kills the programs of the tool's purpose, and removes the directory.
-    pub(super) async fn remove(self, tool: &PgBackRest<'_>) {
+    pub(crate) async fn remove(self, tool: &PgBackRest<'_>) {
         if let Err(why) = tool.tagged().end_leftovers().await {
             tracing::warn!("{why}");
         }
@@ -56,7 +56,7 @@ impl Scratch {
 }
 
 /// Kills the processes in a directory, and removes it.
-pub(super) fn remove(directory: &Path) {
+pub(crate) fn remove(directory: &Path) {
     let Ok(dir) = os::FolderId::of(directory) else { return };
     os::kill_all_in(&[dir].into_iter().collect(), None, os::now() + Span::secs(10));
     if let Err(error) = std::fs::remove_dir_all(directory) {

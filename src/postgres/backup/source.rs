@@ -89,7 +89,7 @@ impl Manifest {
 
 impl Origin {
     /// The backup that its recovery starts from.
-    pub(super) fn backup<'a>(&self, catalog: &'a Catalog) -> Result<&'a Entry, String> {
+    pub(crate) fn backup<'a>(&self, catalog: &'a Catalog) -> Result<&'a Entry, String> {
         choose(catalog, self.to_time)
     }
 }

@@ -43,7 +43,7 @@ const OLD_STATE: [&str; 15] = [
 ];
 
 /// Checks that the switch will work, while the restore can still be aborted.
-pub(super) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), String> {
+pub(crate) async fn check(config: &AgentConfig, marker: &Marker) -> Result<(), String> {
     let Some(postgres) = &config.postgres else { return Ok(()) };
     let data_dir = real(&postgres.data_dir);
     if !os::mounts::below(&data_dir).is_empty() {

@@ -41,14 +41,14 @@ pub struct Redirection {
 }
 
 impl Redirection {
-    pub(super) fn of(layout: &Layout) -> Self {
+    pub(crate) fn of(layout: &Layout) -> Self {
         let Layout { data, tablespaces, others } = layout.clone();
         Self { data_dir: data, into: tablespaces, keep: others }
     }
 
     /// A `restore_command` that runs `fetch` and then this. PostgreSQL takes a status below 126 for the end of the
     /// archive.
-    pub(super) fn after(&self, fetch: &str) -> String {
+    pub(crate) fn after(&self, fetch: &str) -> String {
         let option = |name: &str, path: &Path| format!(" --{name} {}", archive::in_command(path));
         let mut own = format!("{} wal-tablespaces", archive::own_program());
         own += &option("data-dir", &self.data_dir);
@@ -78,7 +78,7 @@ impl Redirection {
 }
 
 /// Gives the WAL of a stopped server its original records.
-pub(super) fn undo(data_dir: &Path) -> io::Result<()> {
+pub(crate) fn undo(data_dir: &Path) -> io::Result<()> {
     if !data_dir.join(CHANGED).exists() {
         return Ok(());
     }

@@ -24,7 +24,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Verifies each repository on its own, because each must work without the others. Also returns
 /// the longest recovery, and the most that one lacked.
-pub(super) async fn verify_all(config: &AgentConfig) -> Result<(String, (Span, Span)), String> {
+pub(crate) async fn verify_all(config: &AgentConfig) -> Result<(String, (Span, Span)), String> {
     let worst = std::cell::Cell::new((Span::ZERO, Span::ZERO));
     let one = async |tool: &PgBackRest<'_>, _| {
         VERIFICATION.remove(tool).await;

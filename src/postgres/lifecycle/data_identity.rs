@@ -4,28 +4,23 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_machine::{Goal, Upstream};
-use quorate_model::message::message;
-use quorate_model::observation::{ResourceState, StopEvidence};
-use quorate_model::{DataFound, Lsn, Position, TimelineHistory};
+use quorate_model::{DataFound, DataMark, Position, TimelineHistory};
 use quorate_os as os;
-use quorate_os::processes;
-use quorate_pgclient::sql::StandbyLook;
-use quorate_pgdata::control::{Control, is_in_production, system_identifier};
+use quorate_pgdata::control::{Control, control_file, system_identifier};
 use quorate_pgdata::{directory, wal};
+use tokio::sync::watch;
 
-use super::choice::Comparison;
 use super::resetwal;
-use super::stop::STARTED_BY_OTHERS;
-use crate::monitor::wal_fingerprint::EXCHANGED;
-use crate::parts::DataState;
-use crate::rebuild::owners_files;
+use crate::failure::{Done, failed};
+use crate::monitor::wal_fingerprint::{EXCHANGED, INTERVAL, WalFingerprints, matches, take};
+use crate::process::ServerProcess;
 use crate::report::Report;
-use crate::{Done, Driver, Setup, failed};
+use crate::roles::choice::Comparison;
+use crate::setup::Setup;
 
 /// The marker file of a server that was writable without a lease. It is inside the data directory,
 /// so a clone or rewind removes it.
-fn rogue_marker_path(data_dir: &Path) -> PathBuf {
+pub(crate) fn rogue_marker_path(data_dir: &Path) -> PathBuf {
     data_dir.join("quorate.stray")
 }
 
@@ -121,175 +116,6 @@ impl DataState {
     }
 }
 
-impl Driver {
-    /// Uses the control file to detect a writable server when polling fails. `admits`: the server's
-    /// reply shows that it is past startup, so the control file is not left over from an earlier
-    /// run.
-    pub(crate) fn detect_writable_from_control_file(&mut self, admits: bool) {
-        let Some((pid, _)) = &self.server.exit else { return };
-        let current = admits || self.server.recovering == Some(*pid);
-        if current
-            && !self.report.resource.writable
-            && is_in_production(&self.setup.config.data_dir)
-        {
-            self.report.resource.writable = true;
-            self.state(ResourceState::Primary);
-        }
-    }
-
-    /// Tracks a record boundary up to which the primary's WAL is on disk: the insert position of
-    /// the previous poll, once it has been flushed.
-    pub(crate) fn note_flushed(&mut self, timeline: u32, inserted: Lsn, flushed: Lsn) {
-        let before = self.downstream.inserted.replace(Position { timeline, lsn: inserted });
-        if let Some(before) = before.filter(|b| b.timeline == timeline && b.lsn <= flushed) {
-            self.report.resource.data.flushed = Some(before);
-            self.data.take_fingerprint(&self.setup, &mut self.report);
-        }
-    }
-
-    /// Resets what is known about the data after a rewind or clone.
-    pub(crate) fn note_rebuilt(&mut self) -> Done {
-        let mark = rogue_marker_path(&self.setup.config.data_dir);
-        if mark.exists() {
-            std::fs::remove_file(mark)?;
-        }
-        if let Err(error) = owners_files::record(&self.setup, &mut self.report) {
-            tracing::warn!("cannot list the files that were saved before the rebuild: {error}");
-        }
-        if let Err(error) = crate::monitor::server_log::put_back(&self.setup) {
-            tracing::warn!("cannot replace the server logs that were copied: {error}");
-        }
-        self.report.resource.data.rebuilt += 1;
-        self.downstream.slots.report_lost(&mut self.report);
-        (self.report.resource.data.flushed, self.report.resource.data.print) = (None, None);
-        self.report.resource.position = None;
-        self.data.fingerprints.rebuilt(self.data.expected.borrow().print);
-        self.data.identify(&self.setup, &mut self.report);
-        Ok(())
-    }
-
-    /// Fails if the data belongs to another cluster. Such data is never started, rewound or
-    /// replaced.
-    pub(crate) fn refuse_foreign(&mut self, upstream: Option<&Upstream>) -> Done {
-        self.data.identify(&self.setup, &mut self.report);
-        let expected = upstream.and_then(|u| u.system).or(self.data.expected.borrow().system);
-        let (Some(found), Some(expected)) = (self.report.resource.data.system, expected) else {
-            return Ok(());
-        };
-        if found == expected {
-            return Ok(());
-        }
-        let fault = quorate_model::DataFault::AnotherSystem { found, expected };
-        let dir = self.setup.config.data_dir.display().to_string();
-        if self.server.exit.is_none() {
-            let evidence = StopEvidence {
-                at: os::wall(),
-                how: "not started: another cluster's data".into(),
-                killed: 0,
-                remaining: 0,
-                looked: String::new(),
-                final_position: None,
-            };
-            self.report.resource.deaf = true;
-            self.report.resource.writable = false;
-            self.report.resource.position = None;
-            self.state(ResourceState::Stopped(evidence));
-        }
-        failed(format!("{dir} holds {fault}"))
-    }
-
-    /// Checks the server against the goal at every poll, and stops it if it must not run. Returns
-    /// true if the goal has to be reached again.
-    pub(crate) async fn enforce_goal(&mut self, goal: &Goal) -> bool {
-        match goal {
-            Goal::Standby { .. } if self.report.resource.writable => {
-                self.stop_rogue_primary(
-                    "the server accepted writes without a lease (promoted or started \
-                                 manually)",
-                )
-                .await;
-                true
-            }
-            // Anything it wrote continues its own WAL; the timeline check decides whether that
-            // counts.
-            Goal::Stopped(_)
-                if self.server.exit.is_none()
-                    && os::postmaster(&self.setup.config.data_dir).is_some() =>
-            {
-                self.stop_unexpected_server(STARTED_BY_OTHERS).await;
-                false
-            }
-            Goal::Primary { epoch, .. } if self.report.resource.writable => {
-                let found = self.report.facts.position.timeline;
-                let accepted = self.data.expected.borrow().line.as_ref().map(|l| l.timeline);
-                let right = u64::from(found) == epoch.0 || accepted.is_none_or(|t| t == found);
-                if !right {
-                    let why = format!(
-                        "the server accepts writes on timeline {found}, which epoch {epoch} did \
-                         not open"
-                    );
-                    self.stop_rogue_primary(&why).await;
-                }
-                false
-            }
-            Goal::Standby { .. }
-                if self.server.exit.is_none()
-                    && os::postmaster(&self.setup.config.data_dir).is_some() =>
-            {
-                self.stop_unexpected_server(STARTED_BY_OTHERS).await;
-                true
-            }
-            Goal::Standby { .. }
-            | Goal::Stopped(_)
-            | Goal::Primary { .. }
-            | Goal::HandOver { .. }
-            | Goal::Sharing { .. } => false,
-        }
-    }
-
-    /// Stops a standby that was promoted manually. Regular polling does not run until the goal is
-    /// reached, so the loops that work toward it call this.
-    pub(crate) async fn stop_if_promoted(&mut self, poll: &StandbyLook) -> Done {
-        if poll.recovery {
-            return Ok(());
-        }
-        let why = "the server accepted writes without a lease (promoted manually during a state \
-                   change)";
-        self.stop_rogue_primary(why).await;
-        failed(why)
-    }
-
-    /// Stops a rogue primary. It is marked first, so its data is distrusted even if the stop fails.
-    pub(crate) async fn stop_rogue_primary(&mut self, why: &str) {
-        mark_rogue_primary(&self.setup, why);
-        self.stop_unexpected_server(why).await;
-    }
-
-    pub(crate) async fn stop_unexpected_server(&mut self, why: &str) {
-        tracing::error!("{why}: stopping the server");
-        self.report.resource.stopped = None;
-        self.report.note_running(&self.setup, why);
-        let failure = self.kill(&format!("stopped at once: {why}")).await.err();
-        if let Some(failure) = &failure {
-            self.report.facts.trouble =
-                message!("{why}, and the server cannot be stopped: {}", failure.0);
-        }
-        self.report.note_ended(failure.as_ref().map(|f| f.0.as_str()));
-        self.data.identify(&self.setup, &mut self.report);
-    }
-
-    /// Stops the running server if it opened other files than the checked ones. Its own state
-    /// proves nothing, because the upstream's WAL may have overwritten the fingerprinted range.
-    pub(crate) async fn stop_if_data_replaced(&mut self) -> Done {
-        let Some((server, _)) = &self.server.exit else { return Ok(()) };
-        let judged = self.data.require_same_files(&processes::folder(*server));
-        if judged.is_err() {
-            self.stop_rogue_primary(EXCHANGED).await;
-        }
-        judged
-    }
-}
-
 pub(crate) fn require_tablespaces(setup: &Setup) -> Done {
     let (data_dir, major) = (&setup.config.data_dir, setup.programs.major);
     match directory::missing_tablespace(data_dir, major) {
@@ -314,10 +140,143 @@ pub(crate) fn require_volume(setup: &Setup) -> Done {
     ))
 }
 
-fn mark_rogue_primary(setup: &Setup, why: &str) {
+pub(crate) fn mark_rogue_primary(setup: &Setup, why: &str) {
     let mark = rogue_marker_path(&setup.config.data_dir);
     // Mark it even if it never wrote anything, because that cannot be verified.
     if let Err(error) = os::write_durably(&mark, format!("{}: {why}\n", os::wall().rfc3339())) {
         tracing::error!("{}: {error}", mark.display());
+    }
+}
+
+/// The identity and condition of the data directory.
+pub(crate) struct DataState {
+    /// The data that this node's voter expects to find.
+    pub(crate) expected: watch::Receiver<DataMark>,
+    /// State of the WAL fingerprint checks.
+    pub(crate) fingerprints: WalFingerprints,
+    /// Size of the saved diverged WAL, in bytes.
+    pub(crate) diverged_bytes: u64,
+    pub(crate) kept_unlogged: Option<quorate_model::unlogged::KeptUnlogged>,
+}
+
+impl DataState {
+    pub(crate) fn new(expected: watch::Receiver<DataMark>) -> Self {
+        Self {
+            expected,
+            fingerprints: WalFingerprints::default(),
+            diverged_bytes: 0,
+            kept_unlogged: None,
+        }
+    }
+}
+
+impl DataState {
+    /// Fingerprints the WAL at the flushed position, once a second while it advances.
+    pub(crate) fn take_fingerprint(&mut self, setup: &Setup, report: &mut Report) {
+        let now = os::now();
+        let data = &report.resource.data;
+        if let Some(flushed) = data.flushed
+            && data.print.is_none_or(|fingerprint| fingerprint.at != flushed)
+            && now.since(self.fingerprints.taken) >= INTERVAL
+        {
+            self.fingerprints.taken = now;
+            let fingerprint = take(&setup.config.data_dir, flushed);
+            report.resource.data.print = fingerprint.or(report.resource.data.print);
+        }
+    }
+
+    /// Checks, once per server start, that the WAL matches this node's stored fingerprint.
+    pub(crate) fn compare_wal(
+        &mut self,
+        setup: &Setup,
+        report: &mut Report,
+        server: &ServerProcess,
+        replayed: Position,
+    ) {
+        let server = server.pid();
+        let Some(had) = self.expected.borrow().print else { return };
+        let line = report.resource.data.line.as_ref();
+        // Shorter WAL (an older copy) and another timeline (foreign data) are reported elsewhere.
+        let comparable = line.is_some_and(|l| l.continues(had.at)) && replayed.lsn >= had.at.lsn;
+        if server.is_none()
+            || self.fingerprints.compared == server
+            || !comparable
+            || report.resource.data.stray
+        {
+            return;
+        }
+        self.fingerprints.compared = server;
+        let pardoned = self.expected.borrow().pardoned;
+        let data_dir = &setup.config.data_dir;
+        let rebuilt = self.fingerprints.over.is_some()
+            && self.fingerprints.over == control_file(data_dir).zip(Some(had));
+        let differs =
+            self.fingerprints.unknown || !rebuilt && matches(data_dir, &had) == Some(false);
+        if !pardoned && differs {
+            self.reject(
+                setup,
+                report,
+                format!(
+                    "the WAL is not the one this node had: its contents before {} differ (an older \
+                 copy that was run manually, on the same timeline); this data is not accepted \
+                 as the cluster's history",
+                    had.at
+                ),
+            );
+        }
+    }
+
+    /// Records which files are being checked. The server or a rewind must then open the same files.
+    pub(crate) fn note_files(&mut self, setup: &Setup, report: &mut Report) {
+        let data_dir = &setup.config.data_dir;
+        // On an overlay file system (a container image), a file changes identity when it is first
+        // opened for writing. Trigger that now, before the server does.
+        let _ = std::fs::File::options().write(true).open(data_dir.join("global/pg_control"));
+        let found = control_file(data_dir);
+        if std::mem::replace(&mut self.fingerprints.judged, found) != found {
+            // These positions described the previous data.
+            (self.fingerprints.ends, self.fingerprints.gap) = (None, None);
+            (report.resource.data.flushed, report.resource.data.print) = (None, None);
+        }
+    }
+
+    /// Accepts a complete clone by its own control file, not by whatever is later found at its
+    /// destination.
+    pub(crate) fn note_copy(&mut self, setup: &Setup, copy: &Path) {
+        // The control file may already have been moved into the data directory.
+        self.fingerprints.judged = control_file(copy).or(control_file(&setup.config.data_dir));
+    }
+
+    /// Fails if the checked files were replaced. `directory`: the data directory as seen by the
+    /// process that uses it.
+    pub(crate) fn require_same_files(&self, directory: &Path) -> Done {
+        match (self.fingerprints.judged, control_file(directory)) {
+            (Some(judged), Some(used)) if judged != used => failed(EXCHANGED),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the WAL is verified to be this node's. A rewind requires that, because it keeps
+    /// everything before the point of divergence unchecked. The result is cached for these files,
+    /// since recovery may recycle the fingerprinted segment.
+    pub(crate) fn is_known_wal(&mut self, setup: &Setup) -> bool {
+        let had = {
+            let expected = self.expected.borrow();
+            expected.print.filter(|_| !expected.pardoned)
+        };
+        let Some(had) = had else { return true };
+        let data_dir = &setup.config.data_dir;
+        let of = control_file(data_dir).zip(Some(had));
+        if of.is_some() && self.fingerprints.proved == of {
+            return true;
+        }
+        let known = matches(data_dir, &had) == Some(true);
+        self.fingerprints.proved = of.filter(|_| known);
+        known
+    }
+
+    /// Verifies the WAL before a server is started on these files.
+    pub(crate) fn verify_wal(&mut self, setup: &Setup) {
+        self.fingerprints.unknown = !self.is_known_wal(setup);
     }
 }

@@ -8,17 +8,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_fencing::guard::Guard;
-use quorate_model::{Epoch, Span, Timestamp};
+use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::sql;
-use quorate_pgdata::{control, wal};
-use rustix::process::Signal;
+use quorate_pgdata::control;
 
-use super::start::{Queries, not_started};
-use super::stop;
+use super::start::not_started;
 use crate::connection::Connection;
-use crate::parts::ServerProcess;
-use crate::{Done, Driver, Failed, PROMOTE_MAX, Setup, failed};
+use crate::failure::{Done, Failed, failed};
+use crate::process::ServerProcess;
+use crate::setup::Setup;
 
 /// The names that a running plan lowers, one a line, in its successor's state directory.
 const FILE: &str = "lowering-requested";
@@ -33,13 +32,13 @@ pub fn withdraw(state_dir: &Path) {
 }
 
 /// A guard kills only once. If that was while no server ran, nothing would fence the new one.
-fn is_guarded(state_dir: &Path) -> bool {
+pub(crate) fn is_guarded(state_dir: &Path) -> bool {
     let armed = Guard::adopt_within(state_dir, Span::secs(1)).ok().and_then(|(_, armed)| armed);
     armed.is_some_and(|armed| os::now() < armed.until)
 }
 
 impl ServerProcess {
-    async fn pause_while_running(&mut self, setup: &Setup, until: Timestamp) -> Done {
+    pub(crate) async fn pause_while_running(&mut self, setup: &Setup, until: Timestamp) -> Done {
         if tokio::time::timeout(Duration::from_millis(5), self.exited()).await.is_ok() {
             return not_started(self.last_words(setup).await);
         }
@@ -47,43 +46,6 @@ impl ServerProcess {
             return failed(format!(
                 "the server was not promoted within {PROMOTE_MAX} of its restart"
             ));
-        }
-        Ok(())
-    }
-}
-
-impl Driver {
-    /// Returns once the server is a primary with the lower values.
-    pub(super) async fn restart_and_promote(&mut self, epoch: Epoch, lowered: &[&str]) -> Done {
-        tracing::info!("restarting before the promotion, to lower {}", lowered.join(", "));
-        let before = self.report.resource.clone();
-        self.stop_gracefully().await?;
-        self.downstream.slots.hold_consumers(&self.setup, &self.downstream.sync);
-        let pid = self.launch(None, Queries::AfterPromotion { lowered }).await?;
-        // The WAL is unchanged, and so is what the voters were told about it.
-        self.report.resource.position = before.position;
-        self.report.resource.doubt = before.doubt;
-        self.report.resource.excluded = before.excluded;
-        let data_dir = self.setup.config.data_dir.clone();
-        let until = os::now() + PROMOTE_MAX;
-        // From then on it has chosen its timeline, which a placeholder would mislead.
-        let recovers =
-            |lock: String| lock.lines().nth(7).is_some_and(|status| status.trim() == "standby");
-        while !os::read_text(data_dir.join("postmaster.pid")).is_ok_and(recovers) {
-            self.server.pause_while_running(&self.setup, until).await?;
-        }
-        self.stop_if_data_replaced().await?;
-        stop::record_server(&self.setup)?;
-        wal::place_timelines(&data_dir, wal::newest_timeline(&data_dir).unwrap_or(0), epoch.0)?;
-        let state_dir = self.setup.state_dir.clone();
-        if !tokio::task::spawn_blocking(move || is_guarded(&state_dir)).await? {
-            return failed("the guard's deadline passed while the server restarted");
-        }
-        // As `pg_ctl promote` does. A later server removes the file when it starts.
-        std::fs::write(data_dir.join("promote"), "")?;
-        os::signal(pid, Signal::USR1);
-        while self.connection.session().await.is_err() {
-            self.server.pause_while_running(&self.setup, until).await?;
         }
         Ok(())
     }
@@ -109,6 +71,9 @@ pub(crate) async fn take(
     }
     Ok(lower)
 }
+
+/// Time allowed for a promotion before it counts as failed.
+pub(crate) const PROMOTE_MAX: Span = Span::secs(30);
 
 #[cfg(test)]
 mod tests {

@@ -7,13 +7,12 @@ use quorate_config::AgentConfig;
 use quorate_config::agent::PostgresConfig;
 use quorate_model::NodeId;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{self, QUERY_TIMEOUT};
+use quorate_pgclient::sql;
 use quorate_pgdata::conf as files;
 use quorate_pgdata::programs::Programs;
 
-use super::standby;
 use crate::archive::{Archive, backlog};
-use crate::rebuild::TOOL;
+use crate::conninfo::{self, query_peer};
 use crate::replication::slots;
 
 /// What a server that is started without the agent's command line may need.
@@ -52,7 +51,7 @@ pub async fn give_back(
     ]);
     if let Some(upstream) = upstream {
         let me = config.node.node_id.as_str();
-        let way = standby::conninfo(postgres, &config.routes, upstream, me);
+        let way = conninfo::conninfo(postgres, &config.routes, upstream, me);
         let way = way.ok_or_else(|| format!("no address is configured for {upstream}"))?;
         own.push(("primary_conninfo", Some(way)));
         let by = postgres.replication_passfile.as_ref();
@@ -164,26 +163,6 @@ async fn missing_upstream_slot(
     let slots =
         query_peer(config, postgres, upstream, "SELECT slot_name FROM pg_replication_slots");
     (!slots.await.ok()?.contains(&slot)).then_some(slot)
-}
-
-/// Runs a statement on another node's server, and returns its rows.
-pub async fn query_peer(
-    config: &AgentConfig,
-    postgres: &PostgresConfig,
-    node: &NodeId,
-    statement: &str,
-) -> Result<Vec<String>, String> {
-    let programs = Programs::of(postgres).map_err(|error| error.to_string())?;
-    let way = standby::conninfo(postgres, &config.routes, node, TOOL).ok_or("it has no address")?;
-    let way = standby::in_database(&way, &postgres.database);
-    let asked = programs.run("psql", |c| {
-        c.env_remove("HOME").args(["-X", "-A", "-t", "-w", "-d", &way]);
-        c.args(quorate_pgclient::session::PSQL_SEARCH_PATH).args(["-c", statement]);
-    });
-    let rows = tokio::time::timeout(QUERY_TIMEOUT, asked)
-        .await
-        .map_err(|_| "the server does not respond")?;
-    Ok(rows.map_err(|error| error.to_string())?.lines().map(|row| row.trim().to_owned()).collect())
 }
 
 /// After [`give_back`], moves the settings that Patroni controls to `postgresql.conf`, which it

@@ -68,7 +68,7 @@ fn loose_sequences(link: &Link) -> String {
 }
 
 /// Lists the partitions and child tables that belong with the link's tables, but are not among them.
-pub(super) fn left_out(link: &Link) -> String {
+pub(crate) fn left_out(link: &Link) -> String {
     let names = literals(&link.tables);
     format!(
         "WITH RECURSIVE named AS (SELECT c.oid AS id, relkind, nspname || '.' || relname AS name
@@ -83,7 +83,7 @@ pub(super) fn left_out(link: &Link) -> String {
 impl LinkSession {
     /// The first tables of this database that no active-active link carries or declares as local. Empty ones
     /// count, because diverted clients would fill the peer's.
-    pub(super) async fn unlinked_tables(&self, links: &[Link]) -> Result<Vec<String>> {
+    pub(crate) async fn unlinked_tables(&self, links: &[Link]) -> Result<Vec<String>> {
         let links = links
             .iter()
             .filter(|link| link.is_active_active() && link.database == self.link.database);
@@ -102,7 +102,7 @@ impl LinkSession {
         Ok(self.session.values(&query).await?)
     }
 
-    pub(super) async fn end(&self) -> Result<End> {
+    pub(crate) async fn end(&self) -> Result<End> {
         let Self { link, published, .. } = self;
         let subscription = self.subscription();
         let origin = self.origin();

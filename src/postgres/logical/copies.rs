@@ -21,7 +21,7 @@ use quorate_pgclient::sql::{self, LookError};
 use serde::Deserialize;
 
 use super::{Result, as_json, is_true, parse, rows};
-use crate::lifecycle::release::query_peer;
+use crate::conninfo::query_peer;
 
 const COPY: &str = "quorate_copy";
 const USABLE: &str = "quorate_usable";

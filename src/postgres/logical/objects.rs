@@ -12,8 +12,7 @@ use quorate_pgdata::programs::Programs;
 
 use super::catalog::left_out;
 use super::{LinkSession, Result, is_true, literals};
-use crate as postgres;
-use crate::lifecycle::standby::quoted;
+use crate::conninfo::quoted;
 
 const DRAIN_MAX: Span = Span::secs(30);
 
@@ -35,7 +34,7 @@ pub(crate) fn link_conninfo(link: &Link, postgres: &PostgresConfig) -> String {
         passfile.as_ref().map_or("/nonexistent".into(), path),
         ca.as_ref()
             .map(|ca| format!(" sslmode=verify-full sslrootcert={}", path(ca)))
-            .unwrap_or_else(|| postgres::tls::options(postgres, passfile.is_some())),
+            .unwrap_or_else(|| crate::conninfo::options(postgres, passfile.is_some())),
     )
 }
 
@@ -130,16 +129,16 @@ impl LinkSession {
     }
 
     /// In a pair, a change from the peer must not be sent back to it.
-    pub(super) fn origin(&self) -> &'static str {
+    pub(crate) fn origin(&self) -> &'static str {
         if self.link.is_active_active() && self.link.third.is_none() { "none" } else { "any" }
     }
 
     /// A delete has no version. Among three clusters, it can follow the row's insert round for ever.
-    pub(super) fn publishes_deletes(&self) -> bool {
+    pub(crate) fn publishes_deletes(&self) -> bool {
         self.link.third.is_none()
     }
 
-    pub(super) fn conninfo(&self) -> String {
+    pub(crate) fn conninfo(&self) -> String {
         link_conninfo(&self.link, &self.postgres)
     }
 
@@ -159,7 +158,7 @@ impl LinkSession {
     }
 
     /// Ends the sender of a former primary or a lost connection, which would keep the slot in use.
-    pub(super) fn free_slot(&self) {
+    pub(crate) fn free_slot(&self) {
         let sql = format!(
             "SELECT pg_terminate_backend(pid) FROM pg_replication_slots JOIN pg_stat_activity \
              ON pid = active_pid WHERE slot_name = '{}' AND backend_start < now() - interval '5 s'",
@@ -250,7 +249,7 @@ impl LinkSession {
         self.mark_verified(is_exact).await
     }
 
-    pub(super) async fn mark_verified(&self, are_equal: bool) -> Result {
+    pub(crate) async fn mark_verified(&self, are_equal: bool) -> Result {
         let at = if are_equal { os::wall().0 } else { 0 };
         self.run(&format!("COMMENT ON SUBSCRIPTION {} IS 'verified at {}'", self.subscribed, at))
             .await
@@ -283,7 +282,7 @@ impl LinkSession {
         .await
     }
 
-    pub(super) async fn drop_slot(&self) -> Result {
+    pub(crate) async fn drop_slot(&self) -> Result {
         let slot = format!("FROM pg_replication_slots WHERE slot_name = '{}'", self.published);
         self.run(&format!(
             "SELECT pg_terminate_backend(active_pid, 5000) {slot}; \

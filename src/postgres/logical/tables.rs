@@ -37,7 +37,7 @@ impl LinkSession {
         Ok(self.session.values(&sql).await?)
     }
 
-    pub(super) async fn describe(&self) -> Result<End> {
+    pub(crate) async fn describe(&self) -> Result<End> {
         let mut end = self.inspect().await?;
         for table in end.tables.iter_mut().filter(|table| table.is_ordinary) {
             let query = format!("SELECT '' FROM ONLY {} LIMIT 1", qualified(&table.name));
@@ -46,7 +46,7 @@ impl LinkSession {
         Ok(end)
     }
 
-    pub(super) async fn summarise(
+    pub(crate) async fn summarise(
         &self,
         name: &str,
         prefixes: &[String],

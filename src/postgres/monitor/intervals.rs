@@ -9,24 +9,19 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_machine::{Goal, MARK_INTERVAL};
-use quorate_model::observation::ResourceState;
+use quorate_machine::MARK_INTERVAL;
 use quorate_model::{Lsn, Span, Timestamp};
 use quorate_os as os;
 use quorate_os::{processes, sys};
 use quorate_pgdata::control::is_in_production;
 use tokio::net::unix::pipe;
 
-use super::liveness::WriteChecks;
-use crate::parts::{HealthChecks, ServerProcess};
-use crate::{Driver, Setup};
+use super::checks::HealthChecks;
+use crate::process::ServerProcess;
+use crate::setup::{Setup, WriteChecks};
 
 /// The poll interval for a server that is not steady.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum poll interval for a steady server.
-const STEADY_INTERVAL_MAX: Span = Span::millis(500);
-/// The same for an idle asynchronous primary, because an estimate of the loss needs a recent position.
-const ASYNCHRONOUS_INTERVAL_MAX: Span = Span::millis(1_500);
 /// How long to poll quickly after a change. A reload or promotion takes effect after its file
 /// changes.
 const FAST_POLL_DURATION: Span = Span::secs(3);
@@ -36,12 +31,10 @@ const WORK_BYTES: u64 = 4 << 10;
 const CHECK_BYTES: u64 = 212;
 /// This much additional WAL ends the idle state; the records of a checkpoint do not.
 const IDLE_EXIT_BYTES: u64 = 320;
-/// Time for written WAL to be flushed, received and replayed.
-const SETTLES: Duration = Duration::from_millis(20);
 
 /// The state that can be observed without querying the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct FileState {
+pub(crate) struct FileState {
     /// Inode, size and time of each file.
     files: Vec<Option<(u64, u64, i64, i64)>>,
     production: bool,
@@ -60,7 +53,7 @@ impl FileState {
 /// An inotify descriptor for the directories of the watched files. It is awaited and read as a
 /// pipe.
 #[derive(Debug)]
-struct Events {
+pub(crate) struct Events {
     told: pipe::Receiver,
     /// The watch descriptor for `pg_wal`, while it is watched.
     log: Option<i32>,
@@ -77,7 +70,7 @@ impl Events {
 
     /// Turns the watch on `pg_wal` on or off, and returns whether it is on. It is used only while
     /// idle, because it adds a cost to every WAL write.
-    fn watch_log(&mut self, data_dir: &Path, wanted: bool) -> bool {
+    pub(crate) fn watch_log(&mut self, data_dir: &Path, wanted: bool) -> bool {
         if wanted && self.log.is_none() {
             self.log = sys::watch_writes(&self.told, &data_dir.join("pg_wal")).ok();
         } else if let Some(log) = self.log.take_if(|_| !wanted) {
@@ -88,7 +81,7 @@ impl Events {
     }
 
     /// Waits for the next change.
-    async fn next(&self) {
+    pub(crate) async fn next(&self) {
         // This fails only when the runtime shuts down.
         if self.told.readable().await.is_err() {
             return std::future::pending().await;
@@ -97,7 +90,7 @@ impl Events {
     }
 
     /// Discards the pending events.
-    fn forget(&self) {
+    pub(crate) fn forget(&self) {
         let mut told = [0_u8; 4096];
         while self.told.try_read(&mut told).is_ok_and(|n| n > 0) {}
     }
@@ -106,11 +99,11 @@ impl Events {
 /// Decides when the next poll is due.
 #[derive(Debug, Default)]
 pub(crate) struct PollSchedule {
-    seen: FileState,
-    polled_at: Option<tokio::time::Instant>,
+    pub(crate) seen: FileState,
+    pub(crate) polled_at: Option<tokio::time::Instant>,
     at: Lsn,
     new_until: Timestamp,
-    steady: bool,
+    pub(crate) steady: bool,
     /// Recent WAL bytes that write checks do not account for, and when that was computed.
     stir: (u64, Timestamp),
     /// When the WAL position last changed.
@@ -123,8 +116,8 @@ pub(crate) struct PollSchedule {
     /// The postmaster was running or in disk wait at the previous poll.
     busy_before: bool,
     /// The postmaster was waiting for connections.
-    was_accepting: bool,
-    events: Option<Events>,
+    pub(crate) was_accepting: bool,
+    pub(crate) events: Option<Events>,
 }
 
 impl PollSchedule {
@@ -151,7 +144,7 @@ impl PollSchedule {
     }
 
     /// Whether the WAL, now at `at`, grows only by the write checks, and none of them is overdue.
-    fn has_checks_only(&mut self, now: Timestamp, at: Lsn, checks: WriteChecks) -> bool {
+    pub(crate) fn has_checks_only(&mut self, now: Timestamp, at: Lsn, checks: WriteChecks) -> bool {
         let moved = at.0.abs_diff(self.at.0);
         let passed = now.since(self.stir.1);
         self.unmarked = (moved > 0 || self.unmarked) && passed < MARK_INTERVAL;
@@ -165,7 +158,7 @@ impl PollSchedule {
     }
 
     /// The maximum poll interval while idle.
-    fn idle_interval_max(&self, checks: WriteChecks) -> Span {
+    pub(crate) fn idle_interval_max(&self, checks: WriteChecks) -> Span {
         let missed = overdue(checks.at_rest);
         // Any later, and the next write check would again come too soon after the poll,
         // indefinitely.
@@ -173,7 +166,7 @@ impl PollSchedule {
     }
 
     /// Records a poll. `quiet`: nothing about the server calls for another poll soon.
-    fn record_poll(&mut self, now: Timestamp, at: Lsn, quiet: bool) {
+    pub(crate) fn record_poll(&mut self, now: Timestamp, at: Lsn, quiet: bool) {
         let moved = at.0.abs_diff(self.at.0);
         self.at = at;
         self.steady = quiet && moved < WORK_BYTES && now >= self.new_until;
@@ -229,76 +222,7 @@ impl HealthChecks {
     }
 }
 
-impl Driver {
-    /// Waits until the next poll is due.
-    pub(crate) async fn until_due(&self) {
-        let events = self.checks.schedule.events.as_ref().filter(|_| self.checks.schedule.steady);
-        if let Some((events, checked)) =
-            events.zip(self.checks.schedule.polled_at).filter(|_| self.rest.is_on())
-        {
-            let mut longest = self.checks.schedule.idle_interval_max(self.setup.write_checks);
-            if self.report.resource.writable && self.downstream.sync.k == 0 {
-                longest = longest.min(ASYNCHRONOUS_INTERVAL_MAX);
-            }
-            let missed = checked + longest.std();
-            tokio::select! {
-                () = tokio::time::sleep_until(missed) => {}
-                () = events.next() => {}
-                // The write finished after the last poll, and lease renewal needs it reported.
-                () = self.checks.liveness.has_written_since(self.report.resource.write_ok) => {}
-            }
-            tokio::time::sleep(SETTLES.max(POLL_INTERVAL.saturating_sub(checked.elapsed()))).await;
-            return events.forget();
-        }
-        let steady = self.setup.write_checks.usual.min(STEADY_INTERVAL_MAX).std();
-        let pause = if events.is_some() { steady } else { POLL_INTERVAL };
-        let due =
-            self.checks.schedule.polled_at.map_or_else(tokio::time::Instant::now, |at| at + pause);
-        let news = async {
-            let Some(events) = events else { return std::future::pending().await };
-            while file_state(&self.setup) == self.checks.schedule.seen {
-                events.next().await;
-            }
-        };
-        tokio::select! {
-            () = tokio::time::sleep_until(due) => {}
-            () = news => {}
-        }
-    }
-
-    /// Chooses the polling pace after a poll, once the goal has been reached.
-    pub(crate) fn note_pace(&mut self, goal: &Goal) {
-        let streams = match goal {
-            Goal::Standby { upstream: Some(_), .. } => self.report.facts.receiving_from.is_some(),
-            _ => true,
-        };
-        let steady = matches!(
-            self.report.facts.state,
-            ResourceState::Standby | ResourceState::Primary | ResourceState::Stopped(_)
-        );
-        let quiet = steady
-            && streams
-            && !self.checks.liveness.is_unhealthy()
-            && self.report.facts.trouble.is_empty()
-            && self.report.facts.setback.is_none()
-            && self.report.resource.doubt.is_none()
-            && self.settings.monitor.is_unhindered()
-            && !self.upstream.replay_block.is_any();
-        let now = os::now();
-        let at = self.report.facts.position.lsn;
-        let idle = self.checks.schedule.has_checks_only(now, at, self.setup.write_checks);
-        self.checks.schedule.record_poll(now, at, quiet);
-        let rests = idle
-            && self.checks.schedule.steady
-            && self.checks.schedule.was_accepting
-            && self.has_no_open_problems();
-        let events = self.checks.schedule.events.as_mut();
-        let data_dir = &self.setup.config.data_dir;
-        self.rest.note(events.is_some_and(|events| events.watch_log(data_dir, rests)));
-    }
-}
-
-fn file_state(setup: &Setup) -> FileState {
+pub(crate) fn file_state(setup: &Setup) -> FileState {
     let config = &setup.config;
     let [lock, auto, main] = files(setup);
     // Changes to these would otherwise wait for the slower periodic checks.

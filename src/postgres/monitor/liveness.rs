@@ -32,6 +32,7 @@ use tokio::sync::{Notify, watch};
 
 use super::progress::{Awaited, Progress};
 use crate::connection::LastLogin;
+use crate::setup::WriteChecks;
 
 /// A GSSAPI encryption request, the shortest message that makes the server fork. A TLS request
 /// would make a server with TLS write a log line each time no handshake follows.
@@ -48,24 +49,6 @@ const IDLE_INTERVAL: Span = Span::secs(15);
 const SLOW_FLUSH: Span = Span::secs(1);
 /// A role that does not exist: its connection shows whether an error comes before authentication.
 const NO_SUCH_ROLE: &str = "quorate health check";
-
-/// Time between two write checks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct WriteChecks {
-    /// The interval while clients are writing.
-    pub(crate) usual: Span,
-    /// The interval while idle, when the checks are the only load on every node's server and agent.
-    pub(crate) at_rest: Span,
-}
-
-impl WriteChecks {
-    /// The intervals for a lease duration. The lease expires if no check completes within that
-    /// duration, so more than half of it is left for a slow check.
-    pub(crate) fn for_lease(lease: Span) -> Self {
-        let usual = Span(lease.0 / 4).min(Span::secs(1));
-        Self { usual, at_rest: if lease >= Span::secs(5) { Span::secs(2) } else { usual } }
-    }
-}
 
 /// The results of the latest health checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -308,7 +291,7 @@ impl LivenessMonitor {
     }
 
     /// A receiver that is notified of each round of checks; `None` unless the server is primary.
-    pub(super) fn rounds_as_primary(&self) -> Option<watch::Receiver<Liveness>> {
+    pub(crate) fn rounds_as_primary(&self) -> Option<watch::Receiver<Liveness>> {
         self.signs.clone().filter(|_| self.since.is_some())
     }
 

@@ -19,17 +19,17 @@
 //! after 0.1 s. On a quiet server it runs after 0.5 s, and on an idle one 0.1 s after the first
 //! write.
 
-pub(super) mod cancel_messages;
-pub(super) mod cancelled_waits;
-pub(super) mod intervals;
-pub(super) mod libraries;
-pub(super) mod liveness;
-pub(super) mod poll;
-pub(super) mod progress;
-pub(super) mod readiness;
-pub(super) mod replay_block;
-pub(super) mod server_events;
+pub(crate) mod cancel_messages;
+pub(crate) mod cancelled_waits;
+pub(crate) mod checks;
+pub(crate) mod intervals;
+pub(crate) mod libraries;
+pub(crate) mod liveness;
+pub(crate) mod progress;
+pub(crate) mod readiness;
+pub(crate) mod replay_block;
+pub(crate) mod server_events;
 pub mod server_log;
-pub(super) mod test_write;
-pub(super) mod wal_fingerprint;
-pub(super) mod write_proof;
+pub(crate) mod test_write;
+pub(crate) mod wal_fingerprint;
+pub(crate) mod write_proof;

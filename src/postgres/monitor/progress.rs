@@ -22,7 +22,7 @@ const BUSY_FOR: Span = Span::secs(10);
 
 /// What a check waits for.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Awaited {
+pub(crate) enum Awaited {
     /// The postmaster, or the process that it has just started.
     Connection,
     /// The process of a session; `None` if it is unknown.
@@ -101,13 +101,13 @@ impl Progress {
     }
 
     /// Forgets the previous server.
-    pub(super) fn begin(&self, postmaster: u32) {
+    pub(crate) fn begin(&self, postmaster: u32) {
         let mut own = self.lock();
         *own =
             Evidence { grace: own.grace, postmaster, complete: os::now(), ..Evidence::default() };
     }
 
-    pub(super) fn note_passed(&self, now: Timestamp, has_connected: bool) {
+    pub(crate) fn note_passed(&self, now: Timestamp, has_connected: bool) {
         let mut own = self.lock();
         own.passed = now;
         if has_connected {
@@ -115,7 +115,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn note_flushed(&self, lsn: Lsn) {
+    pub(crate) fn note_flushed(&self, lsn: Lsn) {
         self.lock().note_flushed(os::now(), lsn);
     }
 
@@ -138,14 +138,14 @@ impl Progress {
         waited < self.lock().grace && os::state_of(pid) == Some('R')
     }
 
-    pub(super) fn wait(&self, awaited: Awaited) -> Wait {
+    pub(crate) fn wait(&self, awaited: Awaited) -> Wait {
         let began = os::now();
         Wait { progress: self.clone(), awaited, began, progressed: None, starved: 0 }
     }
 }
 
 /// One check that has not been answered yet.
-pub(super) struct Wait {
+pub(crate) struct Wait {
     progress: Progress,
     awaited: Awaited,
     began: Timestamp,
@@ -156,7 +156,7 @@ pub(super) struct Wait {
 
 impl Wait {
     /// The check's result, or `None` after each sample of the server's progress.
-    pub(super) async fn next<F: Future>(&mut self, check: Pin<&mut F>) -> Option<F::Output> {
+    pub(crate) async fn next<F: Future>(&mut self, check: Pin<&mut F>) -> Option<F::Output> {
         let result = tokio::time::timeout(SAMPLE_INTERVAL, check).await.ok();
         if result.is_none() {
             self.sample();
@@ -185,27 +185,27 @@ impl Wait {
     }
 
     /// Counts this check's progress for the lease. A poll's does not count, because it needs no disk.
-    pub(super) fn extend_lease(&self) {
+    pub(crate) fn extend_lease(&self) {
         let mut own = self.progress.lock();
         own.progressed = own.progressed.max(self.progressed.unwrap_or_default());
     }
 
-    pub(super) fn elapsed(&self) -> Span {
+    pub(crate) fn elapsed(&self) -> Span {
         os::now().since(self.began)
     }
 
-    pub(super) fn is_overdue(&self) -> bool {
+    pub(crate) fn is_overdue(&self) -> bool {
         self.elapsed().std() >= QUERY_TIMEOUT
     }
 
     /// Whether the server has made no progress for as long as a query may take.
-    pub(super) fn has_stalled(&self) -> bool {
+    pub(crate) fn has_stalled(&self) -> bool {
         self.is_overdue()
             && self.progressed.is_none_or(|at| os::now().since(at).std() >= QUERY_TIMEOUT)
     }
 
     /// Whether only another session could still answer in time.
-    pub(super) fn is_hopeless(&self) -> bool {
+    pub(crate) fn is_hopeless(&self) -> bool {
         let is_stopped = matches!(self.awaited, Awaited::Backend(Some(pid)) if matches!(os::state_of(pid), Some('T' | 't')));
         self.is_overdue() && (is_stopped || os::now() >= self.progress.lock().grace_ends())
     }

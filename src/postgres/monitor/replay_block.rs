@@ -10,8 +10,9 @@ use quorate_pgclient::sql::{self, StandbyLook};
 use quorate_pgdata::control::{Control, DEMANDED};
 
 use crate::connection::Connection;
+use crate::failure::{Done, Failed};
 use crate::report::Report;
-use crate::{Done, Failed, Setup};
+use crate::setup::Setup;
 
 /// How often to look up what is blocking replay.
 const ASK_INTERVAL: Span = Span::secs(1);
@@ -21,9 +22,9 @@ const ASK_INTERVAL: Span = Span::secs(1);
 pub(crate) struct ReplayBlock {
     since: Option<Timestamp>,
     asked: Option<Timestamp>,
-    pub(super) by: String,
+    pub(crate) by: String,
     mend: String,
-    pub(super) fatal: bool,
+    pub(crate) fatal: bool,
     paused: bool,
     /// `recovery_min_apply_delay`; empty: none.
     pub(crate) delay: String,

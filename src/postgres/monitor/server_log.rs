@@ -8,13 +8,12 @@ use quorate_os as os;
 use quorate_pgclient::secrets::without_secrets;
 
 use super::server_log;
-use crate::Setup;
-use crate::parts::ServerProcess;
 use crate::rebuild::unfinished;
 use crate::report::Report;
+use crate::setup::Setup;
 
 /// Shown instead of a message when the agent cannot read the log.
-const ELSEWHERE: &str = "see the system log for the cause (log_destination = syslog)";
+pub(crate) const ELSEWHERE: &str = "see the system log for the cause (log_destination = syslog)";
 
 /// The subdirectory of the state directory that keeps the server logs from before the last rebuild.
 const KEPT: &str = "log-before-rebuild";
@@ -27,26 +26,6 @@ pub(crate) struct LogEnds {
     own: u64,
     /// The log collector's file and its size.
     collected: Option<(PathBuf, u64)>,
-}
-
-impl ServerProcess {
-    /// Why the server failed to start or is stalled, according to its log since the start.
-    pub(crate) async fn last_words(&self, setup: &Setup) -> String {
-        let log = log_since(setup, &self.starting.log);
-        if let Some(message) = translated(&log) {
-            return without_secrets(&message);
-        }
-        if let Some(message) = reason(&log) {
-            let where_ = config_file_error(&log).map_or(String::new(), |line| format!(" ({line})"));
-            return without_secrets(&format!("{message}{where_}"));
-        }
-        if logs_only_to_syslog(setup).await { ELSEWHERE } else { "no log output" }.into()
-    }
-
-    /// Which process crashed the server, according to its log; `None` if the log does not show it.
-    pub(crate) fn crash_cause(&self, setup: &Setup) -> Option<String> {
-        died(&log_since(setup, &self.starting.log)).map(without_secrets)
-    }
 }
 
 /// Why archiving last failed; empty if the log does not show it.
@@ -117,13 +96,13 @@ pub(crate) fn ends(setup: &Setup) -> LogEnds {
 }
 
 /// Whether the server logs only to syslog, which the agent cannot read.
-async fn logs_only_to_syslog(setup: &Setup) -> bool {
+pub(crate) async fn logs_only_to_syslog(setup: &Setup) -> bool {
     let to = setup.users_value("log_destination").await.unwrap_or_default();
     let read = ["stderr", "csvlog", "jsonlog"];
     to.contains("syslog") && !read.iter().any(|form| to.contains(form))
 }
 
-fn log_since(setup: &Setup, ends: &LogEnds) -> String {
+pub(crate) fn log_since(setup: &Setup, ends: &LogEnds) -> String {
     let mut message = os::end_of(&path(&setup.config, &setup.state_dir), ends.own);
     // The collector takes over after the first lines, possibly in a new file.
     if let Some(file) = collected(&setup.config.data_dir) {
@@ -305,7 +284,7 @@ pub(crate) fn collected(data_dir: &Path) -> Option<PathBuf> {
 
 /// The PANIC message before a crash, or else the postmaster's line about the process that crashed
 /// (`HandleChildCrash`). The statement that the process was running is client data and is omitted.
-fn died(log: &str) -> Option<&str> {
+pub(crate) fn died(log: &str) -> Option<&str> {
     const OTHERS: [&str; 5] = ["STATEMENT:", "DETAIL:", "CONTEXT:", "QUERY:", "HINT:"];
     let lines: Vec<&str> = log.lines().collect();
     let own = |line: &&&str| !line.starts_with('\t') && !OTHERS.iter().any(|o| line.contains(o));
@@ -332,7 +311,7 @@ fn ended<'a>(line: &&'a str) -> Option<&'a str> {
 }
 
 /// The invalid configuration line that the server logs before it exits.
-fn config_file_error(log: &str) -> Option<String> {
+pub(crate) fn config_file_error(log: &str) -> Option<String> {
     let lines: Vec<&str> = log.lines().collect();
     let at = lines
         .iter()
@@ -344,7 +323,7 @@ fn config_file_error(log: &str) -> Option<String> {
 
 /// The end of a log that is not in English, where the cause cannot be picked by its severity. The
 /// refusals of clients that connected too early repeat, so only distinct messages count.
-fn translated(log: &str) -> Option<String> {
+pub(crate) fn translated(log: &str) -> Option<String> {
     const SHOWN: usize = 6;
     let (severity, _) = log.lines().rev().find_map(|line| line.split_once(":  "))?;
     let english =
@@ -363,7 +342,7 @@ fn translated(log: &str) -> Option<String> {
 
 /// The fatal error of the process that the server names as exited. Otherwise the last fatal error
 /// that is not a refusal of an early client, or the last line. `None` if the log is empty.
-fn reason(log: &str) -> Option<&str> {
+pub(crate) fn reason(log: &str) -> Option<&str> {
     let grave = |line: &&str| line.contains("FATAL") || line.contains("PANIC");
     let pid = |line: &str| Some(line.split_once("(PID ")?.1.split_once(')')?.0.to_owned());
     let its = log.lines().rev().find_map(pid).map(|pid| format!("[{pid}]"));

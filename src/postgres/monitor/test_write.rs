@@ -18,11 +18,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::checks::HealthChecks;
 use super::liveness::Liveness;
-use crate::Setup;
 use crate::connection::Connection;
-use crate::parts::HealthChecks;
 use crate::report::Report;
+use crate::setup::Setup;
 
 /// Within these times after the previous write, the next follows a health check, so that one poll of each
 /// idle server sees both.

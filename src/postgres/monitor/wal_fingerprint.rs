@@ -5,14 +5,8 @@
 use std::path::Path;
 
 use quorate_model::{LogPrint, Lsn, Position, Span, Timestamp};
-use quorate_os as os;
 use quorate_os::FolderId;
-use quorate_pgdata::control::control_file;
 use quorate_pgdata::wal_bytes::{hashes, segments};
-
-use crate::parts::{DataState, ServerProcess};
-use crate::report::Report;
-use crate::{Done, Setup, failed};
 
 /// The error for a data directory that was replaced after it was checked.
 pub(crate) const EXCHANGED: &str = "the data directory was replaced while the agent was using it: \
@@ -20,20 +14,20 @@ pub(crate) const EXCHANGED: &str = "the data directory was replaced while the ag
     cluster's history";
 
 /// The time between two fingerprints.
-const INTERVAL: Span = Span::secs(1);
+pub(crate) const INTERVAL: Span = Span::secs(1);
 
 /// This process's state of the WAL fingerprint checks.
 #[derive(Debug, Default)]
 pub(crate) struct WalFingerprints {
     /// When the last fingerprint was taken.
-    taken: Timestamp,
+    pub(crate) taken: Timestamp,
     /// The PID of the server whose WAL was compared with the voter's stored fingerprint.
-    compared: Option<u32>,
+    pub(crate) compared: Option<u32>,
     /// The control file of data whose WAL was verified as this node's, and the fingerprint used.
-    proved: Option<(FolderId, LogPrint)>,
+    pub(crate) proved: Option<(FolderId, LogPrint)>,
     /// The control file of the last rebuilt data, and the voter's fingerprint from before the
     /// rebuild.
-    over: Option<(FolderId, LogPrint)>,
+    pub(crate) over: Option<(FolderId, LogPrint)>,
     /// The control file of the data last checked. Any other means that the data was replaced.
     pub(crate) judged: Option<FolderId>,
     /// The data was started unverified. A WAL receiver would overwrite the fingerprinted range with
@@ -57,7 +51,7 @@ impl WalFingerprints {
 
 /// The fingerprint of the WAL that ends at `at`; `None` if that WAL is missing. Only the timeline
 /// that wrote it is used, because the next timeline's segment may not be filled yet.
-fn take(data_dir: &Path, at: Position) -> Option<LogPrint> {
+pub(crate) fn take(data_dir: &Path, at: Position) -> Option<LogPrint> {
     let (size, all) = segments(data_dir)?;
     let message = hashes(size, &all, at.lsn.0);
     message.iter().find(|(t, _)| *t == at.timeline).map(|(_, hash)| LogPrint { at, hash: *hash })
@@ -66,121 +60,10 @@ fn take(data_dir: &Path, at: Position) -> Option<LogPrint> {
 /// Whether the local WAL matches the fingerprint; `None` if that WAL is gone. At a timeline switch
 /// the segment exists on several timelines, and the newest may not be filled yet, so one match is
 /// enough.
-fn matches(data_dir: &Path, fingerprint: &LogPrint) -> Option<bool> {
+pub(crate) fn matches(data_dir: &Path, fingerprint: &LogPrint) -> Option<bool> {
     let (size, all) = segments(data_dir)?;
     let message = hashes(size, &all, fingerprint.at.lsn.0);
     (!message.is_empty()).then(|| message.iter().any(|(_, hash)| *hash == fingerprint.hash))
-}
-
-impl DataState {
-    /// Fingerprints the WAL at the flushed position, once a second while it advances.
-    pub(crate) fn take_fingerprint(&mut self, setup: &Setup, report: &mut Report) {
-        let now = os::now();
-        let data = &report.resource.data;
-        if let Some(flushed) = data.flushed
-            && data.print.is_none_or(|fingerprint| fingerprint.at != flushed)
-            && now.since(self.fingerprints.taken) >= INTERVAL
-        {
-            self.fingerprints.taken = now;
-            let fingerprint = take(&setup.config.data_dir, flushed);
-            report.resource.data.print = fingerprint.or(report.resource.data.print);
-        }
-    }
-
-    /// Checks, once per server start, that the WAL matches this node's stored fingerprint.
-    pub(crate) fn compare_wal(
-        &mut self,
-        setup: &Setup,
-        report: &mut Report,
-        server: &ServerProcess,
-        replayed: Position,
-    ) {
-        let server = server.pid();
-        let Some(had) = self.expected.borrow().print else { return };
-        let line = report.resource.data.line.as_ref();
-        // Shorter WAL (an older copy) and another timeline (foreign data) are reported elsewhere.
-        let comparable = line.is_some_and(|l| l.continues(had.at)) && replayed.lsn >= had.at.lsn;
-        if server.is_none()
-            || self.fingerprints.compared == server
-            || !comparable
-            || report.resource.data.stray
-        {
-            return;
-        }
-        self.fingerprints.compared = server;
-        let pardoned = self.expected.borrow().pardoned;
-        let data_dir = &setup.config.data_dir;
-        let rebuilt = self.fingerprints.over.is_some()
-            && self.fingerprints.over == control_file(data_dir).zip(Some(had));
-        let differs =
-            self.fingerprints.unknown || !rebuilt && matches(data_dir, &had) == Some(false);
-        if !pardoned && differs {
-            self.reject(
-                setup,
-                report,
-                format!(
-                    "the WAL is not the one this node had: its contents before {} differ (an older \
-                 copy that was run manually, on the same timeline); this data is not accepted \
-                 as the cluster's history",
-                    had.at
-                ),
-            );
-        }
-    }
-
-    /// Records which files are being checked. The server or a rewind must then open the same files.
-    pub(crate) fn note_files(&mut self, setup: &Setup, report: &mut Report) {
-        let data_dir = &setup.config.data_dir;
-        // On an overlay file system (a container image), a file changes identity when it is first
-        // opened for writing. Trigger that now, before the server does.
-        let _ = std::fs::File::options().write(true).open(data_dir.join("global/pg_control"));
-        let found = control_file(data_dir);
-        if std::mem::replace(&mut self.fingerprints.judged, found) != found {
-            // These positions described the previous data.
-            (self.fingerprints.ends, self.fingerprints.gap) = (None, None);
-            (report.resource.data.flushed, report.resource.data.print) = (None, None);
-        }
-    }
-
-    /// Accepts a complete clone by its own control file, not by whatever is later found at its
-    /// destination.
-    pub(crate) fn note_copy(&mut self, setup: &Setup, copy: &Path) {
-        // The control file may already have been moved into the data directory.
-        self.fingerprints.judged = control_file(copy).or(control_file(&setup.config.data_dir));
-    }
-
-    /// Fails if the checked files were replaced. `directory`: the data directory as seen by the
-    /// process that uses it.
-    pub(crate) fn require_same_files(&self, directory: &Path) -> Done {
-        match (self.fingerprints.judged, control_file(directory)) {
-            (Some(judged), Some(used)) if judged != used => failed(EXCHANGED),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether the WAL is verified to be this node's. A rewind requires that, because it keeps
-    /// everything before the point of divergence unchecked. The result is cached for these files,
-    /// since recovery may recycle the fingerprinted segment.
-    pub(crate) fn is_known_wal(&mut self, setup: &Setup) -> bool {
-        let had = {
-            let expected = self.expected.borrow();
-            expected.print.filter(|_| !expected.pardoned)
-        };
-        let Some(had) = had else { return true };
-        let data_dir = &setup.config.data_dir;
-        let of = control_file(data_dir).zip(Some(had));
-        if of.is_some() && self.fingerprints.proved == of {
-            return true;
-        }
-        let known = matches(data_dir, &had) == Some(true);
-        self.fingerprints.proved = of.filter(|_| known);
-        known
-    }
-
-    /// Verifies the WAL before a server is started on these files.
-    pub(crate) fn verify_wal(&mut self, setup: &Setup) {
-        self.fingerprints.unknown = !self.is_known_wal(setup);
-    }
 }
 
 #[cfg(test)]

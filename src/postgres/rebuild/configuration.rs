@@ -32,7 +32,7 @@ fn directory(state_dir: &Path) -> PathBuf {
 const ABSENT: &str = "quorate.absent";
 
 /// The paths to preserve, relative to the data directory: files, links and included directories.
-pub(super) fn own(data_dir: &Path, config_file: Option<&Path>) -> BTreeSet<PathBuf> {
+pub(crate) fn own(data_dir: &Path, config_file: Option<&Path>) -> BTreeSet<PathBuf> {
     let data_dir = &plain(data_dir);
     let mut read: BTreeSet<PathBuf> = BTreeSet::new();
     let mut named: Vec<PathBuf> = FILES.iter().map(|name| data_dir.join(name)).collect();

@@ -15,7 +15,7 @@ use super::clone::NEXT;
 use super::owners_files::is_known_on_a_volume;
 use super::volumes::Volumes;
 use crate::backup::marker::ASIDE;
-use crate::{Done, Failed, failed};
+use crate::failure::{Done, Failed, failed};
 
 /// The staging directory, within the clone, for tablespaces located inside the data directory.
 pub(crate) const INSIDE: &str = "quorate.spaces";

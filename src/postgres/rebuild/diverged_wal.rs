@@ -14,9 +14,10 @@ use quorate_pgdata::wal;
 use quorate_pgdata::wal_records::last_end;
 use serde::Serialize;
 
+use crate::failure::{Done, Failed, failed};
 use crate::report::Report;
+use crate::setup::Setup;
 use crate::unlogged::abandoned;
-use crate::{Done, Failed, Setup, failed};
 
 /// The bytes that must remain free after saving diverged WAL.
 const FREE_SPACE_RESERVE: u64 = 64 << 20;
@@ -339,7 +340,7 @@ fn keep(
 }
 
 /// Whether two files have the same contents. False if `b` does not exist.
-pub(super) fn are_alike(a: &Path, b: &Path) -> std::io::Result<bool> {
+pub(crate) fn are_alike(a: &Path, b: &Path) -> std::io::Result<bool> {
     use std::io::Read as _;
     let Ok(copy) = std::fs::File::open(b) else { return Ok(false) };
     let own = std::fs::File::open(a)?;

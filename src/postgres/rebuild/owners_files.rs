@@ -19,9 +19,10 @@ use quorate_pgdata::directory;
 use super::clone::{NEXT, OLD, SERVERS};
 use super::{configuration, diverged_wal};
 use crate::backup::marker::{ASIDE, inside};
+use crate::failure::{Done, Failed, failed};
 use crate::monitor::server_log;
 use crate::report::Report;
-use crate::{Done, Failed, Setup, failed};
+use crate::setup::Setup;
 
 /// The other names that PostgreSQL, its programs and the agent use in the data directory.
 const NAMES: [&str; 23] = [
@@ -73,7 +74,7 @@ fn is_reserved(name: &str) -> bool {
 }
 
 /// Whether PostgreSQL or the agent has this name for an entry of a WAL directory or a tablespace's.
-pub(super) fn is_known_on_a_volume(name: &str) -> bool {
+pub(crate) fn is_known_on_a_volume(name: &str) -> bool {
     let is_version = |rest: &str| rest.bytes().all(|byte| byte.is_ascii_digit() || byte == b'_');
     directory::is_of_the_log(name)
         || is_reserved(name)
@@ -163,7 +164,7 @@ fn find(data_dir: &Path, config_file: Option<&Path>, rebuild: Rebuild) -> Vec<Pa
 }
 
 /// Whether a rewind could save the owner's files outside the data directory.
-pub(super) async fn allow_a_rewind(setup: &Setup) -> Result<bool, Failed> {
+pub(crate) async fn allow_a_rewind(setup: &Setup) -> Result<bool, Failed> {
     let setup = setup.clone();
     let check = move || {
         let (data_dir, main) = (&setup.config.data_dir, setup.config.current_config_file());
@@ -187,7 +188,7 @@ pub(crate) async fn save(setup: &Setup, rebuild: Rebuild) -> Done {
 }
 
 /// Moves the WAL that lost data has left in `directory`.
-pub(super) async fn save_wal(setup: &Setup, directory: &Path) -> Done {
+pub(crate) async fn save_wal(setup: &Setup, directory: &Path) -> Done {
     let names =
         entries(directory).filter(|(name, path)| directory::is_of_the_log(name) && path.is_file());
     let names = Vec::from_iter(names.map(|(name, _)| name.into()));

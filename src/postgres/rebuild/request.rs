@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_machine::Upstream;
 
 use super::state::Rebuilds;
-use crate::Setup;
-use crate::parts::DataState;
+use crate::lifecycle::data_identity::DataState;
 use crate::report::Report;
+use crate::setup::Setup;
 
 const FILE: &str = "rebuild-requested";
 /// The plan's conditions held when the request was made, and may not hold later.

@@ -5,9 +5,13 @@ use quorate_model::backoff::{Attempts, Backoff};
 use quorate_model::error::ServerError;
 use quorate_model::message::Message;
 use quorate_model::{Epoch, NodeId, Span, Timestamp};
+use quorate_pgdata::programs::ProgramError;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
-use super::rewind::RunningRewind;
-use crate::{Done, failed};
+use super::rewind::STALL_TIMEOUT;
+use crate::failure::{Done, Failed, failed};
+use crate::setup::Setup;
 
 const BACKOFF: Backoff = Backoff::steep(Span::secs(1), Span::secs(60));
 const NOT_STREAMING: &str = "the last rebuild did not lead to streaming";
@@ -36,7 +40,7 @@ struct LastAttempt {
 
 impl Rebuilds {
     /// Fails during the pause after an attempt. Each attempt costs the source a checkpoint and a copy.
-    pub(super) fn admit(&mut self, source: &Upstream, now: Timestamp) -> Done {
+    pub(crate) fn admit(&mut self, source: &Upstream, now: Timestamp) -> Done {
         if self.last.as_ref().is_some_and(|last| last.source != (source.node.clone(), source.epoch))
         {
             self.reset_backoff();
@@ -48,7 +52,7 @@ impl Rebuilds {
     }
 
     /// Counts an attempt, and passes its result on. A copy is no success until the node streams.
-    pub(super) fn record(&mut self, source: &Upstream, now: Timestamp, done: Done) -> Done {
+    pub(crate) fn record(&mut self, source: &Upstream, now: Timestamp, done: Done) -> Done {
         let why = done.as_ref().map_or_else(|why| why.0.clone(), |()| NOT_STREAMING.into());
         self.last = Some(LastAttempt { source: (source.node.clone(), source.epoch), why });
         self.error = done.as_ref().err().map(|why| ServerError::of_client(&why.0, &source.node));
@@ -66,6 +70,24 @@ impl Rebuilds {
     pub(crate) fn note_streaming(&mut self) {
         self.has_tried_repository = false;
         self.reset_backoff();
+    }
+}
+
+/// A rewind in progress.
+#[derive(Debug)]
+pub(crate) struct RunningRewind {
+    pub(crate) from: NodeId,
+    pub(crate) began: Timestamp,
+    pub(crate) lines: watch::Receiver<String>,
+    pub(crate) task: JoinHandle<Result<String, ProgramError>>,
+}
+
+impl Rebuilds {
+    pub(crate) async fn give_up_rewind(&mut self, setup: &Setup) -> Done {
+        let Some(rewinding) = self.rewinding.take() else { return Ok(()) };
+        rewinding.task.abort();
+        setup.programs.end_leftovers().await.map_err(Failed::new)?;
+        failed(format!("the rewind from {} made no progress for {STALL_TIMEOUT}", rewinding.from))
     }
 }
 

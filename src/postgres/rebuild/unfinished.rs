@@ -8,7 +8,7 @@ use quorate_os as os;
 use quorate_os::FolderId;
 use serde::{Deserialize, Serialize};
 
-use crate::Setup;
+use crate::setup::Setup;
 
 /// The operation that was started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

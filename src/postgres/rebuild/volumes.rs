@@ -8,7 +8,8 @@ use quorate_os as os;
 use serde::{Deserialize, Serialize};
 
 use super::owners_files;
-use crate::{Done, Failed, Setup, failed};
+use crate::failure::{Done, Failed, failed};
+use crate::setup::Setup;
 
 const FILE: &str = "volumes.json";
 const WAL: &str = "pg_wal";
@@ -56,12 +57,12 @@ impl Volumes {
         os::write_durably(&setup.state_dir.join(FILE), serde_json::to_string(&current)?)
     }
 
-    pub(super) fn tablespace(&self, oid: &str) -> Option<&Path> {
+    pub(crate) fn tablespace(&self, oid: &str) -> Option<&Path> {
         Some(&self.0.get(&Path::new("pg_tblspc").join(oid))?.target)
     }
 
     /// Fails if a clone would write below a mount point whose volume is missing.
-    pub(super) fn check_mounts(&self, setup: &Setup) -> Done {
+    pub(crate) fn check_mounts(&self, setup: &Setup) -> Done {
         let data_dir = &setup.config.data_dir;
         for (link, Volume { target, mount }) in &self.0 {
             // The owner may have chosen another place since.
@@ -88,7 +89,7 @@ impl Volumes {
 
     /// Links an emptied data directory to its WAL directory again. The WAL there may have commits that
     /// no other node has, so it is saved.
-    pub(super) async fn restore_wal_link(&self, setup: &Setup) -> Done {
+    pub(crate) async fn restore_wal_link(&self, setup: &Setup) -> Done {
         let link = setup.config.data_dir.join(WAL);
         if let Some(Volume { target, .. }) = self.0.get(Path::new(WAL))
             && link.symlink_metadata().is_err()

@@ -6,9 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_model::observation::NodeReport;
 use quorate_model::{NodeId, Span, Timestamp};
-use quorate_os as os;
-
-use crate::parts::UpstreamLink;
 
 /// A report counts for less than the usual timeout, so a lost upstream is noticed no later.
 const REPORT_MAX_AGE: Span = Span::secs(3);
@@ -29,15 +26,8 @@ impl BusyPeers {
         };
     }
 
-    fn contains(&self, node: &NodeId, now: Timestamp) -> bool {
+    pub(crate) fn contains(&self, node: &NodeId, now: Timestamp) -> bool {
         self.lock().get(node).is_some_and(|at| now.since(*at) < REPORT_MAX_AGE)
-    }
-}
-
-impl UpstreamLink {
-    pub(crate) fn is_busy(&self) -> bool {
-        let upstream = self.following.as_ref();
-        upstream.is_some_and(|upstream| self.busy_peers.contains(&upstream.node, os::now()))
     }
 }
 

@@ -8,14 +8,12 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use quorate_adapter::last_wal::{Fetched, LastWal};
+use quorate_adapter::last_wal::Fetched;
 use quorate_model::Position;
 use quorate_model::size::Size;
 use quorate_pgdata::wal;
 use quorate_pgdata::wal_bytes::segments;
 use quorate_pgdata::wal_records::PAGE;
-
-use crate::{Driver, Failed};
 
 /// The most that is fetched, and so replayed.
 const BYTES_MAX: u64 = 64 << 20;
@@ -67,7 +65,7 @@ pub fn read(
 }
 
 /// Appends the pages to the WAL of a detached standby, which ends at `end`. Returns the bytes that were new.
-fn append(data_dir: &Path, end: Position, fetched: &Fetched) -> io::Result<u64> {
+pub(crate) fn append(data_dir: &Path, end: Position, fetched: &Fetched) -> io::Result<u64> {
     if [Some(fetched.timeline), wal::newest_timeline(data_dir)] != [Some(end.timeline); 2] {
         return Ok(0);
     }
@@ -123,44 +121,6 @@ fn open_segment(data_dir: &Path, name: &str, size: u64) -> io::Result<File> {
         File::open(directory)?.sync_all()?;
     }
     File::options().read(true).write(true).open(path)
-}
-
-impl Driver {
-    /// Lets a standby that does not stream replay what its claim waits for.
-    pub(crate) async fn append_needed_wal(&mut self) {
-        let LastWal::Fetched(fetched) = self.last_wal.borrow().clone() else { return };
-        if let Some(end) = self.report.resource.position
-            && fetched.is_needed
-            && self.report.facts.receiving_from.is_none()
-        {
-            let data_dir = self.setup.config.data_dir.clone();
-            // After a failure, the claim gives up, and the former primary resumes.
-            let added = tokio::task::spawn_blocking(move || append(&data_dir, end, &fetched)).await;
-            if let Ok(Err(why)) = added {
-                tracing::debug!("cannot append the former primary's last WAL: {why}");
-            }
-        }
-    }
-
-    /// Runs just before the promotion. A failure leaves that WAL on the former primary, which saves it as diverged.
-    pub(crate) async fn append_last_wal(&mut self) -> Result<(), Failed> {
-        let arrived = self.last_wal.wait_for(|wal| !matches!(wal, LastWal::Fetching)).await;
-        let Ok(LastWal::Fetched(fetched)) = arrived.map(|wal| wal.clone()) else { return Ok(()) };
-        let Some(end) = self.report.resource.position else { return Ok(()) };
-        let data_dir = self.setup.config.data_dir.clone();
-        let (from, failure) = (fetched.from.clone(), fetched.failure.clone());
-        let added = tokio::task::spawn_blocking(move || append(&data_dir, end, &fetched)).await?;
-        if let Ok(bytes @ 1..) = added {
-            tracing::info!("fetched the last {} of WAL from {from}", Size(bytes));
-        }
-        if let Some(why) = added.err().map(|error| error.to_string()).or(failure) {
-            self.report.note_found(
-                format!("cannot fetch all of the last WAL from {from}: {why}"),
-                format!("any asynchronous commits in the rest stay on {from}, as diverged WAL"),
-            );
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

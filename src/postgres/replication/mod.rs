@@ -8,10 +8,12 @@
 //! - `upstream` finds out why a standby is not streaming (`StreamingStall`), and falls back to the
 //!   archive or a clone if the WAL it needs is gone. `source` has its queries.
 
-pub(super) mod busy_upstream;
+pub(crate) mod busy_upstream;
+pub(crate) mod downstream;
 pub mod last_wal;
 mod physical_copies;
-pub(super) mod receivers;
+pub(crate) mod receivers;
 pub mod slots;
-pub(super) mod source;
+pub(crate) mod source;
 pub mod upstream;
+pub(crate) mod upstream_link;

@@ -15,11 +15,12 @@ use serde::{Deserialize, Serialize};
 
 use super::slots::{Upkeep, upkeep};
 use crate::connection::Connection;
-use crate::{Done, Failed, Setup};
+use crate::failure::{Done, Failed};
+use crate::setup::Setup;
 
 /// The physical slots that belong to the whole cluster, as the state directory has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Shared {
+pub(crate) struct Shared {
     /// The major version of PostgreSQL that had them. `pg_upgrade` drops physical slots.
     major: u32,
     /// Each slot, with the upstream that last had it; `None` if this server had it as primary.
@@ -43,21 +44,21 @@ fn file(state_dir: &Path) -> PathBuf {
 
 impl Shared {
     /// Without the file, the slots stay as they are, and one that retains WAL is reported.
-    pub(super) fn read(state_dir: &Path) -> Self {
+    pub(crate) fn read(state_dir: &Path) -> Self {
         let bytes = std::fs::read(file(state_dir)).unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
-    pub(super) fn has(&self, slot: &Slot) -> bool {
+    pub(crate) fn has(&self, slot: &Slot) -> bool {
         !slot.logical && self.slots.contains_key(&slot.name)
     }
 
-    pub(super) fn is_copy(&self, slot: &Slot) -> bool {
+    pub(crate) fn is_copy(&self, slot: &Slot) -> bool {
         !slot.logical && self.slots.get(&slot.name).is_some_and(Option::is_some)
     }
 
     /// Whether a standby has yet to create or drop a copy, or to note that a new primary has the original.
-    pub(super) fn differs_from(&self, (node, upstream): (&NodeId, &[Slot]), own: &[Slot]) -> bool {
+    pub(crate) fn differs_from(&self, (node, upstream): (&NodeId, &[Slot]), own: &[Slot]) -> bool {
         let has_other_source =
             |slot: &&Slot| self.has(slot) && self.slots[&slot.name].as_ref() != Some(node);
         let has = |slots: &[Slot], name: &str| slots.iter().any(|slot| slot.name == name);
@@ -70,7 +71,7 @@ impl Shared {
 
     /// Whether a primary has a slot that is not yet listed as its own. After a role change, it would take that
     /// for one that the owner has created on a standby.
-    pub(super) fn lacks_original(&self, own: &[Slot]) -> bool {
+    pub(crate) fn lacks_original(&self, own: &[Slot]) -> bool {
         own.iter().any(|slot| !slot.logical && self.slots.get(&slot.name) != Some(&None))
     }
 
@@ -138,7 +139,7 @@ impl Shared {
     }
 
     /// Brings the copies in line with `upstream`, which is `None` on a primary. Returns whether any has changed.
-    pub(super) async fn maintain(
+    pub(crate) async fn maintain(
         &mut self,
         setup: &Setup,
         connection: &mut Connection,

@@ -20,12 +20,13 @@ use quorate_os as os;
 use quorate_pgclient::sql::{self, Kept};
 use sha2::{Digest as _, Sha256};
 
+use super::downstream::PeerReports;
 use super::physical_copies::Shared;
 use crate::connection::Connection;
+use crate::failure::{Done, Failed};
 use crate::logical::copies;
-use crate::parts::{Downstream, PeerReports};
 use crate::report::Report;
-use crate::{Done, Driver, Failed, Setup};
+use crate::setup::Setup;
 
 /// The prefix of the agent's slot names.
 const PREFIX: &str = "quorate_";
@@ -50,7 +51,7 @@ pub(crate) struct Slots {
     /// The peers that have a slot here.
     kept: BTreeSet<NodeId>,
     /// Whether standbys hold copies of logical slots.
-    carries: bool,
+    pub(crate) carries: bool,
     /// `synchronized_standby_slots`; `None` if the agent does not manage it.
     pub(crate) waited_for: Option<String>,
     /// The number of standbys streaming through their slot.
@@ -60,7 +61,7 @@ pub(crate) struct Slots {
     /// When the user's slots were last read, and when `pg_replslot` had last changed then.
     listed: (Timestamp, Option<SystemTime>),
     /// `None` until it is read.
-    shared: Option<Shared>,
+    pub(crate) shared: Option<Shared>,
 }
 
 impl Slots {
@@ -77,7 +78,7 @@ impl Slots {
     }
 
     /// Whether this server or its upstream has a logical slot to keep.
-    fn should_carry(
+    pub(crate) fn should_carry(
         &self,
         setup: &Setup,
         peers: &PeerReports,
@@ -145,7 +146,7 @@ impl Slots {
 
     /// Reads the user's slots. Plans name those that would be lost, so a change is read at once.
     /// Returns whether they were read.
-    async fn list(
+    pub(crate) async fn list(
         &mut self,
         setup: &Setup,
         connection: &mut Connection,
@@ -174,7 +175,7 @@ impl Slots {
 
     /// Creates missing slots, advances each to its peer's flush position, and drops obsolete ones.
     /// Returns whether the managed settings depend on the slots.
-    async fn maintain(
+    pub(crate) async fn maintain(
         &mut self,
         setup: &Setup,
         connection: &mut Connection,
@@ -263,7 +264,7 @@ impl Slots {
 
 /// What a peer's slot needs.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Upkeep {
+pub(crate) enum Upkeep {
     Create,
     Keep,
     Advance(Lsn),
@@ -277,7 +278,7 @@ fn is_obsolete(slot: &Kept, has_node: bool) -> bool {
 }
 
 /// `flushed` is what the peer's agent last reported. The disk is that of `pg_wal`, in bytes.
-pub(super) fn upkeep(
+pub(crate) fn upkeep(
     slot: Option<&Kept>,
     flushed: Option<Lsn>,
     (free, total): (u64, u64),
@@ -316,92 +317,6 @@ pub fn needed(peers: usize) -> usize {
 /// Whether the comma-separated list `names` is non-empty and contains only the agent's slots.
 pub fn are_ours(names: &str) -> bool {
     !names.is_empty() && names.split(',').all(|name| name.trim().starts_with(PREFIX))
-}
-
-impl Driver {
-    /// Whether the cluster has a logical slot for which this server is not set up yet.
-    pub(crate) fn has_new_logical_slot(&self) -> bool {
-        let Downstream { slots, peer_receivers, .. } = &self.downstream;
-        !slots.carries
-            && slots.should_carry(&self.setup, peer_receivers, self.upstream.following.as_ref())
-    }
-
-    /// The upstream with the physical slots that the whole cluster shares, if its agent has read them.
-    fn upstreams_physical_slots(&self) -> Option<(NodeId, Vec<Slot>)> {
-        let upstream = &self.upstream.following.as_ref()?.node;
-        let slots = self.downstream.peer_receivers.borrow().get(upstream)?.physical.clone()?;
-        Some((upstream.clone(), slots))
-    }
-
-    /// Whether the list of shared physical slots, or this standby's copies, are out of date.
-    pub(crate) fn has_physical_slot_to_copy(&self) -> bool {
-        let Slots { shared, all, .. } = &self.downstream.slots;
-        if self.report.resource.writable {
-            return shared.as_ref().is_some_and(|shared| shared.lacks_original(all));
-        }
-        let both = shared.as_ref().zip(self.upstreams_physical_slots());
-        both.is_some_and(|(shared, (node, theirs))| shared.differs_from((&node, &theirs), all))
-    }
-
-    /// The slots must have just been read.
-    pub(crate) async fn copy_physical_slots(&mut self) -> Done {
-        let upstream = match self.upstreams_physical_slots() {
-            _ if self.report.resource.writable => None,
-            None => return Ok(()),
-            upstream => upstream,
-        };
-        let Slots { shared: Some(shared), all, .. } = &mut self.downstream.slots else {
-            return Ok(());
-        };
-        let upstream = upstream.as_ref().map(|(node, slots)| (node, &slots[..]));
-        if shared.maintain(&self.setup, &mut self.connection, all, upstream).await? {
-            self.list_slots(true).await?;
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn keep_slots(&mut self) -> Done {
-        let upstream = self.upstream.following.clone();
-        let needs_settings = self
-            .downstream
-            .slots
-            .maintain(
-                &self.setup,
-                &mut self.connection,
-                &mut self.report,
-                &self.downstream.sync,
-                &self.downstream.peer_receivers,
-                upstream.as_ref(),
-            )
-            .await?;
-        if needs_settings && (upstream.is_some() || self.report.resource.writable) {
-            let mut moving = self.settings(upstream.as_ref());
-            moving.retry =
-                self.settings.managed.written().and_then(|own| own.retry.clone()).or(moving.retry);
-            if self.settings.managed.written() != Some(&moving) {
-                self.settings.managed.reload(&self.setup, &self.server, moving)?;
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn list_slots(&mut self, is_due: bool) -> Done {
-        let is_read = self.downstream.slots.list(&self.setup, &mut self.connection, is_due).await?;
-        // The same interval restarts a subscription that fails.
-        if is_read
-            && self.report.resource.writable
-            && !self
-                .connection
-                .session()
-                .await?
-                .query("SELECT FROM pg_subscription LIMIT 1", &[])
-                .await?
-                .is_empty()
-        {
-            self.settings.managed.raise_retry_interval(&self.setup, &self.server);
-        }
-        Ok(())
-    }
 }
 
 /// Drops a former primary's failover slots that now exist on the new primary. The old slots

@@ -11,20 +11,21 @@ use quorate_pgclient::session;
 use quorate_pgdata::control::Control;
 use quorate_pgdata::{wal, wal_bytes};
 
+use super::downstream::PeerReports;
 use super::upstream::{ANSWER_MAX, Answer, segment_query};
 use crate::backup::pgbackrest::SWITCH;
-use crate::lifecycle::standby::in_database;
-use crate::parts::PeerReports;
-use crate::{Done, Driver, Failed, Setup, failed, rebuild};
+use crate::conninfo::{self, in_database};
+use crate::failure::{Done, Failed, failed};
+use crate::setup::Setup;
 
 /// Timeout for a checkpoint on the upstream.
 const CHECKPOINT_MAX: Duration = Duration::from_secs(60);
 
 /// The server that this node streams, rewinds or clones from.
 pub(crate) struct Source<'a> {
-    setup: &'a Setup,
-    peers: &'a PeerReports,
-    upstream: &'a Upstream,
+    pub(crate) setup: &'a Setup,
+    pub(crate) peers: &'a PeerReports,
+    pub(crate) upstream: &'a Upstream,
 }
 
 impl Source<'_> {
@@ -32,7 +33,7 @@ impl Source<'_> {
     /// dropped there, they use `template1`.
     fn tool_conninfo(&self) -> Result<String, Failed> {
         let node = &self.upstream.node;
-        let Some(conninfo) = self.setup.conninfo(node, rebuild::TOOL) else {
+        let Some(conninfo) = self.setup.conninfo(node, conninfo::TOOL) else {
             return failed(format!("no address is configured for {node}"));
         };
         let dropped = self.peers.borrow().get(node).is_some_and(|word| word.database_missing);
@@ -159,11 +160,5 @@ impl Source<'_> {
         let create = format!("SELECT pg_walfile_name(pg_create_restore_point('{name}'))");
         let output = self.psql(Duration::from_secs(30), &[&create, SWITCH]).await?;
         Ok((name, output.lines().next().unwrap_or_default().into()))
-    }
-}
-
-impl Driver {
-    pub(crate) fn source<'a>(&'a self, upstream: &'a Upstream) -> Source<'a> {
-        Source { setup: &self.setup, peers: &self.downstream.peer_receivers, upstream }
     }
 }

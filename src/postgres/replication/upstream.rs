@@ -4,33 +4,29 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_config::agent::{PostgresConfig, Route};
-use quorate_machine::{Goal, Upstream};
-use quorate_model::error::{ErrorKind, ServerError};
-use quorate_model::message::{Message, message};
+use quorate_model::error::ServerError;
 use quorate_model::{Lsn, NodeId, Position, Span, TimelineHistory, Timestamp};
-use quorate_os as os;
 use quorate_pgdata::programs::Programs;
 
 use crate::archive::{self, Fetching};
-use crate::lifecycle::standby;
-use crate::monitor::server_log::{self, LogEnds};
-use crate::{Driver, STREAMING_STALL_MAX, Setup, rebuild};
+use crate::conninfo;
+use crate::monitor::server_log::LogEnds;
 
 /// Timeout for a query to the upstream.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(4);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(4);
 /// The minimum interval between checks of the upstream.
-const ASK_INTERVAL: Span = Span::secs(10);
+pub(crate) const ASK_INTERVAL: Span = Span::secs(10);
 
 /// How long a WAL receiver must last to count as streaming. A receiver that is refused the WAL it
 /// requests also shows as streaming for a moment on each attempt.
-const STREAM_MIN: Span = Span::secs(1);
+pub(crate) const STREAM_MIN: Span = Span::secs(1);
 
 /// The longest wait for one file from the archive. The `restore_command` is killed before this.
 const ARCHIVE_MAX: Span = Span(archive::FETCH_MAX.as_nanos() as u64 + ASK_INTERVAL.0);
 
 /// How far recovery from the archive has got, and when it last advanced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct ArchiveProgress {
+pub(crate) struct ArchiveProgress {
     replayed: Lsn,
     last: String,
     since: Timestamp,
@@ -43,12 +39,12 @@ pub(crate) struct StreamingStall {
     /// Why it does not stream, once that is known.
     pub(crate) error: Option<ServerError>,
     /// The ends of the server logs when streaming stopped.
-    log: LogEnds,
+    pub(crate) log: LogEnds,
     /// The PID of the streaming WAL receiver, and when it was first seen.
-    stream: Option<(u32, Timestamp)>,
-    asked_at: Option<Timestamp>,
+    pub(crate) stream: Option<(u32, Timestamp)>,
+    pub(crate) asked_at: Option<Timestamp>,
     /// The progress of archive recovery at the last check.
-    given: Option<ArchiveProgress>,
+    pub(crate) given: Option<ArchiveProgress>,
 }
 
 impl StreamingStall {
@@ -78,7 +74,12 @@ impl StreamingStall {
 
     /// Whether to keep waiting for the archive: this is the first attempt, recovery has advanced
     /// since the last check, or a fetch is running and has not timed out.
-    fn waits_for_archive(&mut self, now: Timestamp, replayed: Lsn, at: &Fetching) -> bool {
+    pub(crate) fn waits_for_archive(
+        &mut self,
+        now: Timestamp,
+        replayed: Lsn,
+        at: &Fetching,
+    ) -> bool {
         match &self.given {
             Some(given) if given.replayed >= replayed && given.last == at.last => {
                 at.running && now.since(given.since) < ARCHIVE_MAX
@@ -90,7 +91,7 @@ impl StreamingStall {
         }
     }
 
-    fn streams(&self, now: Timestamp) -> bool {
+    pub(crate) fn streams(&self, now: Timestamp) -> bool {
         self.stream.is_some_and(|(_, since)| now.since(since) >= STREAM_MIN)
     }
 }
@@ -109,7 +110,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let mut identity = lines.next()?.split('|');
         Some(Self {
@@ -123,7 +124,7 @@ impl Answer {
 
 /// Builds the query that looks for the segment containing `needs`, on every timeline of `history`
 /// that can contain it.
-pub(super) fn segment_query(
+pub(crate) fn segment_query(
     history: &TimelineHistory,
     needs: Position,
     segment_bytes: u64,
@@ -154,7 +155,7 @@ pub async fn try_login(
     routes: &BTreeMap<NodeId, Route>,
     node: &NodeId,
 ) -> Result<(), String> {
-    let way = standby::conninfo(config, routes, node, rebuild::TOOL);
+    let way = conninfo::conninfo(config, routes, node, conninfo::TOOL);
     let way = way.ok_or_else(|| format!("no route to {node} is configured"))?;
     // pg_isready exits with 1 if the server accepts no sessions yet (hot_standby = off).
     let (host, port) = routes[node].postgres.rsplit_once(':').unwrap_or_default();
@@ -165,7 +166,7 @@ pub async fn try_login(
     }
     let tries = [
         (format!("{way} replication=true"), "IDENTIFY_SYSTEM"),
-        (standby::in_database(&way, &config.database), "SELECT 1"),
+        (conninfo::in_database(&way, &config.database), "SELECT 1"),
     ];
     for (way, command) in tries {
         let asked = programs.run("psql", |c| {
@@ -181,167 +182,8 @@ pub async fn try_login(
     Ok(())
 }
 
-impl Driver {
-    /// If the standby is not streaming, checks whether its upstream still has the WAL that it
-    /// needs. If not, tries the archive, and requests a clone only if the archive lacks the WAL
-    /// too. Returns true if the goal must be pursued again.
-    pub(crate) async fn must_rebuild(&mut self, goal: &Goal) -> bool {
-        let upstream = match goal {
-            Goal::Standby { upstream: Some(upstream), .. } if upstream.history.is_some() => {
-                upstream
-            }
-            _ => {
-                self.upstream.stall.since = None;
-                return false;
-            }
-        };
-        if self.rebuilds.take_request(&self.setup, &self.report, &self.data, upstream)
-            || self.server.exit.is_none()
-        {
-            self.upstream.stall.since = None;
-            return true;
-        }
-        let now = os::now();
-        if self.upstream.stall.streams(now) {
-            (self.upstream.stall.since, self.upstream.stall.given) = (None, None);
-            self.rebuilds.note_streaming();
-            if let Err(failure) = self.follow_encryption(upstream) {
-                self.report.note(format!("primary_conninfo could not be updated: {}", failure.0));
-            }
-            if self.archiving.archive.accepts.is_some() {
-                self.leave_archive();
-            }
-            return false;
-        }
-        if self.upstream.stall.since.is_none() {
-            self.upstream.stall.log = server_log::ends(&self.setup);
-            self.upstream.stall.error = None;
-        }
-        let since = *self.upstream.stall.since.get_or_insert(now);
-        // The WAL receiver's error is only in the server's log, and commits may be waiting.
-        if now.since(since) >= STREAM_MIN && self.upstream.stall.stream.is_none() {
-            os::secrets::note_refused_login();
-        }
-        if self.upstream.stall.error.is_none() && self.upstream.stall.stream.is_none() {
-            // A refusal will not pass by itself, so it is named without waiting.
-            let message = server_log::logged_receiver_error(&self.setup, &self.upstream.stall.log);
-            let error = ServerError::of_client(&message, &upstream.node);
-            self.upstream.stall.error = Some(error).filter(|error| {
-                matches!(
-                    error.kind,
-                    ErrorKind::LoginRefused | ErrorKind::NoAccessRule | ErrorKind::Tls
-                )
-            });
-        }
-        let lately = self.upstream.stall.asked_at.is_some_and(|at| now.since(at) < ASK_INTERVAL);
-        if now.since(since) < STREAMING_STALL_MAX || lately {
-            return false;
-        }
-        self.upstream.stall.asked_at = Some(now);
-        if let Err(failure) = self.refresh_conninfo(upstream) {
-            self.report.note(format!("primary_conninfo could not be updated: {}", failure.0));
-        }
-        let gone = self.source(upstream).is_gone(self.report.facts.position).await;
-        if gone.is_ok() {
-            // The startup process requests WAL only while replay is not blocked. If no upstream is
-            // reachable, a long query or a pause does no harm and is left alone.
-            let why = "the standby cannot otherwise follow its upstream";
-            if let Err(failure) =
-                self.upstream.replay_block.remove(&mut self.connection, &mut self.report, why).await
-            {
-                self.report.note(format!("could not unblock replay: {}", failure.0));
-            }
-        }
-        match gone {
-            // The upstream is reachable and has the WAL, so the cause is something else.
-            Ok(false) => {
-                let message = match foreign_history(&self.setup, upstream) {
-                    Some(cause) => cause,
-                    None => server_log::receiver_error(&self.setup, &self.upstream.stall.log)
-                        .await
-                        .into(),
-                };
-                self.note_not_streaming(upstream, &message);
-                // It learnt of a timeline whose promotion was cut short. A running server follows only
-                // that one's descendants, but a starting one takes the newest history.
-                message.contains("is not in this server's history")
-                    && self.stop_gracefully().await.is_ok()
-            }
-            Ok(true) => self.recover_missing_wal(upstream).await,
-            Err(failure) => {
-                self.note_not_streaming(upstream, &failure.0);
-                false
-            }
-        }
-    }
-
-    /// `message` is empty if the cause is unknown.
-    fn note_not_streaming(&mut self, upstream: &Upstream, message: &str) {
-        self.upstream.stall.error = None;
-        if !message.is_empty() {
-            self.upstream.stall.error = Some(ServerError::of_client(message, &upstream.node));
-            self.report.note(format!("not streaming from {}: {message}", upstream.node));
-        }
-    }
-
-    async fn recover_missing_wal(&mut self, upstream: &Upstream) -> bool {
-        let replayed = self.report.facts.replayed;
-        self.archiving
-            .archive
-            .reread_command(&self.setup, &mut self.connection, &mut self.report)
-            .await;
-        let fetching = Fetching::look(&self.setup.state_dir);
-        if self.archiving.archive.exists()
-            && let Some(history) = &upstream.history
-            && self.upstream.stall.waits_for_archive(os::now(), replayed, &fetching)
-        {
-            if self.archiving.archive.accepts.is_none() {
-                tracing::info!(
-                    "{} no longer has the WAL after {replayed}: trying the archive",
-                    upstream.node
-                );
-            }
-            if self.open_archive(history).is_ok() {
-                return false;
-            }
-        }
-        tracing::warn!(
-            "{} no longer has the WAL after {}: cloning from that node",
-            upstream.node,
-            self.report.facts.position
-        );
-        self.report.note_found_once(
-            format!("{} no longer has the WAL that this node needs", upstream.node),
-            "cloning instead".into(),
-        );
-        self.upstream.stall.given = None;
-        self.rebuilds.needs_copy = true;
-        true
-    }
-
-    /// Stops using the archive once the standby is streaming again.
-    fn leave_archive(&mut self) {
-        let closed = self.archiving.archive.close(&self.setup).map(|_| ());
-        let ordered = self.upstream.following.clone();
-        let reloaded = closed.and_then(|()| self.apply_settings(ordered.as_ref()));
-        if let Err(failure) = reloaded {
-            self.report.note(format!("could not stop restoring from the archive: {}", failure.0));
-        }
-    }
-}
-
-/// A history file for a later timeline than the primary's makes the standby wait for that one.
-fn foreign_history(setup: &Setup, upstream: &Upstream) -> Option<Message> {
-    let here = quorate_pgdata::wal::newest_history(&setup.config.data_dir)?.timeline;
-    let theirs = upstream.history.as_ref()?.timeline;
-    (here > theirs).then(|| {
-        message!(
-            "pg_wal/{here:08X}.history here is for timeline {here}, but the primary is on \
-             timeline {theirs}"
-        )
-        .hint(format!("remove that file, then run quorate node restart {}", setup.me))
-    })
-}
+/// A standby that has not streamed for this long checks whether its upstream still has the WAL.
+pub(crate) const STREAMING_STALL_MAX: Span = Span::secs(3);
 
 #[cfg(test)]
 mod tests {

@@ -178,7 +178,7 @@ impl Doubt {
     }
 
     /// Processes a poll that is late. Returns true if the reported warning changed.
-    pub(super) fn see_late_poll(&mut self, late: Wrong) -> bool {
+    pub(crate) fn see_late_poll(&mut self, late: Wrong) -> bool {
         let is_only_cause = self.state == State::None || self.is_late_poll;
         let before = self.suspicion();
         self.step(&Sample { wrong: vec![late], ..Sample::default() });
@@ -186,12 +186,12 @@ impl Doubt {
         self.suspicion() != before
     }
 
-    pub(super) fn is_late_poll(&self) -> bool {
+    pub(crate) fn is_late_poll(&self) -> bool {
         self.is_late_poll
     }
 
     /// Ends a warning whose only cause is a late poll, because no setting changed meanwhile.
-    pub(super) fn end_late_poll(&mut self) {
+    pub(crate) fn end_late_poll(&mut self) {
         if self.is_late_poll {
             *self = Self::none(self.epoch);
         }

@@ -13,9 +13,10 @@ use quorate_pgdata::settings::{
 };
 use rustix::process::Signal;
 
-use crate::parts::ServerProcess;
+use crate::failure::Done;
+use crate::process::ServerProcess;
 use crate::report::Report;
-use crate::{Done, Setup};
+use crate::setup::Setup;
 
 /// Time allowed for a reload to reach every process before it is repeated.
 const RELOAD_MAX: Span = Span::millis(300);
@@ -50,7 +51,7 @@ impl Managed {
     }
 
     /// What someone else has changed, as (name, written, found).
-    pub(super) fn changed(
+    pub(crate) fn changed(
         &self,
         found: &Moving,
         major: u32,
@@ -64,13 +65,13 @@ impl Managed {
     }
 
     /// The settings with the long retry interval; `None` if they have it.
-    pub(super) fn with_slow_retry(&self) -> Option<Moving> {
+    pub(crate) fn with_slow_retry(&self) -> Option<Moving> {
         let eager = self.written().filter(|own| own.retry.as_deref() != Some(RETRY_LATER))?;
         Some(Moving { retry: Some(RETRY_LATER.into()), ..eager.clone() })
     }
 
     /// The settings with new addresses of the upstream. A detached standby stays detached.
-    pub(super) fn with_conninfo(&self, conninfo: String) -> Option<Moving> {
+    pub(crate) fn with_conninfo(&self, conninfo: String) -> Option<Moving> {
         let stale =
             self.written().filter(|own| !own.conninfo.is_empty() && own.conninfo != conninfo)?;
         Some(Moving { conninfo, ..stale.clone() })

@@ -14,14 +14,14 @@
 //! `needed` has the settings that only some features depend on.
 
 pub mod cluster_wide;
-pub(super) mod durability;
-pub(super) mod exempt;
-pub(super) mod managed;
-pub(super) mod monitored;
+pub(crate) mod durability;
+pub(crate) mod exempt;
+pub(crate) mod managed;
+pub(crate) mod monitored;
 pub mod needed;
-pub(super) mod pending;
-pub(super) mod reconcile;
-pub(super) mod startup_check;
-pub(super) mod sync_active;
+pub(crate) mod pending;
+pub(crate) mod startup_check;
+pub(crate) mod state;
+pub(crate) mod sync_active;
 mod unmonitored;
-pub(super) mod warnings;
+pub(crate) mod warnings;

@@ -78,7 +78,7 @@ impl Needed {
     }
 
     /// Refuses a change that leaves `value`. A managed setting can only be reset.
-    pub(super) fn check(&self, value: &str, is_reset: bool) -> Result<(), String> {
+    pub(crate) fn check(&self, value: &str, is_reset: bool) -> Result<(), String> {
         let Self { name, why, .. } = self;
         match self.rule {
             Rule::Managed(..) if !is_reset => Err(format!("quorate manages {name}: {why}")),

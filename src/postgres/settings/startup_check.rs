@@ -20,7 +20,7 @@ use quorate_pgdata::environment::ServerEnvironment;
 use quorate_pgdata::programs::Programs;
 use tokio::sync::watch;
 
-use crate::Setup;
+use crate::setup::Setup;
 
 const MISSING_LIBRARY: &str = "quorate_end_of_startup_check";
 const DATA: &str = "data";
@@ -34,7 +34,7 @@ const COMMAND_LINE: &str = "SELECT concat(name, '=', setting) FROM pg_settings \
 
 /// Refuses changes with which the server would not start. `enforced` has the command line's new values, as
 /// `NAME=VALUE`. A fault that the server has without the changes is not held against them.
-pub(super) async fn check(
+pub(crate) async fn check(
     (programs, config): (&Programs, &PostgresConfig),
     session: &Session,
     (changes, enforced): (&Changes, &[String]),

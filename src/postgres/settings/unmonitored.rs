@@ -28,7 +28,7 @@ struct Checked {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Unmonitored {
+pub(crate) struct Unmonitored {
     /// When the first poll since the last answer was late or failed.
     since: Option<Timestamp>,
     /// When the first of those was refused.
@@ -45,7 +45,7 @@ fn unknown(what: impl Into<Message>) -> Wrong {
 impl Unmonitored {
     /// Notes a poll that is late or has failed. `alive` is the server's last sign of life. Returns true
     /// if the warning changed.
-    pub(super) fn miss(
+    pub(crate) fn miss(
         &mut self,
         now: Timestamp,
         error: &LookError,
@@ -77,7 +77,7 @@ impl Unmonitored {
     }
 
     /// Processes an answered poll, in place of [`Doubt::see`].
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &mut self,
         poll: &PrimaryLook,
         sight: &Sample,

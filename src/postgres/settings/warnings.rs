@@ -25,13 +25,13 @@ use super::exempt::ExemptRoles;
 use super::monitored::{confirmed, own_settings};
 use super::sync_active::SyncActivation;
 use super::unmonitored::Unmonitored;
-use crate::Setup;
 use crate::connection::Connection;
 use crate::monitor::cancel_messages::CancelMessages;
 use crate::monitor::cancelled_waits::{Confirmed, Sampled, ServerLog, Unconfirmed, WaitSample};
 use crate::monitor::liveness::LivenessMonitor;
 use crate::monitor::server_log;
 use crate::report::Report;
+use crate::setup::Setup;
 
 const WARNING_FILE: &str = "doubt.json";
 /// State file: unsafe values that a standby's sessions may have started with.

@@ -9,8 +9,9 @@ use quorate_os as os;
 use quorate_os::files::remove;
 
 use super::keep::{self, OwnFiles};
+use crate::failure::Failed;
 use crate::rebuild::diverged_wal::{self, UNLOGGED};
-use crate::{Failed, Setup};
+use crate::setup::Setup;
 
 /// The file that names the tables.
 pub(crate) const TABLES: &str = "tables";

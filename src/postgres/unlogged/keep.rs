@@ -32,7 +32,7 @@ use crate::archive;
 
 /// The subdirectory, in the data directory and in each database's. PostgreSQL, its tools and pgBackRest
 /// skip names with this prefix.
-pub(super) const SAVED: &str = "pgsql_tmp.quorate";
+pub(crate) const SAVED: &str = "pgsql_tmp.quorate";
 /// Written last, so it stands for a complete set of files.
 const MANIFEST: &str = "pgsql_tmp.quorate/manifest.json";
 /// Lists the databases' directories, while the next promotion is to restore their files.
@@ -48,18 +48,18 @@ const SENT: &str = "pgsql_tmp.quorate/sent";
 static WORKING: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    pub(super) system: String,
+pub(crate) struct Manifest {
+    pub(crate) system: String,
     /// The start of the shutdown checkpoint's record.
-    pub(super) checkpoint: Position,
-    pub(super) has_checksums: bool,
+    pub(crate) checkpoint: Position,
+    pub(crate) has_checksums: bool,
     /// The directories with saved files, and how many each has.
-    pub(super) databases: Vec<(PathBuf, usize)>,
+    pub(crate) databases: Vec<(PathBuf, usize)>,
     /// The first segment of each GiST index.
-    pub(super) gist: Vec<PathBuf>,
+    pub(crate) gist: Vec<PathBuf>,
     /// The files are another node's, so the local control file may have an earlier checkpoint.
     #[serde(default)]
-    pub(super) is_fetched: bool,
+    pub(crate) is_fetched: bool,
 }
 
 /// The result of [`save`].
@@ -81,7 +81,7 @@ pub(crate) fn recovery_end_command(owners: &str) -> String {
     if owners.is_empty() { own } else { format!("{own}; {owners}") }
 }
 
-pub(super) fn manifest(data_dir: &Path) -> Option<Manifest> {
+pub(crate) fn manifest(data_dir: &Path) -> Option<Manifest> {
     quorate_config::read_state(&data_dir.join(MANIFEST)).ok().flatten()
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn exists(data_dir: &Path) -> bool {
     data_dir.join(SAVED).exists()
 }
 
-pub(super) fn note_sent(data_dir: &Path, successor: &NodeId) -> io::Result<()> {
+pub(crate) fn note_sent(data_dir: &Path, successor: &NodeId) -> io::Result<()> {
     // The successor may be primary by now, and the directory gone.
     std::fs::write(data_dir.join(SENT), successor.as_str())
         .or_else(|e| if exists(data_dir) { Err(e) } else { Ok(()) })
@@ -201,7 +201,7 @@ fn remove_all(data_dir: &Path) -> io::Result<()> {
 
 /// Replaces the saved files with those that `write` puts into the databases' subdirectories, or with none
 /// if it fails.
-pub(super) fn replace(
+pub(crate) fn replace(
     data_dir: &Path,
     write: impl FnOnce() -> io::Result<Manifest>,
 ) -> io::Result<()> {

@@ -6,7 +6,7 @@
 //! begins, and copies the init fork when recovery ends (`reinit.c`).
 
 pub(crate) mod abandoned;
-pub(super) mod keep;
+pub(crate) mod keep;
 mod pages;
 pub mod readers;
 mod survey;
@@ -16,7 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use survey::Survey;
-pub(super) use survey::Surveyor;
+pub(crate) use survey::Surveyor;
 
 /// The names in a directory that are text.
 fn names_in(directory: &Path) -> io::Result<Vec<String>> {

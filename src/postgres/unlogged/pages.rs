@@ -12,7 +12,7 @@ const BATCH: usize = 128;
 
 /// The built-in kinds of relation, by what keeping them takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Method {
+pub(crate) enum Method {
     /// A table, or its TOAST table.
     Heap,
     Sequence,
@@ -31,7 +31,7 @@ fn u32_at(page: &[u8], at: usize) -> u32 {
 }
 
 /// `None` for an access method that is not built in, or another page size.
-pub(super) fn method(init_fork: &[u8]) -> Option<Method> {
+pub(crate) fn method(init_fork: &[u8]) -> Option<Method> {
     if init_fork.is_empty() {
         return Some(Method::Heap);
     }
@@ -72,7 +72,7 @@ fn checksum(page: &[u8], block: u32) -> u16 {
 
 /// Gives every page of one segment the counters of a newly built index: LSN 1, and no split since.
 /// Returns the number of its pages. Repeating this changes nothing.
-pub(super) fn reset_gist(segment: &Path, first_block: u32, has_checksums: bool) -> io::Result<u32> {
+pub(crate) fn reset_gist(segment: &Path, first_block: u32, has_checksums: bool) -> io::Result<u32> {
     let file = File::options().read(true).write(true).open(segment)?;
     let length = file.metadata()?.len();
     let mut batch = vec![0; BATCH * PAGE];

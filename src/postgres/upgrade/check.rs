@@ -86,7 +86,7 @@ pub async fn clean_up(config: &AgentConfig) {
 
 impl Site<'_> {
     /// Leaves a new cluster in `self.new`, which is empty if this is a plan's check.
-    pub(super) async fn survey(&self) -> Survey {
+    pub(crate) async fn survey(&self) -> Survey {
         let mut found = Survey::default();
         let last = self.look(&mut found).await.err().map(|why| why.to_string());
         found.obstacles = found.obstacles.iter().chain(&last).map(|text| shown(text)).collect();

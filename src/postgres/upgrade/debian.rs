@@ -36,7 +36,7 @@ fn data(postgres: &PostgresConfig, major: u32) -> Option<Move> {
     (os::mounts::of(&now) == os::mounts::of(existing)).then_some((now, next))
 }
 
-pub(super) fn obstacle(postgres: &PostgresConfig, major: u32) -> Option<String> {
+pub(crate) fn obstacle(postgres: &PostgresConfig, major: u32) -> Option<String> {
     let moves = [configuration(postgres, major)?].into_iter().chain(data(postgres, major));
     moves.into_iter().find_map(|(now, next)| {
         if next.exists() {
@@ -64,7 +64,7 @@ pub(crate) fn follow(postgres: &PostgresConfig, major: u32) {
 }
 
 /// The server must be stopped. The last step is the one after which nothing is left to do.
-pub(super) fn relocate(postgres: &PostgresConfig, major: u32) -> Result {
+pub(crate) fn relocate(postgres: &PostgresConfig, major: u32) -> Result {
     let Some((now, next)) = configuration(postgres, major) else { return Ok(()) };
     if let Some((now, next)) = data(postgres, major) {
         create_parent(&now, &next)?;

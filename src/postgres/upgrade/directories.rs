@@ -18,24 +18,24 @@ use crate::rebuild::clone::SERVERS;
 use crate::rebuild::configuration;
 
 /// What makes up a database, apart from its WAL. No server starts without the first.
-pub(super) fn entries() -> impl DoubleEndedIterator<Item = &'static str> {
+pub(crate) fn entries() -> impl DoubleEndedIterator<Item = &'static str> {
     ["PG_VERSION"].into_iter().chain(SERVERS)
 }
 
-pub(super) fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(crate) fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-pub(super) fn name_of(path: &Path) -> &str {
+pub(crate) fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
-pub(super) fn tablespaces(data_dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+pub(crate) fn tablespaces(data_dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     children(&data_dir.join("pg_tblspc"))
 }
 
 /// The directories that one major version has in the tablespaces.
-pub(super) fn versions(data_dir: &Path, major: u32) -> impl Iterator<Item = PathBuf> + use<> {
+pub(crate) fn versions(data_dir: &Path, major: u32) -> impl Iterator<Item = PathBuf> + use<> {
     let all = tablespaces(data_dir).flat_map(|place| children(&place));
     all.filter(move |path| name_of(path).starts_with(&format!("PG_{major}_")))
 }
@@ -56,7 +56,7 @@ impl Site<'_> {
     }
 
     /// Moves the database to the old directory, where it starts only as a standby.
-    pub(super) fn set_aside(&self) -> Result {
+    pub(crate) fn set_aside(&self) -> Result {
         let data_dir = &self.postgres.data_dir;
         let old = self.old();
         if !directory::has_data(data_dir) && !old.exists() {
@@ -99,7 +99,7 @@ impl Site<'_> {
     }
 
     /// Moves the new database into place. The old one shares its files, and is removed.
-    pub(super) fn install(&self, system: u64, from: u32) -> Result {
+    pub(crate) fn install(&self, system: u64, from: u32) -> Result {
         let data_dir = &self.postgres.data_dir;
         if self.new.join("PG_VERSION").exists() {
             directory::signal_standby(data_dir)?;
@@ -136,7 +136,7 @@ impl Site<'_> {
 
     /// Undoes `pg_upgrade`. Its old data is usable as long as the new server has not been opened, even if
     /// their files are linked (the manual of `pg_upgrade`, "Reverting to old cluster").
-    pub(super) fn revert(&self) -> Result {
+    pub(crate) fn revert(&self) -> Result {
         let old = self.old();
         versions(&old, self.to).try_for_each(|path| remove(&path))?;
         let barred = old.join("global/pg_control.old");
@@ -148,7 +148,7 @@ impl Site<'_> {
     }
 
     /// Moves a database that was set aside into the data directory, where it starts as a standby.
-    pub(super) fn put_back(&self, old: &Path) -> Result {
+    pub(crate) fn put_back(&self, old: &Path) -> Result {
         let data_dir = &self.postgres.data_dir;
         let kept_wal = old.join("pg_wal").read_link().ok();
         if old.join("PG_VERSION").exists() {

@@ -4,7 +4,7 @@
 
 pub mod check;
 pub mod copies;
-pub(super) mod debian;
+pub(crate) mod debian;
 mod directories;
 mod rehearsal;
 mod tools;

@@ -41,7 +41,7 @@ const SCHEMA_MAX: Duration = Duration::from_secs(1_200);
 
 impl Site<'_> {
     /// Starts and stops the new server with this host's access rules and TLS files.
-    pub(super) async fn rehearse_start(&self, new: &Programs) -> Result {
+    pub(crate) async fn rehearse_start(&self, new: &Programs) -> Result {
         let mut settings = vec![format!("ssl={}", users_value(new, self.postgres, "ssl").await?)];
         for name in FILES {
             let path = users_value(new, self.postgres, name).await?;
@@ -53,7 +53,7 @@ impl Site<'_> {
     }
 
     /// Restores the live schema as `pg_upgrade` would. Returns `false` if that has taken too long.
-    pub(super) async fn rehearse_schema(&self, new: &Programs) -> Result<bool> {
+    pub(crate) async fn rehearse_schema(&self, new: &Programs) -> Result<bool> {
         let owner = self.owner()?;
         // The state directory may be on a small volume.
         let script = self.new.join("schema.sql");

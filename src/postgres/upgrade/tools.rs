@@ -53,7 +53,7 @@ const ISOLATED: [(&str, &str); 20] = [
 ];
 
 /// An obstacle or a failure as it is reported.
-pub(super) fn shown(text: &str) -> String {
+pub(crate) fn shown(text: &str) -> String {
     shortened(&visible(&without_secrets(text)), 1_000)
 }
 
@@ -62,7 +62,7 @@ fn jobs() -> String {
 }
 
 impl Site<'_> {
-    pub(super) async fn initdb(&self, session: &Session, new: &Programs) -> Result {
+    pub(crate) async fn initdb(&self, session: &Session, new: &Programs) -> Result {
         let mut options = session.values(INITDB_OPTIONS).await?;
         let owner = session.values(OWNER).await?.concat();
         if session.values("SHOW data_checksums").await? == ["on"] {
@@ -91,7 +91,7 @@ impl Site<'_> {
     }
 
     /// Replaces the configuration in a directory that only `pg_upgrade` will start.
-    pub(super) fn isolate(&self, directory: &Path, major: u32) -> Result {
+    pub(crate) fn isolate(&self, directory: &Path, major: u32) -> Result {
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let data_dir = &self.postgres.data_dir;
         let paths = [
@@ -120,7 +120,7 @@ impl Site<'_> {
     }
 
     /// A client program that logs in as `user`.
-    pub(super) fn client(&self, program: &str, user: &str) -> Result<Command> {
+    pub(crate) fn client(&self, program: &str, user: &str) -> Result<Command> {
         let mut command = self.programs(self.to)?.command(program);
         command.args(["--username", user]).env("PGAPPNAME", "quorate");
         command.env_remove("PGHOST").env_remove("PGHOSTADDR").env_remove("PGSERVICE");
@@ -130,16 +130,16 @@ impl Site<'_> {
     }
 
     /// The role that `initdb` has created.
-    pub(super) fn owner(&self) -> Result<String> {
+    pub(crate) fn owner(&self) -> Result<String> {
         Ok(fs::read_to_string(self.work.join("owner"))?)
     }
 
     /// Only a socket's name, but it must differ from the running server's.
-    pub(super) fn scratch_port(&self) -> u16 {
+    pub(crate) fn scratch_port(&self) -> u16 {
         self.postgres.port ^ 1
     }
 
-    pub(super) fn pg_upgrade(&self, from: u32, old: &Path) -> Result<Command> {
+    pub(crate) fn pg_upgrade(&self, from: u32, old: &Path) -> Result<Command> {
         let mut command = self.client("pg_upgrade", &self.owner()?)?;
         command.current_dir(&self.work).arg("--link").arg(jobs());
         command.arg(format!("--new-port={}", self.scratch_port()));
@@ -148,7 +148,7 @@ impl Site<'_> {
         Ok(command)
     }
 
-    pub(super) async fn run_pg_upgrade(&self, mut command: Command) -> Result {
+    pub(crate) async fn run_pg_upgrade(&self, mut command: Command) -> Result {
         let done = command.output().await?;
         let mut log = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
         // The files that it refers to are in the new directory, which is removed after a failure.
@@ -166,7 +166,7 @@ impl Site<'_> {
         }
     }
 
-    pub(super) async fn analyze(&self) -> Result {
+    pub(crate) async fn analyze(&self) -> Result {
         let postgres = self.postgres;
         let mut command = self.client("vacuumdb", &postgres.user)?;
         command.args(["--all", "--analyze-in-stages", "--no-password", "--quiet"]).arg(jobs());
@@ -212,7 +212,7 @@ impl Site<'_> {
     }
 
     /// Ends what an interrupted job has left running, and removes the new directory.
-    pub(super) async fn clean(&self) -> Result {
+    pub(crate) async fn clean(&self) -> Result {
         let own = [self.new.clone(), self.old()].into_iter();
         let own = Vec::from_iter(own.filter(|it| it.join(RECOVERY_CONFIGURATION).exists()));
         // Unlike a kill, this frees the shared memory.

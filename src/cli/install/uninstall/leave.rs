@@ -17,7 +17,7 @@ use quorate_pgclient::session::Session;
 use quorate_pgdata::conf as files;
 use quorate_pgdata::directory::STANDBY_SIGNAL;
 use quorate_postgres::archive::backlog;
-use quorate_postgres::lifecycle::release::query_peer;
+use quorate_postgres::conninfo::query_peer;
 
 use super::{Arguments, delete_sudoers, disable};
 use crate::adopt::hello;

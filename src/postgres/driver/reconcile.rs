@@ -10,15 +10,17 @@ use quorate_pgclient::secrets::without_secrets;
 use quorate_pgclient::sql::{PrimaryLook, StandbyLook};
 use quorate_pgdata::settings::Moving;
 
-use super::durability::{Scope, Wrong};
-use super::monitored::{guarded, strange};
-use crate::{Done, Driver, archive};
+use super::Driver;
+use crate::archive;
+use crate::failure::Done;
+use crate::settings::durability::{Scope, Wrong};
+use crate::settings::monitored::{guarded, strange};
 
 /// A standby that has received no WAL for this long is assumed not to be in a role change.
 const FAST_RETRY_MAX: Span = Span::secs(10);
 
 impl Driver {
-    pub(crate) async fn check_standby(&mut self, poll: &StandbyLook) {
+    pub(super) async fn check_standby(&mut self, poll: &StandbyLook) {
         self.revert_managed_settings(&poll.moving).await;
         self.settings.monitor.check_commits_wait(&self.setup, &poll.moving.sync).await;
         self.settings.managed.adjust_receiver_timeout(
@@ -48,7 +50,7 @@ impl Driver {
         self.report.forget_note();
     }
 
-    pub(crate) async fn check_primary(&mut self, poll: &PrimaryLook) {
+    pub(super) async fn check_primary(&mut self, poll: &PrimaryLook) {
         let ordered = self.settings.managed.written().map(|o| o.sync.clone());
         let (mut wrong, listed) = guarded(
             poll,
@@ -113,7 +115,7 @@ impl Driver {
         );
         for node in self.downstream.receivers.whom_to_ask(now, &self.downstream.sync) {
             // The send fails only if the runtime is gone, in which case the process is exiting.
-            let _ = self.out.send(crate::Seen::Asks(node)).await;
+            let _ = self.out.send(quorate_adapter::Seen::Asks(node)).await;
         }
         unverified.iter().map(strange).collect()
     }
@@ -150,7 +152,7 @@ impl Driver {
     /// Raises the retry interval of a standby that receives no WAL, because each attempt costs a
     /// process and a log line on both servers. The reload for the next goal interrupts the longer
     /// wait.
-    pub(crate) fn back_off(&mut self, goal: &Goal, reached: Timestamp) {
+    pub(super) fn back_off(&mut self, goal: &Goal, reached: Timestamp) {
         let since = match goal {
             Goal::Standby { upstream: None, .. } => Some(reached),
             Goal::Standby { .. } => self.upstream.stall.since.map(|since| since.max(reached)),
@@ -166,7 +168,7 @@ impl Driver {
 
     /// Updates `primary_conninfo` of a standby that is not streaming: the upstream's name may have
     /// other addresses by now.
-    pub(crate) fn refresh_conninfo(&mut self, upstream: &Upstream) -> Done {
+    pub(super) fn refresh_conninfo(&mut self, upstream: &Upstream) -> Done {
         let conninfo = self.settings(Some(upstream)).conninfo;
         self.settings
             .managed
@@ -175,8 +177,8 @@ impl Driver {
     }
 
     /// Has a standby that streams connect again, once TLS is required or no longer is.
-    pub(crate) fn follow_encryption(&mut self, upstream: &Upstream) -> Done {
-        use crate::tls::{is_strict, peer_options};
+    pub(super) fn follow_encryption(&mut self, upstream: &Upstream) -> Done {
+        use crate::conninfo::{is_strict, peer_options};
         let config = &self.setup.config;
         let is_current = self.settings.managed.written().is_none_or(|written| {
             is_strict(config, &written.conninfo) != peer_options(config).is_empty()
@@ -188,7 +190,7 @@ impl Driver {
     }
 
     /// Has the server fetch the WAL of `history` from the archive.
-    pub(crate) fn open_archive(&mut self, history: &quorate_model::TimelineHistory) -> Done {
+    pub(super) fn open_archive(&mut self, history: &quorate_model::TimelineHistory) -> Done {
         self.archiving.archive.open(&self.setup, history)?;
         let Some(ordered) = self.settings.managed.written().cloned() else { return Ok(()) };
         self.settings.managed.reload(
@@ -199,7 +201,7 @@ impl Driver {
     }
 
     /// Writes and reloads the settings for following `upstream`, or for following none.
-    pub(crate) fn apply_settings(&mut self, upstream: Option<&Upstream>) -> Done {
+    pub(super) fn apply_settings(&mut self, upstream: Option<&Upstream>) -> Done {
         self.settings.managed.reload(&self.setup, &self.server, self.settings(upstream))
     }
 }

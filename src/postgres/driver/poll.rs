@@ -8,9 +8,9 @@ use quorate_pgclient::session::Session;
 use quorate_pgclient::sql::{self, CANNOT_CONNECT_NOW, Look, LookError, PrimaryLook, StandbyLook};
 use quorate_pgdata::wal_records;
 
-use super::progress::Awaited;
-use crate::Driver;
-use crate::parts::HealthChecks;
+use super::Driver;
+use crate::monitor::checks::HealthChecks;
+use crate::monitor::progress::Awaited;
 
 /// The maximum age of a successful health check. It allows for the longer probe interval of a
 /// steady server.
@@ -29,7 +29,7 @@ impl Driver {
     /// Records a poll of a standby and returns the end of its WAL. `certain`: only a WAL receiver
     /// could add more, so this poll shows the end. `None` if the end is not certain, or needs a
     /// second poll.
-    pub(crate) fn note_standby(&mut self, poll: &StandbyLook, certain: bool) -> Option<Position> {
+    pub(super) fn note_standby(&mut self, poll: &StandbyLook, certain: bool) -> Option<Position> {
         let lsn = poll.received.unwrap_or_default().max(poll.replayed);
         self.data.identify(&self.setup, &mut self.report);
         let line = self.report.resource.data.line.clone().unwrap_or_default();
@@ -99,7 +99,7 @@ impl Driver {
         position
     }
 
-    pub(crate) fn note_primary(&mut self, poll: &PrimaryLook) {
+    pub(super) fn note_primary(&mut self, poll: &PrimaryLook) {
         let position = Position { timeline: poll.timeline, lsn: poll.written };
         self.data.identify(&self.setup, &mut self.report);
         self.note_flushed(poll.timeline, poll.inserted, poll.flushed);
@@ -130,7 +130,7 @@ impl Driver {
         }
     }
 
-    pub(crate) async fn inspect(&mut self) {
+    pub(super) async fn inspect(&mut self) {
         if self.server.exit.is_none() {
             return;
         }

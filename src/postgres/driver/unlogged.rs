@@ -10,10 +10,11 @@ use quorate_pgdata::control::{Control, is_shut_down};
 use rustix::process::Signal;
 use tokio::task::spawn_blocking;
 
+use super::Driver;
+use crate::failure::{Done, Failed, failed};
 use crate::monitor::replay_block;
 use crate::unlogged::abandoned;
 use crate::unlogged::keep::{self, Saved};
-use crate::{Done, Driver, Failed, failed};
 
 const EMPTIED: &str = "the unlogged tables are emptied";
 /// In the state directory: the checkpoint of the last files that were sent, set aside or discarded.
@@ -24,7 +25,7 @@ const RELOAD_MAX: Span = Span::secs(2);
 const REPLAY_STALL_MAX: Span = Span::secs(1);
 
 impl Driver {
-    pub(crate) fn transfer_facts(&self) -> TransferFacts {
+    pub(super) fn transfer_facts(&self) -> TransferFacts {
         let (data_dir, files) = (&self.setup.config.data_dir, self.checks.unlogged.files());
         let has_tables = files.is_some() || self.checks.unlogged.tables().is_some();
         let is_saved = self.report.resource.stopped.is_some()
@@ -157,7 +158,7 @@ impl Driver {
 
     /// Gives a standby that is to take over that command early. Its startup process then loads it before
     /// it replays the former primary's last record.
-    pub(crate) async fn prepare_for_unlogged(&mut self) -> Done {
+    pub(super) async fn prepare_for_unlogged(&mut self) -> Done {
         if *self.restore.borrow_and_update() != Restore::Unplanned {
             self.request_restore_command().await?;
         } else if !keep::exists(&self.setup.config.data_dir) {

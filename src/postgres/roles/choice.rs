@@ -176,13 +176,7 @@ mod tests {
     use super::*;
     use quorate_model::Lsn;
 
-    const CLEAN: &str = "shut down";
-    const CRASHED: &str = "in production";
-    const STANDBY: &str = "shut down in recovery";
-
-    fn history(timeline: u32, left: &[(u32, u64)]) -> TimelineHistory {
-        TimelineHistory { timeline, left: left.iter().map(|(of, at)| (*of, Lsn(*at))).collect() }
-    }
+    use crate::roles::fake::{CLEAN, CRASHED, STANDBY, control, history};
 
     /// Timeline 3 is not among its ancestors.
     fn upstream() -> TimelineHistory {
@@ -191,20 +185,6 @@ mod tests {
 
     fn on(timeline: u32, left: &[(u32, u64)]) -> DataFound {
         DataFound { line: Some(history(timeline, left)), ..DataFound::default() }
-    }
-
-    fn control(state: &str, timeline: u32, lsn: u64) -> Control {
-        Control {
-            state: state.into(),
-            checkpoint: Position { timeline, lsn: Lsn(lsn) },
-            redo: Lsn(lsn),
-            segment_bytes: 16 << 20,
-            system: String::new(),
-            demands: [0; 5],
-            awaits_backup_end: false,
-            has_checksums: false,
-            consistent: Position { timeline: 0, lsn: Lsn(0) },
-        }
     }
 
     #[test]

@@ -17,22 +17,24 @@ use quorate_os::files::private_directory;
 use quorate_pgclient::secrets::without_secrets;
 use quorate_pgdata::control::control_file;
 
-use super::catalog::Catalog;
-use super::pgbackrest::{PgBackRest, Purpose};
-use super::recovery::Recovery;
-use super::server::{Layout, Server};
-use crate::lifecycle::choice::{self, NewData};
+use super::Driver;
+use crate::backup::catalog::Catalog;
+use crate::backup::pgbackrest::{PgBackRest, Purpose};
+use crate::backup::recovery::Recovery;
+use crate::backup::server::{Layout, Server};
+use crate::failure::{Done, Failed, failed};
 use crate::rebuild::clone::{NEXT, OLD, SHOWN_EVERY};
 use crate::rebuild::destinations::{self, Destinations, Space};
 use crate::rebuild::owners_files::{self, Rebuild};
-use crate::{Done, Driver, Failed, failed};
+use crate::roles;
+use crate::roles::choice::{self, NewData};
 
 /// A standby waits for ever for a segment that it cannot read.
-const STALL_MAX: Span = Span::secs(120);
+pub(crate) const STALL_MAX: Span = Span::secs(120);
 
 impl Driver {
     /// Stages a standby of `upstream` from the repository; `false` if it has to be cloned instead.
-    pub(crate) async fn stage_from_repository(
+    pub(super) async fn stage_from_repository(
         &mut self,
         upstream: &Upstream,
         places: &Destinations,
@@ -85,7 +87,7 @@ impl Driver {
             destinations::has_space(data_dir, places, theirs)?;
         }
         if self.adopt() {
-            self.stop_gracefully().await?;
+            roles::stop::gracefully(self).await?;
         }
         self.state(ResourceState::Rebuilding);
         self.report.facts.trouble = "checking the backup repository".into();
@@ -189,7 +191,7 @@ impl Driver {
 }
 
 /// A repository that can restore up to `segment`, in `region` if there is one.
-async fn nearest_repository<'a>(
+pub(crate) async fn nearest_repository<'a>(
     all: &PgBackRest<'a>,
     region: &str,
     segment: &str,
@@ -215,7 +217,7 @@ async fn nearest_repository<'a>(
 
 /// Moves the large directories to where the restore compares them. The control file goes first, so
 /// that what remains after a crash does not count as a database.
-fn stage_old_data(data_dir: &Path, places: &Destinations, major: u32) -> Done {
+pub(crate) fn stage_old_data(data_dir: &Path, places: &Destinations, major: u32) -> Done {
     let next = data_dir.join(NEXT);
     private_directory(&next).map_err(Failed::new)?;
     std::fs::write(next.join("PG_VERSION"), format!("{major}\n"))?;

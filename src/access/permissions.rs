@@ -1,8 +1,9 @@
-//! What a user may ask of a plane, as the plane tells a console. The console only uses it to choose what to
-//! offer; every request is still checked.
+//! Checks a user against the table of `quorate_model::operation`. A console gets a summary of the user's permissions,
+//! with which it only chooses what to offer; every request is still checked.
 
-use quorate_config::Allowlist;
+use quorate_config::{Allowlist, allowlist};
 use quorate_model::approval::RequestView;
+use quorate_model::operation::{Grant, Operation};
 use quorate_model::permission::Privilege;
 
 /// One kind of request.
@@ -36,11 +37,65 @@ const WORDS: [(Permission, &str); 7] = [
     (ExecuteApproved, "execute-approved"),
 ];
 
+/// The permissions of roles that the plane tells a console.
+const TOLD: [(Permission, Privilege); 5] = [
+    (Plan, Privilege::GeneratePlan),
+    (AcceptLoss, Privilege::OverrideConstraints),
+    (Operate, Privilege::Operate),
+    (Manage, Privilege::ManageCluster),
+    (Execute, Privilege::TriggerManualFailover),
+];
+
 /// A set of permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permissions(u8);
 
+/// Whether the roles of `who` allow this kind of request at all.
+///
+/// # Errors
+/// What they lack.
+pub fn permit(list: &Allowlist, who: &str, operation: Operation) -> Result<(), String> {
+    let has = |grant| match grant {
+        Grant::Has(privilege) => list.may(who, privilege),
+        Grant::Signer => list.may_sign(who),
+        Grant::Approver => list.is_approver(who),
+        Grant::Agent => list.allows(who, &[allowlist::Permission::Node]),
+        Grant::Plane => list.allows(who, &[allowlist::Permission::Plane]),
+    };
+    Err(match operation.lacking(has) {
+        None => return Ok(()),
+        Some([Grant::Signer]) => format!("{who} may not execute plans"),
+        Some([Grant::Approver]) if list.rbac().workflows().next().is_none() => {
+            "no approval workflow is configured, so there is nothing to approve".into()
+        }
+        Some([Grant::Approver]) => format!("{who} has no role that an approval workflow allows"),
+        Some(any_of) => lacks(who, any_of.iter().filter_map(|grant| grant.privilege())),
+    })
+}
+
+/// The refusal of a user who has none of these permissions.
+pub fn lacks(who: &str, any_of: impl IntoIterator<Item = Privilege>) -> String {
+    let needed = quorate_model::words::joined(any_of.into_iter().map(Privilege::word), " or ");
+    format!("{who} lacks the permission {needed} in the plane's allowlist")
+}
+
 impl Permissions {
+    /// Whether the plane would allow it, as far as it has said.
+    pub fn allow(self, operation: Operation) -> bool {
+        // What the plane does not say is offered to every operator.
+        let is_operator = self.has(Plan) || self.has(Operate);
+        let has = |grant| match grant {
+            Grant::Has(privilege) => match TOLD.iter().find(|(_, told)| *told == privilege) {
+                Some((permission, _)) => self.has(*permission),
+                None => is_operator,
+            },
+            Grant::Signer => is_operator,
+            Grant::Approver => self.has(Approve),
+            Grant::Agent | Grant::Plane => false,
+        };
+        operation.lacking(has).is_none()
+    }
+
     pub const NONE: Self = Self(0);
     /// What is assumed of a plane that reports no permissions.
     pub const ALL: Self = Self(u8::MAX);
@@ -57,13 +112,11 @@ impl Permissions {
 
     pub fn of(list: &Allowlist, name: &str) -> Self {
         Self::such_that(|permission, _| match permission {
-            Plan => list.may(name, Privilege::GeneratePlan),
-            AcceptLoss => list.may(name, Privilege::OverrideConstraints),
-            Operate => list.may(name, Privilege::Operate),
-            Manage => list.may(name, Privilege::ManageCluster),
             Approve => list.is_approver(name),
-            Execute => list.may(name, Privilege::TriggerManualFailover),
             ExecuteApproved => list.may_execute_approved(name),
+            _ => TOLD
+                .iter()
+                .any(|(told, privilege)| *told == permission && list.may(name, *privilege)),
         })
     }
 
@@ -86,11 +139,6 @@ impl Permissions {
     /// The part that needs no approval key.
     pub fn unsigned(self) -> Self {
         Self::such_that(|one, _| self.has(one) && matches!(one, Plan | AcceptLoss | Operate))
-    }
-
-    /// Whether the user may act on runbooks and incidents.
-    pub fn runs_runbooks(self) -> bool {
-        self.has(Plan) || self.has(Operate)
     }
 
     /// Whether the user may execute the plan of this request, once it has its approvals.

@@ -40,11 +40,6 @@ pub struct Files<'a> {
     pub sources: &'a Sources,
 }
 
-/// The permission that a request needs. A dry run shows the diff, as the audit log later does.
-pub fn privilege(request: &ReloadRequest) -> Privilege {
-    if request.dry_run { Privilege::ViewAudit } else { Privilege::ConfigurePolicy }
-}
-
 /// The refusal of files that have an error.
 pub fn invalid(why: impl std::fmt::Display) -> NotDone {
     NotDone::new("configuration", why.to_string())

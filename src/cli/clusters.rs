@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use color_eyre::Result;
-use color_eyre::eyre::eyre;
 use quorate_config::Identity;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::reply;
 use quorate_model::fleet::ClusterSummary;
 use quorate_model::view::ClusterState;
 use quorate_wire::{Client, Refused};
@@ -22,10 +21,7 @@ pub(super) fn are_several(error: &color_eyre::Report) -> bool {
 }
 
 pub(super) async fn list(identity: &Identity) -> Result<Vec<ClusterSummary>> {
-    match Client::of(identity)?.call(&CallRequest::Clusters).await? {
-        CallReply::Clusters(clusters) => Ok(clusters),
-        other => Err(eyre!("unexpected answer: {other:?}")),
-    }
+    Ok(Client::of(identity)?.read(reply::Clusters).await?)
 }
 
 /// One identity for each cluster that the user can see. An identity that lists `agents` belongs to

@@ -7,7 +7,7 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use quorate_access::ApprovalKey;
 use quorate_config::Identity;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::{CallReply, CallRequest, reply};
 use quorate_model::{ClusterId, NotDone};
 use quorate_os::errln;
 use quorate_wire::Client;
@@ -146,10 +146,7 @@ impl IdentityArguments {
     }
 
     pub(super) async fn view(client: &Client) -> Result<quorate_model::view::ClusterView> {
-        match Self::call(client, CallRequest::View).await? {
-            CallReply::View(view) => Ok(*view),
-            other => Err(eyre!("unexpected answer: {other:?}")),
-        }
+        Ok(client.read(reply::View).await?)
     }
 
     /// Sends a change once. A refusal or a lost reply is reported here, and becomes the outcome.

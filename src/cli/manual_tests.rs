@@ -209,3 +209,15 @@ fn every_command_in_a_code_block_parses() {
     assert!(refused.is_empty(), "{}", refused.join("\n"));
     assert!(count > 200, "{count}");
 }
+
+#[test]
+fn every_operation_names_a_command() {
+    let program = help::command();
+    for operation in quorate_model::operation::Operation::ALL {
+        let found = operation
+            .command()
+            .split(' ')
+            .try_fold(&program, |above, word| above.find_subcommand(word));
+        assert!(found.is_some(), "{operation:?}");
+    }
+}

@@ -19,16 +19,13 @@ const COMMANDS: &[&str] = &[
     "link remove",
     "node accept-data",
     "node add",
-    "node allow-writes",
-    "node clear-corruption",
     "node commit-alone",
     "node drain",
+    "node limit-role",
     "node override",
     "node readmit",
-    "node reload",
     "node remove",
     "node restart",
-    "node resume-replay",
     "node retire",
     "node terminate",
     "node undrain",
@@ -50,7 +47,9 @@ fn collected() -> MutexGuard<'static, Option<Vec<String>>> {
 
 /// Adds the option to each of these commands below `command`, whose own words are `path`.
 pub(super) fn with_option(command: Command, path: &str) -> Command {
-    if !COMMANDS.contains(&path.trim_start()) {
+    let is_remedy = |name| quorate_model::remedy::COMMANDS.iter().any(|remedy| remedy.name == name);
+    if !COMMANDS.contains(&path.trim_start()) && !path.strip_prefix(" node ").is_some_and(is_remedy)
+    {
         return command.mut_subcommands(|below| {
             let path = format!("{path} {}", below.get_name());
             with_option(below, &path)

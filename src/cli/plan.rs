@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::{CallReply, CallRequest, reply};
 use quorate_model::plan::Proposal;
 use quorate_model::request::PersonOrder;
 use quorate_model::{Digest, NodeId};
@@ -175,10 +175,7 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
-        let CallReply::View(view) = IdentityArguments::call(&client, CallRequest::View).await?
-        else {
-            return Err(eyre!("unexpected answer"));
-        };
+        let view = client.read(reply::View).await?;
         let is_upgrading = view.is_upgrading();
         let is_upgraded = view
             .run
@@ -314,10 +311,7 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
-        let CallReply::View(view) = IdentityArguments::call(&client, CallRequest::View).await?
-        else {
-            return Err(eyre!("unexpected answer"));
-        };
+        let view = client.read(reply::View).await?;
         let Some(plan) = view.plan.filter(|p| p.digest().as_str().starts_with(&arguments.plan))
         else {
             errln!(

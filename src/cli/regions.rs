@@ -2,8 +2,7 @@
 
 use clap::Args;
 use color_eyre::Result;
-use color_eyre::eyre::eyre;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::reply;
 use quorate_model::region::RegionHealth;
 use quorate_os::errln;
 use quorate_presentation::region::advice;
@@ -25,11 +24,7 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let identity = arguments.person.identity()?;
     let runtime = crate::runtime()?;
-    let reply =
-        runtime.block_on(async { Client::of(&identity)?.call(&CallRequest::Regions).await })?;
-    let CallReply::Regions(regions) = reply else {
-        return Err(eyre!("unexpected answer: {reply:?}"));
-    };
+    let regions = runtime.block_on(async { Client::of(&identity)?.read(reply::Regions).await })?;
     for listed in
         runtime.block_on(crate::clusters::list(&identity))?.iter().filter(|one| one.phase.is_none())
     {

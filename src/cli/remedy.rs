@@ -2,16 +2,13 @@
 
 use std::io::IsTerminal as _;
 
-use clap::{Args, Subcommand};
+use clap::{Arg, ArgMatches, Args, FromArgMatches, Subcommand};
 use color_eyre::Result;
-use color_eyre::eyre::bail;
 use quorate_client::inspection::Agents;
 use quorate_config::Identity;
-use quorate_messages::{CallReply, CallRequest};
-use quorate_model::inspection::{
-    Activity, GroupName, Inspection, Intervened, Intervention, Remedy, Sought,
-};
+use quorate_model::inspection::{Activity, GroupName, Inspection, Sought};
 use quorate_model::maintenance::{Finish, Repair, Task};
+use quorate_model::remedy::{COMMANDS, Intervened, Intervention, Remedy, RemedyCommand};
 use quorate_model::sessions::{self, Doing, Grouping, Member, Selection};
 use quorate_model::{NodeId, NotDone, WallTime};
 use quorate_os::errln;
@@ -48,15 +45,6 @@ pub(super) enum Command {
         #[arg(long, conflicts_with = "limit")]
         undo: bool,
     },
-    /// Resume a PgBouncer that was paused by hand.
-    ResumePooler {
-        #[command(flatten)]
-        change: Change,
-        /// Name of its route.
-        route: String,
-    },
-    /// Kill the script or function that keeps Redis busy, unless it has written.
-    KillScript(Change),
     /// Commit or roll back a prepared transaction, through a plan.
     ///
     /// Only the transaction's coordinator knows which is right.
@@ -75,20 +63,8 @@ pub(super) enum Command {
         #[command(flatten)]
         submission: Submission,
     },
-    /// Resume a standby's paused replay.
-    ResumeReplay(Change),
-    /// Undo default_transaction_read_only, where ALTER SYSTEM, ROLE ALL or DATABASE has set it.
-    AllowWrites {
-        #[command(flatten)]
-        change: Change,
-        /// Undo the setting of this database, instead of the server's.
-        #[arg(long, value_name = "NAME")]
-        database: Option<String>,
-    },
-    /// Make a node's PostgreSQL read its configuration files again.
-    Reload(Change),
-    /// Forget a node's failed page checksums, after you have repaired the data.
-    ClearCorruption(Change),
+    #[command(flatten)]
+    Declared(Declared),
     /// Drop an inactive replication slot, through a plan.
     ///
     /// Its consumer has to start over. The slots of quorate and of its links are never dropped.
@@ -110,6 +86,62 @@ pub(super) enum Command {
         #[command(flatten)]
         submission: Submission,
     },
+}
+
+/// One of `remedy::COMMANDS`.
+#[derive(Debug)]
+pub(super) struct Declared {
+    change: Change,
+    remedy: Remedy,
+}
+
+fn declared(name: &str) -> Option<&'static RemedyCommand> {
+    COMMANDS.iter().find(|command| command.name == name)
+}
+
+impl Subcommand for Declared {
+    fn augment_subcommands(parent: clap::Command) -> clap::Command {
+        parent.subcommands(COMMANDS.iter().map(|declared| {
+            let argument = declared.argument.iter().map(|argument| {
+                let plain = Arg::new(argument.name).help(argument.help);
+                if argument.is_required {
+                    plain.required(true).value_name(argument.name.to_uppercase())
+                } else {
+                    plain.long(argument.name).value_name("NAME")
+                }
+            });
+            Change::augment_args(clap::Command::new(declared.name))
+                .args(argument)
+                .about(declared.help)
+        }))
+    }
+
+    fn augment_subcommands_for_update(parent: clap::Command) -> clap::Command {
+        Self::augment_subcommands(parent)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        declared(name).is_some()
+    }
+}
+
+impl FromArgMatches for Declared {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let missing = || clap::Error::new(clap::error::ErrorKind::MissingRequiredArgument);
+        let (name, given) = matches.subcommand().ok_or_else(missing)?;
+        let command = declared(name).ok_or_else(missing)?;
+        let argument =
+            command.argument.as_ref().and_then(|argument| given.get_one(argument.name).cloned());
+        Ok(Self {
+            change: Change::from_arg_matches(given)?,
+            remedy: (command.remedy)(argument).ok_or_else(missing)?,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
 }
 
 #[derive(Debug, Args)]
@@ -264,16 +296,7 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
             };
             (change, listed(change.place(), false, &Sought::Role(role.clone()), find)?)
         }
-        Command::ResumePooler { change, route } => {
-            (change, Ok(Remedy::ResumePooler(route.clone())))
-        }
-        Command::KillScript(change) => (change, Ok(Remedy::KillScript)),
-        Command::ResumeReplay(change) => (change, Ok(Remedy::ResumeReplay)),
-        Command::AllowWrites { change, database } => {
-            (change, Ok(Remedy::AllowWrites(database.clone())))
-        }
-        Command::Reload(change) => (change, Ok(Remedy::Reload)),
-        Command::ClearCorruption(change) => (change, Ok(Remedy::ClearCorruption)),
+        Command::Declared(Declared { change, remedy }) => (change, Ok(remedy.clone())),
     };
     let remedy = match remedy {
         Ok(remedy) => remedy,
@@ -297,20 +320,18 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
 
 fn send(identity: &Identity, asked: Intervention) -> Result<Outcome> {
     let reply = crate::runtime()?.block_on(async {
-        let plane = IdentityArguments::client(identity)?;
-        IdentityArguments::call(&plane, CallRequest::Intervene(asked)).await
+        Ok::<_, color_eyre::Report>(IdentityArguments::client(identity)?.ask(asked).await?)
     })?;
     Ok(match reply {
-        CallReply::Intervened(Intervened::Done(what)) => {
+        Ok(Intervened::Done(what)) => {
             say!("{}", output::text(&what));
             Outcome::Done
         }
-        CallReply::Intervened(Intervened::Refused(why)) => refused(&NotDone::new("node", why)),
-        CallReply::Intervened(Intervened::Unknown(why)) => {
+        Ok(Intervened::Refused(why)) => refused(&NotDone::new("node", why)),
+        Ok(Intervened::Unknown(why)) => {
             errln!("quorate: unknown: {}", output::text(&why));
             Outcome::Unknown
         }
-        CallReply::Refused(why) => refused(&why),
-        other => bail!("unexpected answer: {other:?}"),
+        Err(why) => refused(&why),
     })
 }

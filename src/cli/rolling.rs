@@ -9,7 +9,7 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use quorate_client::node_changes::{self, Changed, NodeChange};
 use quorate_config::Identity;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::reply;
 use quorate_model::NodeId;
 use quorate_model::avoidable_loss::LossKind;
 use quorate_model::maintenance::Maintenance;
@@ -354,8 +354,5 @@ impl Walk<'_> {
 }
 
 async fn fetch_view(client: &Client) -> Result<ClusterView> {
-    match IdentityArguments::call(client, CallRequest::View).await? {
-        CallReply::View(view) => Ok(*view),
-        other => Err(eyre!("unexpected answer: {other:?}")),
-    }
+    Ok(client.read(reply::View).await?)
 }

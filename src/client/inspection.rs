@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_config::Identity;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::reply;
 use quorate_model::backup::Backup;
 use quorate_model::inspection::{Inquiry, Inspection};
 use quorate_model::{NodeId, NotDone};
@@ -34,10 +34,10 @@ impl Agents {
     pub async fn backups(&self) -> Result<Vec<Backup>, NotDone> {
         let mut refusal = NotDone::new("backup", "no agent is reachable");
         for agent in self.0.values() {
-            match agent.call(&CallRequest::Backups).await {
-                Ok(CallReply::Backups(backups)) => return Ok(backups),
-                Ok(CallReply::Refused(why)) => refusal = why,
-                _ => {}
+            match agent.ask(reply::Backups).await {
+                Ok(Ok(backups)) => return Ok(backups),
+                Ok(Err(why)) => refusal = why,
+                Err(_) => {}
             }
         }
         Err(refusal)
@@ -52,10 +52,8 @@ impl Agents {
         let Some(agent) = self.0.get(node) else {
             return refusal(format!("no agent is known for a node {node}"));
         };
-        match agent.call(&CallRequest::Inspect(inquiry)).await {
-            Ok(CallReply::Inspection(found)) => Ok(Ok(found)),
-            Ok(CallReply::Refused(why)) => Ok(Err(why)),
-            Ok(_) => refusal(format!("unexpected answer from the agent of {node}")),
+        match agent.ask(inquiry).await {
+            Ok(found) => Ok(found),
             Err(error) => Err(error),
         }
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_access::ApprovalKey;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::{CallReply, CallRequest, reply};
 use quorate_model::command::{AloneOrder, VoterOrder};
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::Approval;
@@ -243,10 +243,7 @@ async fn send_request(client: &Client, order: PersonOrder) -> Result<Result<(), 
 }
 
 async fn current_view(client: &Client) -> Result<ClusterView, Refused> {
-    match client.call(&CallRequest::View).await? {
-        CallReply::View(view) => Ok(*view),
-        _ => Err(client.refused(&unexpected())),
-    }
+    client.read(reply::View).await
 }
 
 fn unexpected() -> tonic::Status {

@@ -2,13 +2,14 @@
 //! preconditions. It changes nothing.
 
 use quorate_access as access;
-use quorate_access::workflow;
+use quorate_access::{permissions, workflow};
 use quorate_config::Allowlist;
 use quorate_messages::CallRequest;
 use quorate_model::approval::{ApprovalRequest, break_glass_digest, rejection_digest};
 use quorate_model::evacuation::EvacuationRequest;
 use quorate_model::incident::IncidentRequest;
 use quorate_model::message::Message;
+use quorate_model::operation::Operation;
 use quorate_model::permission::Privilege;
 use quorate_model::plan::{Approval, Plan, PlanKind};
 use quorate_model::request::PersonOrder;
@@ -64,7 +65,8 @@ impl Controller {
         {
             return Ok(());
         }
-        permit(&self.allowlist, who, request).map_err(Rejection::Denied)?;
+        permissions::permit(&self.allowlist, who, request.operation())
+            .map_err(Rejection::Denied)?;
         admit_size(request)?;
         match request {
             CallRequest::Order(order) => self.admit_order(who, order, wall)?,
@@ -79,11 +81,11 @@ impl Controller {
                 } = request
                     && let Some(permission) = self.runs.command_permission(at.run, self.rights())
                 {
-                    require(&self.allowlist, who, &[permission]).map_err(Rejection::Denied)?;
+                    require(&self.allowlist, who, permission).map_err(Rejection::Denied)?;
                 }
             }
             CallRequest::RunJob { job } if self.schedule.job(job)?.work == Work::KeyRotation => {
-                require(&self.allowlist, who, &[Privilege::ManageCluster])
+                require(&self.allowlist, who, Privilege::ManageCluster)
                     .map_err(Rejection::Denied)?;
             }
             CallRequest::Intervene(asked) => required("a reason", &asked.reason)?,
@@ -336,7 +338,7 @@ impl Controller {
         wall: WallTime,
     ) -> Result<(), Rejection> {
         let plan = self.pending(digest, wall)?;
-        require(&self.allowlist, who, &[Privilege::GeneratePlan]).map_err(Rejection::Denied)?;
+        permissions::permit(&self.allowlist, who, Operation::Plan).map_err(Rejection::Denied)?;
         let short = digest.short();
         if let Some(requester) = self.approvals.requester() {
             return Ok(refused("plan", format!("{requester} has already requested plan {short}"))?);
@@ -378,96 +380,8 @@ impl Controller {
     }
 }
 
-/// Whether the requester's roles permit this kind of request at all.
-fn permit(allowlist: &Allowlist, who: &str, request: &CallRequest) -> Result<(), String> {
-    use quorate_model::permission::Privilege::*;
-    let rbac = allowlist.rbac();
-    let any_of: &[Privilege] = match request {
-        CallRequest::View
-        | CallRequest::Clusters
-        | CallRequest::Why { .. }
-        | CallRequest::Verify
-        | CallRequest::Regions
-        | CallRequest::Backups
-        | CallRequest::RunbookSource { .. } => &[ReadStatus],
-        CallRequest::Inspect(_) => &[ViewActivity],
-        CallRequest::Intervene(_) => &[Operate],
-        CallRequest::Approvals => &[ListPlans, ReadStatus],
-        CallRequest::DryRun { .. } | CallRequest::Simulation => &[Simulate],
-        // Each signer's own permission is checked when their signature is submitted.
-        CallRequest::Relay { .. } if allowlist.may_sign(who) || allowlist.is_approver(who) => {
-            return Ok(());
-        }
-        CallRequest::Relay { .. } | CallRequest::CheckUpgrade { .. } => &[GeneratePlan],
-        CallRequest::Revision(_)
-            if allowlist.allows(who, &[quorate_config::allowlist::Permission::Node]) =>
-        {
-            return Ok(());
-        }
-        CallRequest::Audit { .. }
-        | CallRequest::Revision(_)
-        | CallRequest::History(_)
-        | CallRequest::Configuration
-        | CallRequest::Settings
-        | CallRequest::NodeSettings { .. }
-        | CallRequest::Link(_)
-        | CallRequest::CheckSettings(_)
-        | CallRequest::Export(_)
-        | CallRequest::AuditHeads { .. } => &[ViewAudit],
-        CallRequest::Reload(request) | CallRequest::ReloadClusters(request) => {
-            &[access::reload::privilege(request)]
-        }
-        CallRequest::Evacuation(EvacuationRequest::Stop { .. }) => &[GeneratePlan],
-        CallRequest::Evacuation(_) if allowlist.may_sign(who) => &[GeneratePlan],
-        CallRequest::Evacuation(_) => return Err(format!("{who} may not execute plans")),
-        CallRequest::AcceptAuditLoss { .. } => &[ManageCluster],
-        CallRequest::Runbook(_) | CallRequest::Incident(_) => &[GeneratePlan, Operate],
-        CallRequest::Drill(_) | CallRequest::RunJob { .. } | CallRequest::TestChannel { .. } => {
-            &[Operate]
-        }
-        CallRequest::Approval(_) if allowlist.is_approver(who) => return Ok(()),
-        CallRequest::Approval(_) if rbac.workflows().next().is_none() => {
-            return Err("no approval workflow is configured, so there is nothing to approve".into());
-        }
-        CallRequest::Approval(_) => {
-            return Err(format!("{who} has no role that an approval workflow allows"));
-        }
-        CallRequest::Order(order) => match order {
-            PersonOrder::Propose(proposal)
-                if proposal.accept_unknown_loss
-                    || proposal.restore.is_some()
-                    || proposal.divert.is_some_and(|divert| divert.skips_drain) =>
-            {
-                require(allowlist, who, &[OverrideConstraints])?;
-                &[GeneratePlan]
-            }
-            PersonOrder::Propose(_) | PersonOrder::Dismiss { .. } => &[GeneratePlan],
-            // Which plan they may execute depends on its workflow, which is checked next.
-            PersonOrder::Execute { .. } if allowlist.may_sign(who) => return Ok(()),
-            PersonOrder::Execute { .. } => &[TriggerManualFailover],
-            PersonOrder::Voters { .. } => &[ManageCluster],
-            PersonOrder::Override { .. }
-            | PersonOrder::History { .. }
-            | PersonOrder::CommitAlone { .. } => &[EmergencyOverride],
-            PersonOrder::AbortRollout { .. } => &[Operate, GeneratePlan],
-            PersonOrder::Verify { .. }
-            | PersonOrder::Backup { .. }
-            | PersonOrder::Copy { .. }
-            | PersonOrder::Acknowledge { .. }
-            | PersonOrder::Hold { .. }
-            | PersonOrder::Drain { .. }
-            | PersonOrder::Restart { .. } => &[Operate],
-        },
-    };
-    require(allowlist, who, any_of)
-}
-
-fn require(allowlist: &Allowlist, who: &str, any_of: &[Privilege]) -> Result<(), String> {
-    if any_of.iter().any(|privilege| allowlist.may(who, *privilege)) {
-        return Ok(());
-    }
-    let needed: Vec<&str> = any_of.iter().map(|privilege| privilege.word()).collect();
-    Err(format!("{who} lacks the permission {} in the plane's allowlist", needed.join(" or ")))
+fn require(allowlist: &Allowlist, who: &str, privilege: Privilege) -> Result<(), String> {
+    if allowlist.may(who, privilege) { Ok(()) } else { Err(permissions::lacks(who, [privilege])) }
 }
 
 /// The texts that a runbook request must have. Whether it fits the run is the run's own check.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_config::Identity;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::{CallReply, CallRequest, reply};
 use quorate_model::NodeId;
 use quorate_model::finding::{Code, Finding};
 use quorate_model::observation::ResourceState;
@@ -83,11 +83,7 @@ fn lab_error(error: impl std::fmt::Display) -> LabError {
 /// # Errors
 /// If the plane does not answer.
 pub async fn picture(client: &Client) -> Result<ClusterView, LabError> {
-    match client.call(&CallRequest::View).await {
-        Ok(CallReply::View(view)) => Ok(*view),
-        Ok(other) => Err(LabError(format!("unexpected answer: {other:?}"))),
-        Err(refused) => Err(lab_error(refused)),
-    }
+    client.read(reply::View).await.map_err(lab_error)
 }
 
 /// Waits until the view satisfies `holds`.

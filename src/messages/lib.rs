@@ -2,6 +2,8 @@
 //!
 //! These are only types. `quorate_wire` carries them, and the simulator passes them in memory.
 
+pub mod reply;
+
 use quorate_lease::{
     Ack, Answer, ClaimRequest, EpochSync, Grant, Refusal, ReleaseNotice, Renew, VoterChange,
     VoterRecord,
@@ -14,13 +16,15 @@ use quorate_model::evacuation::EvacuationRequest;
 use quorate_model::fleet::{ClusterSummary, ClustersChange};
 use quorate_model::history::{Configuration, History};
 use quorate_model::incident::{Incident, IncidentRequest};
-use quorate_model::inspection::{Inquiry, Inspection, Intervened, Intervention};
+use quorate_model::inspection::{Inquiry, Inspection};
 use quorate_model::observation::NodeReport;
+use quorate_model::operation::Operation;
 use quorate_model::outlook::Rehearsed;
 use quorate_model::plan::{Approval, Plan};
 use quorate_model::record::{ChainVerdict, ChainedRecord};
 use quorate_model::region::RegionHealth;
 use quorate_model::reload::{AppliedChange, Change, ReloadRequest};
+use quorate_model::remedy::{Intervened, Intervention};
 use quorate_model::request::PersonOrder;
 use quorate_model::revision::{Revision, RevisionQuery};
 use quorate_model::runbook::{RunbookRequest, RunbookRun};
@@ -331,6 +335,44 @@ pub enum HistoryRequest {
 }
 
 impl CallRequest {
+    /// What the caller must be allowed to do.
+    pub fn operation(&self) -> Operation {
+        match self {
+            Self::View
+            | Self::Clusters
+            | Self::Why { .. }
+            | Self::Verify
+            | Self::Regions
+            | Self::Backups
+            | Self::RunbookSource { .. } => Operation::ReadStatus,
+            Self::Approvals => Operation::ListPlans,
+            Self::Audit { .. }
+            | Self::AuditHeads { .. }
+            | Self::Export(_)
+            | Self::History(_)
+            | Self::Configuration
+            | Self::Settings => Operation::ReadAudit,
+            Self::Revision(_) | Self::NodeSettings { .. } => Operation::ReadRevision,
+            Self::Inspect(_) => Operation::ReadActivity,
+            Self::DryRun { .. } | Self::Simulation => Operation::Simulate,
+            Self::Order(order) => order.operation(),
+            Self::CheckSettings(_) | Self::CheckUpgrade { .. } => Operation::Plan,
+            Self::Approval(_) => Operation::Approve,
+            Self::Relay { .. } => Operation::Relay,
+            Self::Evacuation(EvacuationRequest::Stop { .. }) => Operation::StopEvacuation,
+            Self::Evacuation(_) => Operation::Evacuate,
+            Self::Intervene(_) => Operation::Remedy,
+            Self::RunJob { .. } => Operation::RunJob,
+            Self::Drill(_) => Operation::Drill,
+            Self::TestChannel { .. } => Operation::TestChannel,
+            Self::Runbook(_) | Self::Incident(_) => Operation::Respond,
+            Self::AcceptAuditLoss { .. } => Operation::AcceptAuditLoss,
+            Self::Reload(request) | Self::ReloadClusters(request) => request.operation(),
+            Self::Link(request) if request.action.is_change() => Operation::ChangeLink,
+            Self::Link(_) => Operation::ReadLink,
+        }
+    }
+
     /// Whether it asks for a change; the others only read.
     pub fn is_change(&self) -> bool {
         match self {

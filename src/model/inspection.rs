@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::sessions::{self, Doing, Grouping, Member, MemberId, Selection};
-use crate::{NodeId, WallTime};
+use crate::WallTime;
+use crate::sessions::{self, Doing, Grouping, Member, MemberId};
 
 /// The most sessions, clients or slots in one answer.
 pub const ROWS_MAX: usize = 1_000;
@@ -459,99 +459,6 @@ pub struct LogTail {
     /// For a rotated file: whether others came between it and the current one.
     #[serde(default)]
     pub precedes_gap: bool,
-}
-
-/// A change inside a server, which an operator asks for.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Intervention {
-    pub node: NodeId,
-    pub remedy: Remedy,
-    pub reason: String,
-}
-
-/// There is no cancel: cancelling a commit that waits for a standby acknowledges it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Remedy {
-    Terminate(SessionId),
-    ResumeReplay,
-    /// Undo a read-only default of this database, or else of the server.
-    AllowWrites(Option<String>),
-    Reload,
-    ClearCorruption,
-    TerminateSessions(Selection),
-    /// Disconnect clients of Redis.
-    KillClients(Selection),
-    /// Set a role's connection limit, if it still is `shown`.
-    LimitRole {
-        role: String,
-        limit: u32,
-        shown: i32,
-    },
-    /// Give a role the limit that it had before quorate set one, if it still is `shown`.
-    UndoLimit {
-        role: String,
-        shown: i32,
-    },
-    /// End a pause of this route's PgBouncer that no plan has made.
-    ResumePooler(String),
-    /// Kill the script or function that keeps Redis busy.
-    KillScript,
-}
-
-impl Intervention {
-    pub fn words(&self) -> String {
-        match &self.remedy {
-            Remedy::Terminate(session) => {
-                format!("the termination of session {} on {}", session.pid, self.node)
-            }
-            Remedy::ResumeReplay => format!("the resumption of replay on {}", self.node),
-            Remedy::AllowWrites(None) => {
-                format!("the end of the read-only default on {}", self.node)
-            }
-            Remedy::AllowWrites(Some(name)) => {
-                format!("the end of the read-only default of database {name}")
-            }
-            Remedy::Reload => format!("a reload of the server on {}", self.node),
-            Remedy::ClearCorruption => format!("the clearing of the known damage on {}", self.node),
-            Remedy::TerminateSessions(all) => {
-                format!(
-                    "the termination of {} on {}",
-                    all.words(all.ids.len(), "session"),
-                    self.node
-                )
-            }
-            Remedy::KillClients(all) => {
-                format!(
-                    "the termination of {} on {}",
-                    all.words(all.ids.len(), "client"),
-                    self.node
-                )
-            }
-            Remedy::LimitRole { role, limit, .. } => {
-                format!("a connection limit of {limit} for role {role}")
-            }
-            Remedy::UndoLimit { role, .. } => {
-                format!("the end of the connection limit of role {role}")
-            }
-            Remedy::ResumePooler(route) => {
-                format!("the resumption of route {route} on {}", self.node)
-            }
-            Remedy::KillScript => format!("the end of the running script on {}", self.node),
-        }
-    }
-}
-
-/// How an [`Intervention`] ended. Its text never quotes a query.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Intervened {
-    /// The agent has seen the effect.
-    Done(String),
-    /// Nothing was changed.
-    Refused(String),
-    /// It may or may not take effect.
-    Unknown(String),
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::avoidable_loss::LossKind;
 use crate::link::{Diversion, Divert};
 use crate::loss::{FenceRung, LossAccount};
 use crate::maintenance::Maintenance;
+use crate::operation::Operation;
 use crate::restore::{Restore, RestoreRequest};
 use crate::rollout::Schedule;
 use crate::share::{Conflicts, ShareChange, Shares};
@@ -121,6 +122,15 @@ pub struct Proposal {
 }
 
 impl Proposal {
+    pub fn operation(&self) -> Operation {
+        let skips_drain = self.divert.is_some_and(|divert| divert.skips_drain);
+        if self.accept_unknown_loss || self.restore.is_some() || skips_drain {
+            Operation::PlanWithLoss
+        } else {
+            Operation::Plan
+        }
+    }
+
     /// Whether it asks for nothing but a new or resumed primary.
     pub fn is_role_change(&self) -> bool {
         self.upgrade.is_none()

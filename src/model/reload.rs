@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::operation::Operation;
 use crate::plan::Approval;
 use crate::topology::Policy;
 use crate::{Digest, Span, WallTime};
@@ -96,6 +97,10 @@ pub struct AppliedChange {
 pub const SIGHUP: &str = "SIGHUP";
 
 impl ReloadRequest {
+    pub fn operation(&self) -> Operation {
+        if self.dry_run { Operation::ReadAudit } else { Operation::Reload }
+    }
+
     /// The request that a signal stands for.
     pub fn by_signal() -> Self {
         Self { reason: "requested with a signal".into(), ..Self::default() }

@@ -3,10 +3,32 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::{HistoryOrder, OverrideOrder, VoterOrder};
+use crate::operation::Operation;
 use crate::plan::{Approval, Proposal};
 use crate::{Digest, NodeId, Span};
 
 impl PersonOrder {
+    pub fn operation(&self) -> Operation {
+        match self {
+            Self::Propose(proposal) => proposal.operation(),
+            Self::Dismiss { .. } => Operation::Dismiss,
+            Self::Execute { .. } => Operation::Execute,
+            Self::Voters { .. } => Operation::ChangeVoters,
+            Self::Override { .. } | Self::History { .. } | Self::CommitAlone { .. } => {
+                Operation::Override
+            }
+            Self::AbortRollout { .. } => Operation::AbortRollout,
+            Self::Verify { .. } => Operation::Verify,
+            Self::Backup { .. } | Self::Copy { .. } => Operation::Backup,
+            Self::Acknowledge { .. } => Operation::ResetLimits,
+            Self::Hold { lasts: Some(_), .. } => Operation::Hold,
+            Self::Hold { lasts: None, .. } => Operation::EndHold,
+            Self::Drain { reason: Some(_), .. } => Operation::Drain,
+            Self::Drain { reason: None, .. } => Operation::Undrain,
+            Self::Restart { .. } => Operation::Restart,
+        }
+    }
+
     /// Describes the request as a noun phrase, for audit records.
     pub fn words(&self) -> String {
         match self {

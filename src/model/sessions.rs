@@ -123,7 +123,7 @@ fn public_labels(by: Grouping, labels: [&str; 2]) -> [String; 2] {
 pub struct Selection {
     by: Grouping,
     labels: [String; 2],
-    doing: Option<Doing>,
+    pub(crate) doing: Option<Doing>,
     /// When they were listed, by the server's clock.
     at: WallTime,
     pub ids: BTreeSet<MemberId>,

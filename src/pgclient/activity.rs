@@ -6,9 +6,10 @@ use std::time::Duration;
 use quorate_config::agent::PostgresConfig;
 use quorate_model::WallTime;
 use quorate_model::inspection::{
-    Activity, Backend, CHARS_MAX, Intervened, Progress, ROWS_MAX, Remedy, Replication, SessionId,
-    Slot, Sought, lock_tree,
+    Activity, Backend, CHARS_MAX, Progress, ROWS_MAX, Replication, SessionId, Slot, Sought,
+    lock_tree,
 };
+use quorate_model::remedy::{Intervened, Remedy};
 use quorate_model::sessions::{Member as _, Selection};
 use quorate_model::text::shortened;
 

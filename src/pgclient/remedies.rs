@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_config::agent::PostgresConfig;
-use quorate_model::inspection::Intervened;
 use quorate_model::link::sql::identifier;
 use quorate_model::maintenance::RepairError;
+use quorate_model::remedy::Intervened;
 
 use crate::corruption;
 use crate::session::Session;

@@ -1,8 +1,9 @@
 //! Sets a role's connection limit, and undoes that. The former limit is kept as a setting of the role, so an
 //! undo also works after a role change.
 
-use quorate_model::inspection::{Intervened, RoleLimit};
+use quorate_model::inspection::RoleLimit;
 use quorate_model::link::sql::identifier;
+use quorate_model::remedy::Intervened;
 
 use crate::activity::{rows_if_allowed, text};
 use crate::session::{Row, Session};

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _};
-use quorate_access::reload::{invalid, privilege};
+use quorate_access::permissions::permit;
+use quorate_access::reload::invalid;
 use quorate_config::plane::{Directory, PlaneFiles};
 use quorate_config::{Allowlist, PlaneConfig, Problem};
 use quorate_model::fleet::ClustersChange;
 use quorate_model::leader::LeaderToken;
+use quorate_model::permission::Privilege;
 use quorate_model::reload::{ReloadRequest, SIGHUP};
 use quorate_model::text::TEXT_MAX;
 use quorate_model::{ClusterId, NotDone, WallTime};
@@ -511,7 +513,7 @@ impl Supervisor {
                 .allowlist
                 .borrow()
                 .as_ref()
-                .is_some_and(|list| list.may(who, privilege(request)))
+                .is_some_and(|list| permit(&list, who, request.operation()).is_ok())
     }
 
     fn check(
@@ -521,7 +523,7 @@ impl Supervisor {
         configs: &BTreeMap<ClusterId, Result<PlaneConfig, Problem>>,
     ) -> Result<(), NotDone> {
         if !self.may_rescan(who, request) {
-            let needed = privilege(request).word();
+            let needed = request.operation().privilege().map_or("", Privilege::word);
             return Err(NotDone::new(
                 "role",
                 format!("{who} needs {needed} in all clusters to add or remove one"),

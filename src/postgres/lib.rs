@@ -18,7 +18,7 @@ pub mod archive;
 pub mod backup;
 pub mod client_errors;
 mod connection;
-mod conninfo;
+pub mod conninfo;
 pub mod database;
 mod driver;
 mod failure;

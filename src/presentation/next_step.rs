@@ -1,14 +1,15 @@
 //! The last line of the summary: who does what next, from one user's point of view.
 
-use quorate_access::permissions::{Permission, Permissions};
+use quorate_access::permissions::Permissions;
 use quorate_health::Assessed as _;
 use quorate_model::approval::RequestView;
 use quorate_model::error::ErrorKind;
 use quorate_model::finding::{Action, Cause, Code, Finding, FindingId};
-use quorate_model::inspection::{Intervention, Remedy};
 use quorate_model::maintenance::{Repair, Task};
+use quorate_model::operation::Operation;
 use quorate_model::plan::{Plan, PlanKind};
 use quorate_model::recovery::{Act, Ground, WayOut};
+use quorate_model::remedy::{Intervention, Offered};
 use quorate_model::runbook::{Awaits, RunbookRun, RunbookStep, StepType};
 use quorate_model::sessions::{Doing, Owner};
 use quorate_model::view::{ClusterState, ClusterView, Maker, Phase};
@@ -51,7 +52,6 @@ pub enum Target {
     /// Those of its Redis, if that is set.
     Statements(NodeId, bool),
     Log(NodeId),
-    ResumeReplay(NodeId),
     /// Without a reason yet.
     Intervene(Intervention),
     Repair(Repair),
@@ -147,7 +147,7 @@ impl NextStep {
 /// The next step for a cluster. `since` is the age of the view.
 pub fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
     let view = &*view.assessed();
-    let operates = user.may.runs_runbooks();
+    let operates = user.may.allow(Operation::Respond);
     let cause = view.cause();
     let worst = cause.as_ref().map(|cause| &cause.finding);
     let has_options = cause.as_ref().is_some_and(Cause::has_recovery_options);
@@ -303,14 +303,9 @@ fn of_finding(view: &ClusterView, finding: &Finding, user: User<'_>) -> NextStep
         Action::Wait => return NextStep::note(sentence(view, &finding.remedy)),
         // There is no other operator to wait for.
         _ if view.is_attached() => true,
-        Action::Recover | Action::Reload | Action::Manual => user.may.runs_runbooks(),
-        Action::Readmit { .. } | Action::AddVoter { .. } => user.may.has(Permission::Manage),
-        Action::DropSlot { .. }
-        | Action::Rebuild { .. }
-        | Action::FinishPrepared { .. }
-        | Action::Evacuate { .. }
-        | Action::SwitchOver => user.may.has(Permission::Plan),
-        _ => user.may.has(Permission::Operate),
+        // The recovery options and the runbooks say what each of their steps needs.
+        Action::Recover => user.may.allow(Operation::Respond),
+        action => user.may.allow(action.operation().unwrap_or(Operation::Respond)),
     };
     let remedy = &finding.remedy;
     let target = target_of(view, finding);
@@ -343,11 +338,10 @@ pub fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target> {
         .and_then(|one| one.report.as_ref());
     let cannot_archive =
         report.and_then(|report| report.backup.as_ref()?.unwritable.as_ref()).is_some();
-    let intervene =
-        |node, remedy| Target::Intervene(Intervention { node, remedy, reason: String::new() });
     let target = match finding.action.clone() {
-        Action::AllowWrites { node, database } => intervene(node, Remedy::AllowWrites(database)),
-        Action::ReloadServer { node } => intervene(node, Remedy::Reload),
+        Action::Apply(Offered { node, remedy }) => {
+            Target::Intervene(Intervention { node, remedy, reason: String::new() })
+        }
         Action::DropSlot { node, slot } => {
             Target::Repair(Repair { node, task: Task::DropSlot(slot) })
         }
@@ -356,7 +350,6 @@ pub fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target> {
         Action::Undrain { node } => Target::Undrain(node),
         Action::Readmit { node } => Target::Readmit(node),
         Action::AddVoter { node } => Target::AddVoter(node),
-        Action::ResumeReplay { node } => Target::ResumeReplay(node),
         Action::Evacuate { region } => Target::Region(region),
         Action::SwitchOver => Target::Promote { to: None, accepts_loss: false },
         Action::EndHold => Target::EndHold,
@@ -367,8 +360,6 @@ pub fn target_of(view: &ClusterView, finding: &Finding) -> Option<Target> {
             Target::Offer(node, Offer::Group(owner, state))
         }
         Action::FinishPrepared { node } => Target::Offer(node, Offer::Prepared),
-        Action::ResumePooler { node, route } => intervene(node, Remedy::ResumePooler(route)),
-        Action::KillScript { node } => intervene(node, Remedy::KillScript),
         // The remedy of a known error needs no log.
         _ if finding.is(Code::NotStreaming)
             && finding.error.as_ref().is_some_and(|error| error.kind != ErrorKind::Other) =>
@@ -431,7 +422,7 @@ pub fn of_plan(view: &ClusterView, plan: &Plan, user: User<'_>) -> NextStep {
         }
         Some(request) if request.missing() > 0 => match request.eligible.as_slice() {
             names
-                if user.may.has(Permission::Approve)
+                if user.may.allow(Operation::Approve)
                     && names.iter().any(|name| name == user.name) =>
             {
                 NextStep::yours(
@@ -473,7 +464,7 @@ pub fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> NextStep 
     };
     let task = |may: bool, verb: &str, command: Target| {
         let task = format!("{verb}step {}, “{}”", current.number, step.title);
-        NextStep::task(may && user.may.runs_runbooks(), &task, Some(command))
+        NextStep::task(may && user.may.allow(Operation::Respond), &task, Some(command))
     };
     if let Some(command) = view.approvals.command_of(run.run) {
         let [may, approves] = [&command.permitted, &command.eligible]
@@ -495,12 +486,15 @@ pub fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> NextStep 
         (Awaits::Done, _) => task(true, "do ", Target::Done),
         (Awaits::Answer, _) => task(true, "answer ", Target::Answer),
         (Awaits::Request, _) if step.kind == StepType::Action => {
-            task(user.may.has(Permission::Operate), "run ", Target::Request)
+            task(user.may.allow(Operation::Remedy), "run ", Target::Request)
         }
         (Awaits::Request, _) => {
-            let loses = current.accepts_unknown_loss;
-            let may =
-                user.may.has(Permission::Plan) && (!loses || user.may.has(Permission::AcceptLoss));
+            let operation = if current.accepts_unknown_loss {
+                Operation::PlanWithLoss
+            } else {
+                Operation::Plan
+            };
+            let may = user.may.allow(operation);
             task(may, "request the plan of ", Target::Request)
         }
         (Awaits::Retry, _) => task(true, "retry or skip ", Target::Menu),
@@ -511,17 +505,14 @@ pub fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> NextStep 
 
 /// The next step for the best recovery option.
 fn of_option(view: &ClusterView, recovery_option: &WayOut, user: User<'_>) -> NextStep {
-    let may = user.may;
-    let allowed = match &recovery_option.act {
-        Act::Propose(what) => {
-            may.has(Permission::Plan)
-                && (!what.accept_unknown_loss || may.has(Permission::AcceptLoss))
-        }
-        Act::Dismiss { .. } => may.has(Permission::Plan),
-        Act::Readmit { .. } => may.has(Permission::Manage),
-        Act::Acknowledge | Act::Undrain { .. } => may.has(Permission::Operate),
-        _ => may.runs_runbooks(),
-    };
+    let allowed = user.may.allow(match &recovery_option.act {
+        Act::Propose(proposal) => proposal.operation(),
+        Act::Dismiss { .. } => Operation::Dismiss,
+        Act::Readmit { .. } => Operation::ChangeVoters,
+        Act::Acknowledge => Operation::ResetLimits,
+        Act::Undrain { .. } => Operation::Undrain,
+        _ => Operation::Respond,
+    });
     let at = view.phase.ways_out.iter().position(|other| other == recovery_option).unwrap_or(0);
     let option = recovery_options::ways(view, "").swap_remove(at);
     let command = recovery_options::target(view, &recovery_option.act);

@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use quorate_config::redis::RedisConfig;
-use quorate_model::inspection::{
-    CHARS_MAX, Clients, Intervened, ROWS_MAX, RedisClient, SlowCommand,
-};
+use quorate_model::inspection::{CHARS_MAX, Clients, ROWS_MAX, RedisClient, SlowCommand};
+use quorate_model::remedy::Intervened;
 use quorate_model::sessions::{Member as _, Selection};
 use quorate_model::text::shortened;
 use quorate_model::{Span, WallTime};

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, try_join_all};
 use quorate_model::Span;
-use quorate_model::inspection::Intervened;
 use quorate_model::message::{Message, message};
+use quorate_model::remedy::Intervened;
 use quorate_model::route::Pooler;
 use quorate_model::text::visible;
 use quorate_model::topology::Node;

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use quorate_config::{AgentConfig, Identity, TlsFiles};
+use quorate_messages::reply::Ask;
 use quorate_messages::{CallReply, CallRequest, PeerMessage, PeerReply};
-use quorate_model::{ClusterId, Span};
+use quorate_model::{ClusterId, NotDone, Span};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -364,6 +365,23 @@ impl Client {
                 })
             }
         }
+    }
+
+    /// Like [`Client::call`], with the reply in its own type. The inner error is the server's refusal.
+    pub async fn ask<A: Ask>(&self, asked: A) -> Result<Result<A::Reply, NotDone>, Refused> {
+        match self.call(&asked.request()).await? {
+            CallReply::Refused(why) => Ok(Err(why)),
+            reply => A::reply(reply)
+                .map(Ok)
+                .ok_or_else(|| self.refused(&tonic::Status::internal("unexpected answer"))),
+        }
+    }
+
+    /// Like [`Client::ask`], for a request that only reads, and that a server has no reason to refuse.
+    pub async fn read<A: Ask>(&self, asked: A) -> Result<A::Reply, Refused> {
+        self.ask(asked)
+            .await?
+            .map_err(|why| self.refused(&tonic::Status::internal(why.to_string())))
     }
 
     /// Converts a gRPC status into an error for the user.

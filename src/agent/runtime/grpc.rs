@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_access::reload;
+use quorate_access::permissions;
 use quorate_config::allowlist::Permission;
 use quorate_config::{AgentConfig, Allowlist};
 use quorate_engine::status::without_plane;
 use quorate_messages::{CallReply, CallRequest, PeerMessage};
 use quorate_model::NotDone;
+use quorate_model::operation::Operation;
 use quorate_model::permission::Privilege;
 use quorate_model::view::ClusterView;
 use quorate_os as os;
@@ -305,23 +306,16 @@ impl Console for Service {
             return Ok(Response::new(wire::seal(kind, &reply)));
         }
         let call = wire::open("call", request.get_ref());
-        let is_for_peers =
-            matches!(call, Ok(CallRequest::Revision(_) | CallRequest::NodeSettings { .. }));
-        self.allow(&request, |list, name| match is_for_peers {
-            true => is_node(list, name) || list.may(name, Privilege::ViewAudit),
-            false
-                if matches!(call, Ok(CallRequest::View))
-                    && list.is_host_of(&self.reloader.config().cluster, name) =>
-            {
-                true
+        let operation = call.as_ref().map_or(Operation::ReadStatus, CallRequest::operation);
+        let is_permitted =
+            |list: &Allowlist, name: &str| permissions::permit(list, name, operation).is_ok();
+        self.allow(&request, |list, name| match &call {
+            Ok(CallRequest::Revision(_) | CallRequest::NodeSettings { .. }) => {
+                is_permitted(list, name)
             }
-            false
-                if matches!(call, Ok(CallRequest::Link(_)))
-                    && list.allows(name, &[Permission::Plane]) =>
-            {
-                true
-            }
-            false => list.may(name, Privilege::ReadStatus),
+            Ok(CallRequest::View) if list.is_host_of(&self.reloader.config().cluster, name) => true,
+            Ok(CallRequest::Link(_)) if list.allows(name, &[Permission::Plane]) => true,
+            _ => list.may(name, Privilege::ReadStatus),
         })?;
         let reply = match call? {
             CallRequest::Revision(query) => {
@@ -337,7 +331,7 @@ impl Console for Service {
             }
             CallRequest::View => CallReply::View(Box::new(self.view())),
             CallRequest::AuditHeads { offset } => {
-                self.allow(&request, |list, name| list.may(name, Privilege::ViewAudit))?;
+                self.allow(&request, is_permitted)?;
                 let heads = AuditHeads::in_directory(&self.reloader.config().state_dir);
                 match tokio::task::spawn_blocking(move || heads.page(offset)).await {
                     Ok(Ok((heads, next))) => CallReply::AuditHeads { heads, next },
@@ -375,7 +369,7 @@ impl Console for Service {
                 .await?
             }
             CallRequest::CheckSettings(changes) => {
-                self.allow(&request, |list, name| list.may(name, Privilege::GeneratePlan))?;
+                self.allow(&request, is_permitted)?;
                 self.blocking(async move |config| {
                     let checked = maintenance::validate(&config, &changes)
                         .await
@@ -385,7 +379,7 @@ impl Console for Service {
                 .await?
             }
             CallRequest::CheckUpgrade { wanted, id } => {
-                self.allow(&request, |list, name| list.may(name, Privilege::GeneratePlan))?;
+                self.allow(&request, is_permitted)?;
                 CallReply::UpgradeChecked(self.upgrade_checks.poll(
                     self.reloader.config(),
                     wanted.to,
@@ -393,28 +387,18 @@ impl Console for Service {
                 ))
             }
             CallRequest::Link(asked) => {
-                let needed = if asked.action.is_change() {
-                    Privilege::ManageCluster
-                } else {
-                    Privilege::Operate
-                };
-                let who = self.allow(&request, |list, name| {
-                    list.may(name, needed)
-                        || list.may(name, Privilege::ManageCluster)
-                        || !asked.action.is_change() && list.allows(name, &[Permission::Plane])
-                })?;
+                let who = self.allow(&request, is_permitted)?;
                 self.logical
                     .call(who, asked)
                     .await
                     .map_or_else(CallReply::Refused, |reply| CallReply::Link(reply.into()))
             }
             CallRequest::Settings => {
-                self.allow(&request, |list, name| list.may(name, Privilege::ViewAudit))?;
+                self.allow(&request, is_permitted)?;
                 CallReply::Settings(super::settings::read(&self.reloader.config()).await)
             }
             CallRequest::Reload(asked) => {
-                let who =
-                    self.allow(&request, |list, name| list.may(name, reload::privilege(&asked)))?;
+                let who = self.allow(&request, is_permitted)?;
                 match self.reloader.reload(who, asked).await {
                     Ok(change) => CallReply::Reloaded(Box::new(change)),
                     Err(refusal) => CallReply::Refused(refusal),

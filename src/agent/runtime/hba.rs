@@ -9,7 +9,7 @@ use quorate_adapter as adapter;
 use quorate_config::agent::PostgresConfig;
 use quorate_config::{AgentConfig, hba, hba_edits};
 use quorate_fencing::managed_server::has_ever_run;
-use quorate_model::inspection::Intervened;
+use quorate_model::remedy::Intervened;
 use quorate_model::topology::Node;
 use quorate_os as os;
 use quorate_pgclient::remedies;

@@ -12,10 +12,9 @@ use quorate_config::AgentConfig;
 use quorate_config::agent::PostgresConfig;
 use quorate_messages::CallReply;
 use quorate_model::NotDone;
-use quorate_model::inspection::{
-    CHARS_MAX, Inquiry, Inspection, Intervened, LINES_MAX, LogSource, LogTail, Remedy,
-};
+use quorate_model::inspection::{CHARS_MAX, Inquiry, Inspection, LINES_MAX, LogSource, LogTail};
 use quorate_model::permission::Privilege;
+use quorate_model::remedy::{Intervened, Remedy};
 use quorate_model::text::{TEXT_MAX, has_words, shortened, visible};
 use quorate_os as os;
 use quorate_pgclient::activity;

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use quorate_config::problem::nearest;
-use quorate_messages::{CallReply, CallRequest};
+use quorate_messages::{CallReply, CallRequest, reply};
 use quorate_model::NotDone;
 use quorate_model::runbook::{
     Progress, RunbookRequest, RunbookRun, RunbooksView, StepInput, StepRef,
@@ -284,10 +284,7 @@ fn find<'a>(all: &'a RunbooksView, name: &str) -> Result<&'a RunbookRun, NotDone
 }
 
 async fn fetch(client: &Client) -> Result<RunbooksView> {
-    match IdentityArguments::call(client, CallRequest::View).await? {
-        CallReply::View(view) => Ok(view.runbooks),
-        other => Err(eyre!("unexpected answer: {other:?}")),
-    }
+    Ok(client.read(reply::View).await?.runbooks)
 }
 
 /// Sends the request that `make` builds from the current runs, and prints the run after it.

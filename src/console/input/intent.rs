@@ -4,7 +4,7 @@
 use quorate_messages::CallRequest;
 use quorate_model::NodeId;
 use quorate_model::incident::IncidentRequest;
-use quorate_model::inspection::{Intervention, Remedy};
+use quorate_model::remedy::{Intervention, Remedy};
 use quorate_model::request::PersonOrder;
 use quorate_presentation::next_step::{Offer, Target};
 
@@ -130,8 +130,9 @@ impl From<Target> for Intent {
             Target::Statements(node, is_redis) => Action::Open
                 .on(Subject::Tab(node, if is_redis { Tab::Commands } else { Tab::Statements })),
             Target::Log(node) => Action::Open.on(Subject::Tab(node, Tab::Log)),
-            Target::ResumeReplay(node) => screen::node::resume_replay(&node),
-            Target::Intervene(asked) => screen::node::intervene(asked),
+            Target::Intervene(asked) => {
+                screen::node::intervene(Action::Remedy, &asked.node, asked.remedy)
+            }
             Target::Repair(repair) => screen::node::repair(repair),
             Target::Region(name) => Action::Region.on(Subject::Text(name)),
             Target::Copy(text) => Action::Copy.on(Subject::Text(text)),

@@ -1,6 +1,7 @@
 //! What this user may do, and so what the console offers and suggests.
 
-use quorate_access::permissions::{Permission, Permissions};
+use quorate_access::permissions::Permissions;
+use quorate_model::operation::Operation;
 use quorate_model::text::counted;
 use quorate_presentation::next_step::{NextStep, Target, User};
 
@@ -40,6 +41,34 @@ impl Model {
 }
 
 impl Action {
+    /// What the command asks of the plane.
+    fn operation(self) -> Operation {
+        use Action::*;
+        match self {
+            Switchover | FreeReplay | Failback | Resume | SetSetting | ResetSetting | Divert => {
+                Operation::Plan
+            }
+            AcceptLoss | Restore => Operation::PlanWithLoss,
+            Dismiss => Operation::Dismiss,
+            Evacuate => Operation::Evacuate,
+            StopEvacuation => Operation::StopEvacuation,
+            Acknowledge => Operation::ResetLimits,
+            Hold => Operation::Hold,
+            Verify => Operation::Verify,
+            Drain => Operation::Drain,
+            Undrain => Operation::Undrain,
+            Restart => Operation::Restart,
+            Terminate | ResumeReplay => Operation::Remedy,
+            RunBackup => Operation::Backup,
+            RunJob => Operation::RunJob,
+            Add | Remove | Readmit => Operation::ChangeVoters,
+            Approve | Reject | ApproveCommand | RejectCommand | ApproveEvacuation | CloseReview => {
+                Operation::Approve
+            }
+            _ => Operation::Respond,
+        }
+    }
+
     /// Why the plane would refuse the command to this user, though perhaps not to another.
     pub(crate) fn forbidden(self, model: &Model) -> Option<String> {
         use Action::*;
@@ -58,21 +87,11 @@ impl Action {
             _ if model.replay.is_some() => {
                 return Some("this is a replay; press Esc to leave it".into());
             }
-            Switchover | FreeReplay | Failback | Resume | Dismiss | Evacuate | StopEvacuation => {
-                may.has(Permission::Plan)
-            }
-            SetSetting | ResetSetting | Divert => may.has(Permission::Plan),
-            AcceptLoss | Restore => may.has(Permission::Plan) && may.has(Permission::AcceptLoss),
-            Acknowledge | Hold | Verify | Drain | Undrain | Restart => may.has(Permission::Operate),
-            Terminate | ResumeReplay | RunBackup | RunJob => may.has(Permission::Operate),
-            Remedy => may.has(Permission::Operate) || may.has(Permission::Plan),
-            Add | Remove | Readmit => may.has(Permission::Manage),
-            Approve | Reject | ApproveCommand | RejectCommand | ApproveEvacuation | CloseReview => {
-                may.has(Permission::Approve)
-            }
             Execute => request.is_none() || may.executes(request),
             BreakGlass => true,
-            _ => may.runs_runbooks(),
+            // A repair is a plan.
+            Remedy => may.allow(Operation::Remedy) || may.allow(Operation::Plan),
+            _ => may.allow(self.operation()),
         };
         match (self, request) {
             _ if !is_allowed => Some("your roles do not allow it".into()),

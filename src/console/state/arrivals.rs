@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_client::node_changes::Changed;
 use quorate_health::Assessed as _;
 use quorate_messages::CallReply;
-use quorate_model::inspection::Intervened;
+use quorate_model::remedy::Intervened;
 use quorate_model::view::{ClusterState, Maker, NodeView};
 use quorate_model::words::PartName;
 use quorate_model::{NodeId, NotDone, Span};

@@ -5,6 +5,7 @@ use quorate_health::Assessed as _;
 use quorate_messages::CallRequest;
 use quorate_model::finding;
 use quorate_model::inspection::*;
+use quorate_model::remedy::{Intervention, Remedy};
 use quorate_model::sessions::{Doing, Owner};
 
 use super::*;

@@ -11,6 +11,7 @@ use quorate_model::message::{Message, message};
 use quorate_model::notification::Severity;
 use quorate_model::pooler_access::Gap;
 use quorate_model::probe::ProbeState;
+use quorate_model::remedy::Remedy;
 use quorate_model::resilience::first_unsurvived;
 use quorate_model::route::{Route, RouteState, RouteStatus, Unverified};
 use quorate_model::view::{ClusterState, NodeView};
@@ -254,9 +255,8 @@ fn failed_route(
     let error = error.unwrap_or_else(|| ServerError::of_text(&route.why));
     let found = if error.kind == ErrorKind::Paused {
         let node = route.node.as_ref().map_or("its host", |node| node.as_str());
-        let resume = |node: &quorate_model::NodeId| Action::ResumePooler {
-            node: node.clone(),
-            route: name.to_string(),
+        let resume = |node: &quorate_model::NodeId| {
+            Action::apply(Remedy::ResumePooler(name.to_string()), node)
         };
         let found = Code::RoutePaused.about(name).detailed(route.message());
         let found = found.by(route.node.as_ref().map_or(Action::Manual, resume));

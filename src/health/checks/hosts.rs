@@ -9,6 +9,7 @@ use quorate_model::message::{Message, message};
 use quorate_model::observation::{Certificate, NodeReport, ResourceFacts, ResourceState, Room};
 use quorate_model::readiness::Serving;
 use quorate_model::reason::{Chore, NodeReason, Problem};
+use quorate_model::remedy::Remedy;
 use quorate_model::text::shortened;
 use quorate_model::view::{NodeView, Verdict};
 use quorate_model::writes::Writes;
@@ -127,7 +128,7 @@ fn of_chore(case: &Case<'_>, node: &NodeId, chore: &Chore) -> Option<Finding> {
             .about(node)
             .saying(format!("pg_hba.conf on {node} has an error")),
         Chore::Unread { .. } => {
-            Code::ReloadPending.about(node).by(Action::ReloadServer { node: node.clone() })
+            Code::ReloadPending.about(node).by(Action::apply(Remedy::Reload, node))
         }
         Chore::Stale { .. } => {
             Code::ReloadPending.about(node).remedied("run quorate reload").by(Action::Reload)

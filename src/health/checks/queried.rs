@@ -6,6 +6,7 @@ use quorate_model::error::ErrorKind;
 use quorate_model::finding::{Action, Code, Finding, Part};
 use quorate_model::link::sql::{identifier, literal};
 use quorate_model::queried::{Gap, Need, Unread};
+use quorate_model::remedy::{Offered, Remedy};
 use quorate_model::view::{ClusterState, NodeView, Verdict};
 use quorate_model::writes::Writes;
 
@@ -123,15 +124,19 @@ pub(crate) fn by_hand(finding: Finding) -> Finding {
         Action::FinishPrepared { node } => {
             format!("ask its coordinator, then run COMMIT PREPARED or ROLLBACK PREPARED on {node}")
         }
-        Action::KillScript { node } => {
+        Action::Apply(Offered { node, remedy: Remedy::KillScript }) => {
             format!("run SCRIPT KILL on {node}, or FUNCTION KILL for a function")
         }
-        Action::ResumeReplay { node } => format!("run SELECT pg_wal_replay_resume() on {node}"),
+        Action::Apply(Offered { node, remedy })
+            if let Some(sql) = remedy.command().and_then(|command| command.sql) =>
+        {
+            format!("run {sql} on {node}")
+        }
         Action::DropSlot { node, slot } => {
             let slot = literal(slot);
             format!("if it is unused, run SELECT pg_drop_replication_slot({slot}) on {node}")
         }
-        Action::AllowWrites { database: Some(name), .. } => {
+        Action::Apply(Offered { remedy: Remedy::AllowWrites(Some(name)), .. }) => {
             format!("run ALTER DATABASE {} RESET {SETTING}", identifier(name))
         }
         Action::RestartServer { node } => format!("read the server's log on {node}"),

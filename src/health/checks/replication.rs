@@ -5,6 +5,7 @@ use quorate_model::finding::{Action, Code, Finding, Part};
 use quorate_model::observation::{NodeReport, ResourceFacts, ResourceState};
 use quorate_model::protection::Domain;
 use quorate_model::reason::{Chore, NodeReason, Problem, Unaccounted};
+use quorate_model::remedy::Remedy;
 use quorate_model::resilience::Hint;
 use quorate_model::size::Size;
 use quorate_model::topology::Role;
@@ -107,7 +108,7 @@ fn standby(case: &Case<'_>, node: &NodeView, server: &ResourceFacts) -> Option<F
             true => found
                 .saying(format!("replay on {id} was paused with pg_wal_replay_pause()"))
                 .remedied(format!("resume replay on {id}"))
-                .by(Action::ResumeReplay { node: id.clone() }),
+                .by(Action::apply(Remedy::ResumeReplay, id)),
             false if held.fatal => found.by(Action::Wait),
             false => match server.lock_waits.as_ref().and_then(|waits| waits.blocker.as_ref()) {
                 Some((pid, _)) => found

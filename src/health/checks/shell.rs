@@ -36,7 +36,7 @@ fn without_agent(action: &Action) -> Option<(&NodeId, String)> {
             )
         }
         Action::FinishPrepared { node } => (node, psql("TABLE pg_prepared_xacts")),
-        Action::ResumeReplay { node } => (node, psql("SELECT pg_wal_replay_resume()")),
+        Action::Apply(offered) => (&offered.node, psql(offered.remedy.command()?.sql?)),
         _ => return None,
     })
 }

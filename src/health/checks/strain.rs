@@ -5,6 +5,7 @@ use quorate_model::error::ErrorKind;
 use quorate_model::finding::{Action, Code, Finding};
 use quorate_model::notification::Severity;
 use quorate_model::observation::NodeReport;
+use quorate_model::remedy::Remedy;
 use quorate_model::strain::VolumeState;
 use quorate_model::writes::Writes;
 
@@ -33,7 +34,7 @@ fn script(report: &NodeReport) -> Option<Finding> {
     let error = report.resource.redis()?.error.as_ref();
     error.filter(|error| error.kind == ErrorKind::BusyScript)?;
     let node = &report.member.node;
-    let found = Code::ScriptBusy.about(node).by(Action::KillScript { node: node.clone() });
+    let found = Code::ScriptBusy.about(node).by(Action::apply(Remedy::KillScript, node));
     Some(Finding {
         error: error.cloned(),
         ..found.adding("it cannot be killed once it has written")

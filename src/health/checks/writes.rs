@@ -6,6 +6,7 @@ use quorate_model::finding::{Action, Code, Finding};
 use quorate_model::message::Kind;
 use quorate_model::observation::{Blocked, LockWaits, ResourceFacts};
 use quorate_model::reason::StateReason;
+use quorate_model::remedy::Remedy;
 use quorate_model::text::{counted, shortened};
 use quorate_model::vitals::Vital;
 use quorate_model::writes::{WriteRecord, Writes};
@@ -124,7 +125,7 @@ fn overdue(node: &NodeId, server: &ResourceFacts, waiting: Span) -> Finding {
 fn of_setting(case: &Case<'_>, node: &NodeId, blocked: &Blocked) -> Finding {
     let detail = StateReason::Blocked { node: node.clone(), blocked: blocked.clone() }.message();
     let allow = |found: Finding, database: Option<&String>| {
-        let action = Action::AllowWrites { node: node.clone(), database: database.cloned() };
+        let action = Action::apply(Remedy::AllowWrites(database.cloned()), node);
         found.remedied("reset default_transaction_read_only").by(action)
     };
     match blocked {

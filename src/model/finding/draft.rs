@@ -4,7 +4,7 @@ use super::{Action, Answer, Code, Finding};
 use crate::error::ServerError;
 use crate::message::Message;
 use crate::notification::Severity;
-use crate::permission::Privilege;
+use crate::operation::Operation;
 use crate::text::shortened;
 use crate::writes::Writes;
 
@@ -115,29 +115,7 @@ impl Finding {
     }
 
     pub fn by(self, action: Action) -> Self {
-        let privilege = match action {
-            Action::Wait | Action::Manual => None,
-            Action::Recover
-            | Action::SwitchOver
-            | Action::Evacuate { .. }
-            | Action::DropSlot { .. }
-            | Action::FinishPrepared { .. }
-            | Action::Rebuild { .. } => Some(Privilege::GeneratePlan),
-            Action::Reload => Some(Privilege::ConfigurePolicy),
-            Action::Readmit { .. } | Action::AddVoter { .. } => Some(Privilege::ManageCluster),
-            Action::RestartServer { .. }
-            | Action::ResumeReplay { .. }
-            | Action::TerminateSession { .. }
-            | Action::TerminateSessions { .. }
-            | Action::ResumePooler { .. }
-            | Action::KillScript { .. }
-            | Action::AllowWrites { .. }
-            | Action::ReloadServer { .. }
-            | Action::Undrain { .. }
-            | Action::EndHold
-            | Action::RunBackup
-            | Action::RunJob { .. } => Some(Privilege::Operate),
-        };
+        let privilege = action.operation().and_then(Operation::privilege);
         Self { action, permission: privilege.map(|privilege| privilege.word().into()), ..self }
     }
 

@@ -12,11 +12,13 @@ mod rule;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::ServerError;
 use crate::notification::Severity;
+use crate::operation::Operation;
 use crate::reason::Problem;
+use crate::remedy::{Offered, Remedy};
 use crate::sessions::{Doing, Owner};
 use crate::view::{ClusterState, ClusterView};
 use crate::words::joined;
@@ -141,16 +143,16 @@ pub enum FailoverEffect {
 
 /// What to do about a finding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
+#[serde(remote = "Self", tag = "kind", rename_all = "snake_case")]
 pub enum Action {
+    /// Its `kind` is that of the remedy.
+    #[serde(skip)]
+    Apply(Offered),
     /// quorate is dealing with it.
     Wait,
     /// Take the best of the view's recovery options.
     Recover,
     RestartServer {
-        node: NodeId,
-    },
-    ResumeReplay {
         node: NodeId,
     },
     TerminateSession {
@@ -166,21 +168,6 @@ pub enum Action {
     },
     /// Commit a prepared transaction or roll it back. Only its coordinator knows which.
     FinishPrepared {
-        node: NodeId,
-    },
-    ResumePooler {
-        node: NodeId,
-        route: String,
-    },
-    KillScript {
-        node: NodeId,
-    },
-    /// Undo a read-only default of the server, or else of this database.
-    AllowWrites {
-        node: NodeId,
-        database: Option<String>,
-    },
-    ReloadServer {
         node: NodeId,
     },
     DropSlot {
@@ -214,45 +201,80 @@ pub enum Action {
     Manual,
 }
 
+impl Serialize for Action {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Apply(offered) => offered.serialize(serializer),
+            _ => Self::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Action {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = serde_json::Value::deserialize(deserializer)?;
+        let action = match Offered::from_json(&json) {
+            Some(offered) => offered.map(Self::Apply),
+            None => Self::deserialize(json),
+        };
+        action.map_err(serde::de::Error::custom)
+    }
+}
+
 impl Action {
+    /// Offers a remedy on a node.
+    pub fn apply(remedy: Remedy, node: &NodeId) -> Self {
+        Self::Apply(Offered { node: node.clone(), remedy })
+    }
+
+    /// What it asks of the plane; `None` if nothing.
+    pub fn operation(&self) -> Option<Operation> {
+        Some(match self {
+            Self::Wait | Self::Manual => return None,
+            Self::Apply(_) | Self::TerminateSession { .. } | Self::TerminateSessions { .. } => {
+                Operation::Remedy
+            }
+            Self::Recover
+            | Self::SwitchOver
+            | Self::FinishPrepared { .. }
+            | Self::DropSlot { .. }
+            | Self::Rebuild { .. } => Operation::Plan,
+            Self::RestartServer { .. } => Operation::Restart,
+            Self::Undrain { .. } => Operation::Undrain,
+            Self::Readmit { .. } | Self::AddVoter { .. } => Operation::ChangeVoters,
+            Self::Evacuate { .. } => Operation::Evacuate,
+            Self::EndHold => Operation::EndHold,
+            Self::Reload => Operation::Reload,
+            Self::RunBackup => Operation::Backup,
+            Self::RunJob { .. } => Operation::RunJob,
+        })
+    }
+
     /// The command that carries it out, if quorate has one.
     pub fn command(&self) -> Option<String> {
-        Some(match self {
-            Self::RestartServer { node } => format!("quorate node restart {node}"),
-            Self::Undrain { node } => format!("quorate node undrain {node}"),
-            Self::Readmit { node } => format!("quorate node readmit {node}"),
-            Self::AddVoter { node } => format!("quorate node add {node}"),
-            Self::Evacuate { region } => {
-                format!("quorate evacuate --leave {}", shell_words::quote(region))
+        let arguments = match self {
+            Self::Apply(offered) => return offered.command_line(),
+            Self::Wait | Self::Recover | Self::Manual | Self::FinishPrepared { .. } => return None,
+            Self::SwitchOver => return Some("quorate switchover".into()),
+            Self::Rebuild { node } => return Some(format!("quorate node rebuild {node}")),
+            Self::DropSlot { node, slot } => {
+                return Some(format!("quorate node drop-slot {node} {slot}"));
             }
-            Self::SwitchOver => "quorate switchover".into(),
-            Self::EndHold => "quorate resume".into(),
-            Self::Reload => "quorate reload".into(),
-            Self::RunBackup => "quorate backup run".into(),
-            Self::RunJob { job } => format!("quorate schedule run {job}"),
-            Self::ResumeReplay { node } => format!("quorate node resume-replay {node}"),
-            Self::TerminateSession { node, pid } => format!("quorate node terminate {node} {pid}"),
+            Self::EndHold | Self::Reload | Self::RunBackup => String::new(),
+            Self::RestartServer { node } | Self::Undrain { node } => format!(" {node}"),
+            Self::Readmit { node } => format!(" readmit {node}"),
+            Self::AddVoter { node } => format!(" add {node}"),
+            Self::Evacuate { region } => format!(" --leave {}", shell_words::quote(region)),
+            Self::RunJob { job } => format!(" {job}"),
+            Self::TerminateSession { node, pid } => format!(" terminate {node} {pid}"),
             Self::TerminateSessions { node, owner, state } => format!(
-                "quorate node terminate {node} --application={} --user={} --state={}",
+                " terminate {node} --application={} --user={} --state={}",
                 shell_words::quote(&owner.application),
                 shell_words::quote(&owner.user),
                 state.words().replace(' ', "-")
             ),
-            Self::ResumePooler { node, route } => {
-                format!("quorate node resume-pooler {node} {}", shell_words::quote(route))
-            }
-            Self::KillScript { node } => format!("quorate node kill-script {node}"),
-            Self::AllowWrites { node, database: None } => {
-                format!("quorate node allow-writes {node}")
-            }
-            Self::AllowWrites { node, database: Some(name) } => {
-                format!("quorate node allow-writes {node} --database={}", shell_words::quote(name))
-            }
-            Self::ReloadServer { node } => format!("quorate node reload {node}"),
-            Self::DropSlot { node, slot } => format!("quorate node drop-slot {node} {slot}"),
-            Self::Rebuild { node } => format!("quorate node rebuild {node}"),
-            Self::Wait | Self::Recover | Self::Manual | Self::FinishPrepared { .. } => return None,
-        })
+        };
+        Some(format!("quorate {}{arguments}", self.operation()?.command()))
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_messages::{CallReply, ToAgent};
-use quorate_model::inspection::{Intervened, Intervention, Remedy};
+use quorate_model::remedy::{Intervened, Intervention, Remedy};
 use quorate_model::text::{TEXT_MAX, shortened, visible};
 use quorate_model::{NodeId, Span, Timestamp, rules};
 use quorate_os as os;

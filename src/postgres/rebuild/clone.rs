@@ -14,7 +14,6 @@ use quorate_os::files::{is_mount_point, is_other_users_directory, remove};
 use quorate_os::mounts::is_left_alone;
 use quorate_pgdata::control::control_file;
 use quorate_pgdata::directory;
-use tokio::sync::watch;
 
 use super::configuration;
 use super::unfinished::{self, Exchange, Unfinished};
@@ -276,6 +275,7 @@ fn move_in(directory: &Path) -> std::io::Result<()> {
 mod tests {
     use super::*;
     use crate::rebuild::destinations::tests::top;
+    use tokio::sync::watch;
 
     #[test]
     fn a_clone_reports_its_progress_and_remaining_time() {

@@ -11,9 +11,9 @@ mod settings;
 mod statements;
 
 use quorate_messages::CallRequest;
-use quorate_model::finding::{self, Finding};
-use quorate_model::inspection::{Inquiry, Inspection, Intervention, LogSource, Remedy};
+use quorate_model::inspection::{Inquiry, Inspection, LogSource};
 use quorate_model::maintenance::{Repair, Task};
+use quorate_model::remedy::{Intervention, Remedy};
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterView, NodeView, Verdict};
 use quorate_model::{DatabaseKind, NodeId};
@@ -135,35 +135,10 @@ fn intervention(node: &NodeId, remedy: Remedy) -> CallRequest {
     CallRequest::Intervene(Intervention { node: node.clone(), remedy, reason: String::new() })
 }
 
-pub(crate) fn resume_replay(node: &NodeId) -> Intent {
-    let effect = "The standby applies all WAL that it has received. That cannot be undone.";
-    Action::ResumeReplay.asking(
-        format!("Resume replay on {node}"),
-        effect,
-        intervention(node, Remedy::ResumeReplay),
-    )
-}
-
-pub(crate) fn intervene(asked: Intervention) -> Intent {
-    let (title, effect) = match &asked.remedy {
-        Remedy::AllowWrites(database) => (
-            format!("Allow writes to {}", database.as_deref().unwrap_or(asked.node.as_str())),
-            "This resets default_transaction_read_only, which someone may have set on purpose.",
-        ),
-        Remedy::ResumePooler(route) => (
-            format!("Resume route {route} on {}", asked.node),
-            "The waiting clients go on. Someone may have paused PgBouncer on purpose.",
-        ),
-        Remedy::KillScript => (
-            format!("Kill the script on {}", asked.node),
-            "Its client gets an error. Redis refuses this if the script has written.",
-        ),
-        _ => (
-            format!("Reload the server of {}", asked.node),
-            "It applies every change in its configuration files.",
-        ),
-    };
-    Action::Remedy.asking(title, effect, CallRequest::Intervene(asked))
+/// The form of a remedy, as it is declared. `action` is the command that opens it.
+pub(crate) fn intervene(action: Action, node: &NodeId, remedy: Remedy) -> Intent {
+    let wording = remedy.wording(node);
+    action.asking(wording.label, wording.confirmation, intervention(node, remedy))
 }
 
 pub(crate) fn repair(repair: Repair) -> Intent {
@@ -176,7 +151,7 @@ pub(crate) fn repair(repair: Repair) -> Intent {
     Action::Remedy.asking(title, crate::input::form::ONLY_PLANS, CallRequest::Order(order))
 }
 
-/// The remedies of the node's findings that have no command of their own, worst first.
+/// The remedies of the node's findings that need no listing, worst first.
 fn remedies<'a>(view: &'a ClusterView, id: &'a NodeId) -> impl Iterator<Item = Intent> + 'a {
     view.problems().filter_map(move |finding| {
         let target = next_step::target_of(view, finding)?;
@@ -315,7 +290,8 @@ impl Component for NodeScreen {
             Action::ResumeReplay => {
                 return Some(super::confirm(
                     model,
-                    meant(model, argument).map(|node| resume_replay(&node)),
+                    meant(model, argument)
+                        .map(|node| intervene(action, &node, Remedy::ResumeReplay)),
                 ));
             }
             Action::Remedy => return Some(super::confirm(model, worst_remedy(model, argument))),
@@ -406,11 +382,6 @@ pub(crate) fn menu(view: &ClusterView, node: &NodeView) -> Menu {
     let tabs = Tab::of(view, node);
     let tab = |label, tab| item(label, Action::Open.on(Subject::Tab(id.clone(), tab)));
     let mut items = vec![tab("Details", Tab::Health)];
-    let is_paused =
-        |one: &Finding| matches!(&one.action, finding::Action::ResumeReplay { node } if node == id);
-    items.extend(
-        view.findings.iter().any(is_paused).then(|| item("Resume replay…", resume_replay(id))),
-    );
     items.extend(remedies(view, id).filter_map(|intent| match &intent.subject {
         Subject::Request(request) => Some(item(format!("{}…", request.title), intent.clone())),
         _ => None,

@@ -1,8 +1,9 @@
 //! What can be done to a selected session, group, prepared transaction or connection limit.
 
 use quorate_model::finding::Code;
-use quorate_model::inspection::{Activity, Backend, Inspection, Prepared, Remedy, RoleLimit};
+use quorate_model::inspection::{Activity, Backend, Inspection, Prepared, RoleLimit};
 use quorate_model::maintenance::{Finish, Repair, Task};
+use quorate_model::remedy::Remedy;
 use quorate_model::sessions::{Doing, Group, Grouping, Selection};
 use quorate_model::text::counted;
 use quorate_model::{NodeId, WallTime};
@@ -24,12 +25,8 @@ fn terminate(node: &NodeId, found: &Activity, session: &Backend) -> Intent {
         origin(session),
         activity::blocked(found, session)
     );
-    let call = intervention(node, Remedy::Terminate(session.id));
-    Action::Terminate.asking(
-        format!("Terminate session {} on {node}", session.id.pid),
-        effect,
-        call,
-    )
+    let remedy = Remedy::Terminate(session.id);
+    Action::Terminate.asking(remedy.wording(node).label, effect, intervention(node, remedy))
 }
 
 /// A way to end members of a group.
@@ -55,13 +52,7 @@ fn endings<M: Grouped>(
         }
         sizes.push(count);
         let label = format!("Terminate {}", selection.words(count, M::NOUN));
-        let effect = match doing {
-            Some(Doing::Idle) => "This disconnects those that are still idle.",
-            Some(_) => "This disconnects those that are still idle, and rolls back their work.",
-            None => "This disconnects those shown, and rolls back their transactions.",
-        };
-        let call = intervention(node, remedy(selection));
-        let intent = Action::Terminate.asking(format!("{label} on {node}"), effect, call);
+        let intent = super::intervene(Action::Terminate, node, remedy(selection));
         all.push(Ending { doing, label, intent });
     }
     all
@@ -88,7 +79,7 @@ fn limit(primary: &NodeId, found: &Activity, role: &str) -> Item {
     let quarter = u32::try_from(found.max_connections / 4).unwrap_or(u32::MAX);
     let limit = current.map_or(quarter, |current| current.min(quarter));
     let remedy = Remedy::LimitRole { role: role.into(), limit, shown };
-    let title = format!("Limit the connections of {role}");
+    let title = remedy.wording(primary).label;
     let now = current.map_or(String::new(), |current| format!("The limit is {current} now. "));
     let effect =
         format!("{now}Every application of {role} is then refused above it. Open sessions stay.");
@@ -97,9 +88,10 @@ fn limit(primary: &NodeId, found: &Activity, role: &str) -> Item {
 
 fn undo(primary: &NodeId, own: &RoleLimit) -> Item {
     let [role, _, former] = activity::limit(own);
-    let title = format!("Undo the limit of {role}");
     let effect = format!("Its limit goes from {} back to {former}.", own.limit);
-    let call = intervention(primary, Remedy::UndoLimit { role, shown: own.limit });
+    let remedy = Remedy::UndoLimit { role, shown: own.limit };
+    let title = remedy.wording(primary).label;
+    let call = intervention(primary, remedy);
     item(format!("{title}…"), Action::Remedy.asking(title, effect, call))
 }
 

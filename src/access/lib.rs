@@ -17,7 +17,7 @@ pub mod workflow;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use quorate_config::Allowlist;
 use quorate_model::approval::{ApprovalRequest, rejection_digest};
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::permission::Privilege;
 use quorate_model::plan::{Approval, Plan};
 use quorate_model::topology::Strategy;
@@ -234,12 +234,14 @@ pub fn check_signature(
 /// Checks an unsigned, automatic role change that accepts unknown data loss against this node's own
 /// policy. `None` for any other command, which [`check_order`] decides.
 pub fn check_accepted_by_policy(
-    order: &Order,
+    instruction: &Instruction,
     policy: &quorate_model::topology::Policy,
     engine: quorate_model::DatabaseKind,
 ) -> Option<Result<(), String>> {
     use quorate_model::plan::PlanKind::{Failover, Switchover};
-    let (Order::Arm { plan, approvals, .. } | Order::Demote { plan, approvals }) = order else {
+    let (Instruction::Arm { plan, approvals, .. } | Instruction::Demote { plan, approvals }) =
+        instruction
+    else {
         return None;
     };
     let is_automatic = plan.is_by_policy() && approvals.is_empty();
@@ -290,49 +292,53 @@ fn check_authority(
 /// # Errors
 /// As [`check_authority`].
 pub fn check_order(
-    order: &Order,
+    instruction: &Instruction,
     policy: (Strategy, u64),
     allowlist: &Allowlist,
     now: WallTime,
 ) -> Result<(), String> {
-    match order {
-        Order::Arm { plan, approvals, .. }
-        | Order::Demote { plan, approvals }
-        | Order::Pause { plan, approvals }
-        | Order::Shift { plan, approvals } => {
+    match instruction {
+        Instruction::Arm { plan, approvals, .. }
+        | Instruction::Demote { plan, approvals }
+        | Instruction::Pause { plan, approvals }
+        | Instruction::Shift { plan, approvals } => {
             check_authority(plan, &plan.digest(), approvals, policy, allowlist, now)
         }
-        Order::Restore { plan, approvals, .. }
-        | Order::Divert { plan, approvals, .. }
-        | Order::BeginUpgrade { plan, approvals }
-        | Order::BeginMaintenance { plan, approvals } => {
+        Instruction::Restore { plan, approvals, .. }
+        | Instruction::Divert { plan, approvals, .. }
+        | Instruction::BeginUpgrade { plan, approvals }
+        | Instruction::BeginMaintenance { plan, approvals } => {
             workflow::check_plan(plan, &plan.digest(), approvals, allowlist, now)
         }
-        Order::Voters { order, approvals } => {
-            check_signers(&order.digest(), approvals, (1, Privilege::ManageCluster), allowlist, now)
+        Instruction::Voters { instruction, approvals } => check_signers(
+            &instruction.digest(),
+            approvals,
+            (1, Privilege::ManageCluster),
+            allowlist,
+            now,
+        ),
+        Instruction::Override { instruction, approvals } => {
+            check_signed(&instruction.digest(), approvals, 2, allowlist, now)
         }
-        Order::Override { order, approvals } => {
-            check_signed(&order.digest(), approvals, 2, allowlist, now)
+        Instruction::CommitAlone { instruction, approvals } => {
+            check_signed(&instruction.digest(), approvals, 2, allowlist, now)
         }
-        Order::CommitAlone { order, approvals } => {
-            check_signed(&order.digest(), approvals, 2, allowlist, now)
+        Instruction::History { instruction, approvals } => {
+            check_signed(&instruction.digest(), approvals, 2, allowlist, now)
         }
-        Order::History { order, approvals } => {
-            check_signed(&order.digest(), approvals, 2, allowlist, now)
-        }
-        Order::Disarm { .. }
-        | Order::Backup { .. }
-        | Order::Copy { .. }
-        | Order::Maintain { .. }
-        | Order::CancelRestore { .. }
-        | Order::Upgrade { .. }
-        | Order::Unpause { .. }
-        | Order::PauseForPeer { .. }
-        | Order::Prove
-        | Order::Checkpoint
-        | Order::EndLease { .. }
-        | Order::Drain { .. }
-        | Order::Restart => Ok(()),
+        Instruction::Disarm { .. }
+        | Instruction::Backup { .. }
+        | Instruction::Copy { .. }
+        | Instruction::Maintain { .. }
+        | Instruction::CancelRestore { .. }
+        | Instruction::Upgrade { .. }
+        | Instruction::Unpause { .. }
+        | Instruction::PauseForPeer { .. }
+        | Instruction::Prove
+        | Instruction::Checkpoint
+        | Instruction::EndLease { .. }
+        | Instruction::Drain { .. }
+        | Instruction::Restart => Ok(()),
     }
 }
 
@@ -443,8 +449,9 @@ mod tests {
                 max_loss_bytes: limit,
                 ..Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"))
             };
-            let order = Order::Arm { plan: Box::new(plan), approvals: vec![], late_transfer: None };
-            let message = check_order(&order, (strategy, 100), &list, WallTime(1));
+            let instruction =
+                Instruction::Arm { plan: Box::new(plan), approvals: vec![], late_transfer: None };
+            let message = check_order(&instruction, (strategy, 100), &list, WallTime(1));
             assert_eq!(message.is_ok(), good, "{limit} {strategy:?}: {message:?}");
         }
     }
@@ -483,13 +490,13 @@ mod tests {
         let mut plan = Plan::sample(Epoch(1), Member::new("a", "1"), Member::new("b", "2"));
         plan.kind = PlanKind::Switchover;
         plan.accept_unknown_loss = true;
-        plan.loss = quorate_model::loss::LossAccount::None {
+        plan.loss = quorate_model::loss::LossAssessment::None {
             proof: String::new(),
             by: vec![],
             excluded: vec![],
         };
         assert!(workflow::check_accepted_loss(&plan, &list).is_err());
-        plan.loss = quorate_model::loss::LossAccount::unknown("Redis does not respond");
+        plan.loss = quorate_model::loss::LossAssessment::unknown("Redis does not respond");
         assert_eq!(workflow::check_accepted_loss(&plan, &list), Ok(()));
     }
 

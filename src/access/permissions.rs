@@ -75,7 +75,7 @@ pub fn permit(list: &Allowlist, who: &str, operation: Operation) -> Result<(), S
 
 /// The refusal of a user who has none of these permissions.
 pub fn lacks(who: &str, any_of: impl IntoIterator<Item = Privilege>) -> String {
-    let needed = quorate_model::words::joined(any_of.into_iter().map(Privilege::word), " or ");
+    let needed = quorate_model::wording::joined(any_of.into_iter().map(Privilege::word), " or ");
     format!("{who} lacks the permission {needed} in the plane's allowlist")
 }
 
@@ -125,8 +125,8 @@ impl Permissions {
         Self::such_that(|_, word| words.split(',').any(|given| given == word))
     }
 
-    pub fn words(self) -> String {
-        quorate_model::words::joined(
+    pub fn describe(self) -> String {
+        quorate_model::wording::joined(
             WORDS.iter().filter(|(one, _)| self.has(*one)).map(|(_, word)| word),
             ",",
         )

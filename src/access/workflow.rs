@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use quorate_config::Allowlist;
 use quorate_config::rbac::Workflow;
 use quorate_model::approval::break_glass_digest;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::permission::Privilege;
 use quorate_model::plan::{Approval, Plan, PlanKind};
 use quorate_model::text::counted;
@@ -81,7 +81,7 @@ pub fn check_plan(
 /// a hung Redis has that need.
 pub fn check_accepted_loss(plan: &Plan, allowlist: &Allowlist) -> Result<(), String> {
     let kind = plan.kind;
-    let is_unknown = |loss: &LossAccount| matches!(loss, LossAccount::Unknown { .. });
+    let is_unknown = |loss: &LossAssessment| matches!(loss, LossAssessment::Unknown { .. });
     let is_needless =
         plan.accept_unknown_loss && !plan.redis_loss.iter().chain([&plan.loss]).any(is_unknown);
     if kind.is_planned() && is_needless && allowlist.rbac().emergency_override.is_some() {
@@ -160,7 +160,7 @@ mod tests {
 
     use quorate_config::rbac::Rbac;
     use quorate_model::approval::rejection_digest;
-    use quorate_model::command::Order;
+    use quorate_model::command::Instruction;
     use quorate_model::plan::PlanKind;
     use quorate_model::topology::Strategy;
     use quorate_model::{Epoch, Member};
@@ -206,7 +206,7 @@ mod tests {
         Plan {
             kind: PlanKind::Failover,
             requested_by: requested_by.into(),
-            loss: quorate_model::words::Basis::NeverWritten.proves(vec![], &[]),
+            loss: quorate_model::wording::Basis::NeverWritten.proves(vec![], &[]),
             accept_unknown_loss,
             ..plan
         }
@@ -220,8 +220,9 @@ mod tests {
     fn accepted(plan: &Plan, approvals: Vec<Approval>) -> (bool, bool) {
         let (list, now) = (allowlist(), WallTime(1));
         let voter = check_claim(Some(&plan.digest()), &approvals, Strategy::Manual, &list, now);
-        let order = Order::Arm { plan: Box::new(plan.clone()), approvals, late_transfer: None };
-        (check_order(&order, (Strategy::Manual, 0), &list, now).is_ok(), voter.is_ok())
+        let instruction =
+            Instruction::Arm { plan: Box::new(plan.clone()), approvals, late_transfer: None };
+        (check_order(&instruction, (Strategy::Manual, 0), &list, now).is_ok(), voter.is_ok())
     }
 
     #[test]
@@ -273,7 +274,7 @@ mod tests {
 
     #[test]
     fn the_assessed_loss_selects_the_emergency_workflow() {
-        let loss = quorate_model::loss::LossAccount::unknown("the links are not drained");
+        let loss = quorate_model::loss::LossAssessment::unknown("the links are not drained");
         let plan = Plan { kind: PlanKind::Diversion, loss, ..failover("ann", false) };
         let signed =
             |names: &[&str]| Vec::from_iter(names.iter().map(|name| sign(name, plan.digest())));

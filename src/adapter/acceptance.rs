@@ -1,6 +1,6 @@
 //! Who has accepted that the Redis beside PostgreSQL may lose writes.
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::plan::Plan;
 use quorate_model::topology::Policy;
 
@@ -24,6 +24,6 @@ impl Acceptance {
     pub fn allows_kill(plan: &Plan, policy: &Policy) -> bool {
         let loss = plan.redis_loss.as_ref().unwrap_or(&plan.loss);
         (plan.accept_unknown_loss || Self::is_in(policy))
-            && matches!(loss, LossAccount::Unknown { .. })
+            && matches!(loss, LossAssessment::Unknown { .. })
     }
 }

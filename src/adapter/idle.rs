@@ -10,13 +10,13 @@ use quorate_os as os;
 
 /// The time at which the database became idle, shared by all clones. Initially not idle.
 #[derive(Clone, Debug, Default)]
-pub struct Rest(Arc<AtomicU64>);
+pub struct Idle(Arc<AtomicU64>);
 
-impl Rest {
+impl Idle {
     /// Records whether the latest health check found the database idle.
-    pub fn note(&self, rests: bool) {
-        if rests != self.is_on() {
-            self.0.store(if rests { os::now().0 } else { 0 }, Ordering::Relaxed);
+    pub fn note(&self, is_idle: bool) {
+        if is_idle != self.is_on() {
+            self.0.store(if is_idle { os::now().0 } else { 0 }, Ordering::Relaxed);
         }
     }
 
@@ -48,15 +48,15 @@ mod tests {
 
     #[test]
     fn activity_between_two_checks_is_not_idle() {
-        let rest = Rest::default();
-        assert!(!rest.is_on_since(os::now()));
-        rest.note(true);
+        let idle = Idle::default();
+        assert!(!idle.is_on_since(os::now()));
+        idle.note(true);
         let asked = os::now();
         while os::now() == asked {}
-        rest.note(true);
-        assert!(rest.is_on_since(asked));
-        rest.note(false);
-        rest.note(true);
-        assert!(rest.is_on() && !rest.is_on_since(asked));
+        idle.note(true);
+        assert!(idle.is_on_since(asked));
+        idle.note(false);
+        idle.note(true);
+        assert!(idle.is_on() && !idle.is_on_since(asked));
     }
 }

@@ -7,7 +7,7 @@
 //! fencing a server that was left behind, and exit.
 //!
 //! `pair` creates the channels between the agent's runtime and the adapter. The runtime holds the
-//! `Handle`, through which it sends goals, requests and the peers' reports (`Words`). The adapter
+//! `Handle`, through which it sends goals, requests and the peers' reports (`PeerReports`). The adapter
 //! holds the `Port`, through which it sends `Seen` messages back.
 //!
 //! The adapters that manage no real server are here too: `sim` (a simulated database), `service` (health
@@ -26,7 +26,7 @@ pub mod sim;
 pub mod tls;
 pub mod write_log;
 
-pub use idle::Rest;
+pub use idle::Idle;
 
 use std::collections::BTreeMap;
 
@@ -89,7 +89,7 @@ impl Receiver {
 
 /// The latest report of a peer's agent about its database.
 #[derive(Clone, Debug)]
-pub struct Word {
+pub struct PeerReport {
     /// When the report was requested.
     pub asked: Timestamp,
     /// Whether the peer streams from this node.
@@ -109,12 +109,12 @@ pub struct Word {
     /// Its server has found a damaged page.
     pub is_damaged: bool,
     /// Its Redis.
-    pub redis: RedisWord,
+    pub redis: RedisReport,
 }
 
 /// What a peer's agent reports about its Redis.
 #[derive(Clone, Debug, Default)]
-pub struct RedisWord {
+pub struct RedisReport {
     /// As primary: its replication ID.
     pub replication_id: Option<ReplicationId>,
     /// The timeline of its data; 0 without any.
@@ -125,7 +125,7 @@ pub struct RedisWord {
     pub demoted: Option<Position>,
 }
 
-impl RedisWord {
+impl RedisReport {
     fn of(resource: &ResourceFacts) -> Option<Self> {
         let redis = resource.redis()?;
         Some(Self {
@@ -137,7 +137,7 @@ impl RedisWord {
     }
 }
 
-impl Word {
+impl PeerReport {
     /// Extracts the fields from `report`, which was requested at `asked`.
     pub fn of(report: &NodeReport, asked: Timestamp, me: &NodeId) -> Self {
         let serving = report.resource.serving.as_ref();
@@ -149,7 +149,7 @@ impl Word {
         Self {
             asked,
             physical: are_read.then(|| slots.iter().filter(is_shared).cloned().collect()),
-            redis: RedisWord::of(&report.resource).unwrap_or_default(),
+            redis: RedisReport::of(&report.resource).unwrap_or_default(),
             receiver: Receiver::of(report, me),
             flushed: report.resource.flushed,
             is_damaged: report.resource.corruption.is_some(),
@@ -168,7 +168,7 @@ impl Word {
 }
 
 /// The latest report of each peer.
-pub type Words = BTreeMap<NodeId, Word>;
+pub type PeerReports = BTreeMap<NodeId, PeerReport>;
 
 /// The runtime's end of an adapter.
 #[derive(Debug)]
@@ -182,7 +182,7 @@ pub struct Handle {
     /// Identifies the data that this node's voter expects in the data directory.
     pub data: watch::Sender<DataMark>,
     /// The peers' latest reports.
-    pub words: watch::Sender<Words>,
+    pub peer_reports: watch::Sender<PeerReports>,
     /// The policy's `unsynchronised` after a reload; `None` until then.
     pub unsynchronised: watch::Sender<Option<Unsynchronised>>,
     /// Who has accepted that the Redis beside PostgreSQL may lose writes.
@@ -194,7 +194,7 @@ pub struct Handle {
     /// The policy, or the plan that ended this node's last term, accepts that its unlogged tables are emptied.
     pub discards_unlogged: watch::Sender<bool>,
     /// Whether the database is idle.
-    pub rest: Rest,
+    pub idle: Idle,
     /// Messages from the adapter.
     pub seen: mpsc::Receiver<Seen>,
     /// The running `backup` section.
@@ -221,7 +221,7 @@ pub struct Port {
     /// replaced.
     pub data: watch::Receiver<DataMark>,
     /// The peers' latest reports.
-    pub words: watch::Receiver<Words>,
+    pub peer_reports: watch::Receiver<PeerReports>,
     /// The policy's `unsynchronised` after a reload; `None` until then.
     pub unsynchronised: watch::Receiver<Option<Unsynchronised>>,
     /// Who has accepted that the Redis beside PostgreSQL may lose writes.
@@ -233,7 +233,7 @@ pub struct Port {
     /// Whether the loss of this node's unlogged tables is accepted.
     pub discards_unlogged: watch::Receiver<bool>,
     /// Set by the adapter while the database is idle.
-    pub rest: Rest,
+    pub idle: Idle,
     /// Messages to the runtime.
     pub seen: mpsc::Sender<Seen>,
     /// The running `backup` section.
@@ -247,23 +247,23 @@ pub fn pair() -> (Handle, Port) {
     let (prove, prove_port) = watch::channel(String::new());
     let (checkpoint, checkpoint_port) = watch::channel(String::new());
     let (data, data_port) = watch::channel(DataMark::default());
-    let (words, words_port) = watch::channel(Words::new());
+    let (peer_reports, words_port) = watch::channel(PeerReports::new());
     let (seen_port, seen) = mpsc::channel(64);
     let (unsynchronised, unsynchronised_port) = watch::channel(None);
     let (acceptance, acceptance_port) = watch::channel(Acceptance::default());
-    let rest = Rest::default();
+    let idle = Idle::default();
     let handle = Handle {
         goal,
         prove,
         checkpoint,
         data,
-        words,
+        peer_reports,
         unsynchronised,
         acceptance,
         restore: Default::default(),
         last_wal: Default::default(),
         discards_unlogged: Default::default(),
-        rest: rest.clone(),
+        idle: idle.clone(),
         backup: watch::Sender::new(None),
         seen,
     };
@@ -271,13 +271,13 @@ pub fn pair() -> (Handle, Port) {
         goal: goal_port,
         asked: Asked { prove: prove_port, checkpoint: checkpoint_port },
         data: data_port,
-        words: words_port,
+        peer_reports: words_port,
         unsynchronised: unsynchronised_port,
         acceptance: acceptance_port,
         restore: handle.restore.subscribe(),
         last_wal: handle.last_wal.subscribe(),
         discards_unlogged: handle.discards_unlogged.subscribe(),
-        rest,
+        idle,
         seen: seen_port,
         backup: handle.backup.subscribe(),
     };

@@ -18,7 +18,7 @@ use quorate_model::flows::Flow;
 use quorate_model::history::Configuration;
 use quorate_model::link::{LinkState, LinkStatus};
 use quorate_model::notification::{ChannelState, ChannelStatus, EventKind};
-use quorate_model::observation::{Certificate, NodeReport, ResourceState, Room, Setback};
+use quorate_model::observation::{Certificate, DiskSpace, NodeReport, ResourceState, Setback};
 use quorate_model::probe::{ProbeState, ProbeStatus};
 use quorate_model::readiness::{ArchiveFails, Serving};
 use quorate_model::record::ChainVerdict;
@@ -256,11 +256,15 @@ impl Plane {
     }
 
     pub(super) fn hold(&mut self) {
-        let order = quorate_model::request::PersonOrder::Hold {
+        let instruction = quorate_model::request::OperatorRequest::Hold {
             lasts: Some(Span::secs(600)),
             reason: "r".into(),
         };
-        _ = self.controller.input(self.now, self.wall(), Input::Person { who: "a".into(), order });
+        _ = self.controller.input(
+            self.now,
+            self.wall(),
+            Input::Operator { who: "a".into(), instruction },
+        );
         assert!(self.controller.view().automation_off.is_some());
     }
 
@@ -366,7 +370,7 @@ fn faults(part: Part) -> (Change, Change, Code) {
         ),
         Part::Disks => (
             lose_standby,
-            |e| e.node(2).rooms.push(Room::new("data", "/d", (2 << 20, 1 << 30))),
+            |e| e.node(2).disks.push(DiskSpace::new("data", "/d", (2 << 20, 1 << 30))),
             Code::DiskLow,
         ),
         Part::Vitals => (
@@ -432,8 +436,12 @@ fn what_a_successor_lacks_is_a_finding_and_a_line_of_the_plan() {
     );
     assert_eq!((view.state, view.engine_state()), (ClusterState::Degraded, ClusterState::Healthy));
     let proposal = quorate_model::plan::Proposal { to: Some("n2".into()), ..Default::default() };
-    let order = quorate_model::request::PersonOrder::Propose(proposal);
-    _ = plane.controller.input(plane.now, plane.wall(), Input::Person { who: "a".into(), order });
+    let instruction = quorate_model::request::OperatorRequest::Propose(proposal);
+    _ = plane.controller.input(
+        plane.now,
+        plane.wall(),
+        Input::Operator { who: "a".into(), instruction },
+    );
     let plan = plane.controller.view().plan.unwrap().blast_radius.join("\n");
     assert!(expected.iter().all(|text| plan.contains(text)), "{plan}");
 }
@@ -485,9 +493,9 @@ fn a_frozen_pooler_is_unknown_at_once_and_its_outage_begins_with_its_last_write(
 }
 
 fn fail_archive(evidence: &mut Evidence) {
-    let said = "cp: cannot create regular file: Permission denied".into();
+    let reported = "cp: cannot create regular file: Permission denied".into();
     evidence.serving(1).archive =
-        Some(ArchiveFails { file: "f".into(), age: Span::ZERO, times: 3, ends: false, said });
+        Some(ArchiveFails { file: "f".into(), age: Span::ZERO, times: 3, ends: false, reported });
 }
 
 fn raised(view: &ClusterView) -> Vec<(EventKind, String)> {
@@ -694,7 +702,7 @@ fn a_stopped_server_neither_repeats_its_hosts_findings_nor_keeps_them() {
         view.problems().filter(|one| one.is(Code::DiskLow) || one.is(Code::DiskFull)).count()
     };
     assert_eq!(count(plane.pass(&evidence, Span::secs(5))), 1);
-    evidence.node(2).rooms.clear();
+    evidence.node(2).disks.clear();
     assert_eq!(count(plane.pass(&evidence, Span::secs(1))), 0);
 }
 

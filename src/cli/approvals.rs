@@ -22,7 +22,7 @@ use crate::output::{self, Format, say};
 #[derive(Debug, Args)]
 pub(super) struct ListArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -117,7 +117,7 @@ impl Listing {
 }
 
 pub(super) fn list(arguments: &ListArguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let listing = crate::runtime()?
         .block_on(async { Listing::assessed(&IdentityArguments::client(&identity)?).await })?;
     if Format::or_default(arguments.output) == Format::Json {
@@ -150,7 +150,7 @@ pub(super) fn print_warnings(approvals: &ApprovalsView) {
 }
 
 pub(super) fn decide(arguments: &DecideArguments, verdict: Verdict) -> Result<Outcome> {
-    let identity = arguments.list.person.identity()?;
+    let identity = arguments.list.operator.identity()?;
     send(arguments, |listing| {
         // The digest is computed here, from the plan that is shown.
         let digest = listing.plan.as_ref().map(|plan| plan.digest());
@@ -193,7 +193,7 @@ fn send(
     arguments: &DecideArguments,
     make: impl Fn(&Listing) -> Result<Result<ApprovalRequest, NotDone>>,
 ) -> Result<Outcome> {
-    let identity = arguments.list.person.identity()?;
+    let identity = arguments.list.operator.identity()?;
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let before = Listing::assessed(&client).await?;

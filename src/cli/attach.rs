@@ -14,7 +14,7 @@ use quorate_model::finding::Code;
 use quorate_model::plan::Proposal;
 use quorate_model::supervised::{Attempt, Supervisor, Tool};
 use quorate_model::view::ClusterView;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{NodeId, NotDone};
 use quorate_os::errln;
 use quorate_supervised::{Logins, Observer, POLL_INTERVAL};
@@ -167,7 +167,7 @@ struct Common {
     #[arg(long, conflicts_with = "output")]
     print_config: bool,
     #[command(flatten)]
-    look: AppearanceArguments,
+    appearance: AppearanceArguments,
 }
 
 impl Common {
@@ -238,9 +238,9 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
     let runtime = runtime()?;
     let may_prompt = std::io::stdin().is_terminal()
         && !matches!(command, Command::Postgres { no_password: true, .. });
-    let is_single_look =
+    let is_single_poll =
         common.check || common.output.is_some() || !std::io::stdout().is_terminal();
-    let may_retry = !is_single_look && !common.print_config;
+    let may_retry = !is_single_poll && !common.print_config;
     let mut observer = match runtime.block_on(connect(&supervisor, logins, may_prompt, may_retry)) {
         Err(why) if common.check => {
             let line = format!("UNKNOWN: {}", output::text(&why));
@@ -263,7 +263,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
             view.nodes.retain(|node| listed.contains_key(&node.node));
         }
         say!("{}", cluster_file(&supervisor, &view)?);
-    } else if is_single_look {
+    } else if is_single_poll {
         runtime.block_on(observer.time_waits());
         let is_strict = common.check || servers.is_some();
         let view = if is_strict { observer.view_without_grace() } else { observer.view() };
@@ -277,7 +277,7 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
     } else {
         crate::console::need_terminal()?;
         crate::logging::to_file("console");
-        let options = Options { read_only: true, ..common.look.options()? };
+        let options = Options { read_only: true, ..common.appearance.options()? };
         let (views, inbox) = mpsc::channel(1);
         runtime.spawn(async move {
             let mut polls = tokio::time::interval(POLL_INTERVAL);

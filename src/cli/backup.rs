@@ -9,7 +9,7 @@ use quorate_client::inspection::Agents;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::backup::{Backup, BackupReport, BackupTask};
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::restore::RestoreRequest;
 use quorate_model::{NodeId, WallTime};
 use quorate_os as os;
@@ -66,7 +66,7 @@ enum Kind {
 #[derive(Debug, Args)]
 struct Common {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -131,8 +131,8 @@ async fn perform(common: &Common, task: BackupTask, node: Option<NodeId>) -> Res
     let progress =
         |report: BackupReport, id: &str| Some(report.task.filter(|task| task.id == id)?.result);
     follow(
-        (&common.person, common.output),
-        PersonOrder::Backup { task, node },
+        (&common.operator, common.output),
+        OperatorRequest::Backup { task, node },
         json!(task),
         progress,
     )
@@ -140,15 +140,15 @@ async fn perform(common: &Common, task: BackupTask, node: Option<NodeId>) -> Res
 }
 
 async fn copy(arguments: &RestoreArguments, to_time: Option<WallTime>) -> Result<Outcome> {
-    let Submission { person, reason, output, .. } = &arguments.submission;
+    let Submission { operator, reason, output, .. } = &arguments.submission;
     let node = arguments.node.as_deref().map(NodeId::new);
     let progress = |report: BackupReport, id: &str| match to_time {
         Some(_) => Some(report.copy.filter(|copy| copy.id == id)?.result),
         None => Some(report.copy.is_none().then(|| Ok("the copy was removed".into()))),
     };
     follow(
-        (person, *output),
-        PersonOrder::Copy { to_time, node, reason: reason.clone() },
+        (operator, *output),
+        OperatorRequest::Copy { to_time, node, reason: reason.clone() },
         json!("copy"),
         progress,
     )
@@ -157,14 +157,15 @@ async fn copy(arguments: &RestoreArguments, to_time: Option<WallTime>) -> Result
 
 /// Sends a request, and waits for its result. `progress` returns `None` if a report does not mention it.
 async fn follow(
-    (person, format): (&IdentityArguments, Option<Format>),
-    order: PersonOrder,
+    (operator, format): (&IdentityArguments, Option<Format>),
+    request: OperatorRequest,
     task: serde_json::Value,
     progress: impl Fn(BackupReport, &str) -> Option<Option<Result<String, String>>>,
 ) -> Result<Outcome> {
-    let client = IdentityArguments::client(&person.identity()?)?;
-    let words = order.words();
-    let (node, id) = match IdentityArguments::change(&client, CallRequest::Order(order)).await? {
+    let client = IdentityArguments::client(&operator.identity()?)?;
+    let words = request.describe();
+    let (node, id) = match IdentityArguments::change(&client, CallRequest::Operate(request)).await?
+    {
         Ok(CallReply::BackupStarted { node, id }) => (node, id),
         Ok(other) => return Err(eyre!("unexpected answer: {other:?}")),
         Err(outcome) => return Ok(outcome),
@@ -200,7 +201,7 @@ async fn follow(
 }
 
 async fn list(common: &Common) -> Result<Outcome> {
-    let identity = common.person.identity()?;
+    let identity = common.operator.identity()?;
     let backups = match Agents::of(&identity).await?.backups().await {
         Ok(backups) => backups,
         Err(why) => return Ok(refused(&why)),

@@ -35,9 +35,9 @@ fn disconnect(evidence: &mut Evidence, number: usize, error: Option<&str>) {
 }
 
 fn fail_archive(evidence: &mut Evidence, number: usize) {
-    let said = String::new();
+    let reported = String::new();
     evidence.serving(number).archive =
-        Some(ArchiveFails { file: "f".into(), age: Span::ZERO, times: 3, ends: false, said });
+        Some(ArchiveFails { file: "f".into(), age: Span::ZERO, times: 3, ends: false, reported });
 }
 
 const NO_PASSWORD: &str = "connection to server failed: fe_sendauth: no password supplied";
@@ -88,8 +88,8 @@ fn a_client_that_gives_up_its_wait_is_no_sign_that_some_commits_complete() {
     let writes = |kind| {
         let (mut plane, mut evidence) = (Plane::start(false, ""), Evidence::good(false));
         [2, 3].into_iter().for_each(|number| disconnect(&mut evidence, number, Some(NO_PASSWORD)));
-        let doubt = &mut evidence.node(1).holding.as_mut().unwrap().doubt;
-        doubt.why = Some(Message::from("why").of_kind(kind));
+        let durability_warning = &mut evidence.node(1).holding.as_mut().unwrap().durability_warning;
+        durability_warning.why = Some(Message::from("why").of_kind(kind));
         plane.pass(&evidence, Span::secs(10)).writes()
     };
     assert_eq!([Kind::CancelledWait, Kind::Other].map(writes), [Writes::No, Writes::Partly]);
@@ -276,7 +276,7 @@ fn a_redis_that_refuses_writes_names_its_disk_or_its_clients_and_never_advises_d
 fn an_archivers_reason_is_in_the_title_even_if_its_kind_is_unknown() {
     let view = after(16, |e| {
         fail_archive(e, 1);
-        e.serving(1).archive.as_mut().unwrap().said =
+        e.serving(1).archive.as_mut().unwrap().reported =
             "ERROR: [062]: stop file exists for stanza a".into();
     });
     assert_eq!(titles(&view), ["WAL archiving is failing on n1: stop file exists for stanza a"]);

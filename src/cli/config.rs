@@ -59,7 +59,7 @@ enum Command {
     /// List the revisions, newest first. The JSON includes their diffs.
     History {
         #[command(flatten)]
-        person: IdentityArguments,
+        operator: IdentityArguments,
         /// How many to list.
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
         limit: u64,
@@ -79,7 +79,7 @@ enum Command {
         #[arg(long, value_name = "NUMBER")]
         revision: Option<u64>,
         #[command(flatten)]
-        person: IdentityArguments,
+        operator: IdentityArguments,
     },
 }
 
@@ -98,12 +98,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Command::Rollback { revision, delivery } => {
             return revisions::roll_back(*revision, delivery);
         }
-        Command::History { person, limit, output } => {
-            return revisions::history(person, *limit, *output);
+        Command::History { operator, limit, output } => {
+            return revisions::history(operator, *limit, *output);
         }
-        Command::Export { dir, out, revision, person } => {
+        Command::Export { dir, out, revision, operator } => {
             let dir = dir.as_ref().or(out.as_ref()).ok_or_else(|| eyre!("name a directory"))?;
-            return revisions::export(person, dir, *revision);
+            return revisions::export(operator, dir, *revision);
         }
         Command::Drift(arguments) => return crate::drift::run(arguments),
     };

@@ -19,7 +19,7 @@ use crate::identity::IdentityArguments;
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Show the clusters of all contexts as one fleet.
     #[arg(long, conflicts_with_all = ["context", "plane"])]
     all: bool,
@@ -27,7 +27,7 @@ pub(super) struct Arguments {
     #[arg(long)]
     war_room: bool,
     #[command(flatten)]
-    look: AppearanceArguments,
+    appearance: AppearanceArguments,
     /// Write a screenshot to this file and exit.
     ///
     /// The extension selects the format: .svg, .ans (ANSI colours), or otherwise plain text.
@@ -69,7 +69,7 @@ pub(super) struct AppearanceArguments {
 #[derive(Debug, Args)]
 pub(super) struct DemoArguments {
     #[command(flatten)]
-    look: AppearanceArguments,
+    appearance: AppearanceArguments,
     /// Name of the cluster to show first.
     #[arg(long)]
     cluster: Option<String>,
@@ -113,11 +113,11 @@ impl AppearanceArguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let mut options = arguments.look.options()?;
+    let mut options = arguments.appearance.options()?;
     options.war_room = arguments.war_room;
     options.read_only |= arguments.war_room;
     // The console shows every cluster, and begins with the named one.
-    let (operator, first) = arguments.person.without_cluster();
+    let (operator, first) = arguments.operator.without_cluster();
     let given = if arguments.all {
         let (identities, trouble) = IdentityArguments::of_every_context()?;
         options.trouble = trouble;
@@ -161,7 +161,7 @@ pub(super) fn need_terminal() -> Result<()> {
 }
 
 pub(super) fn alone(arguments: &DemoArguments) -> Result<Outcome> {
-    let options = Options { cluster: arguments.cluster.clone(), ..arguments.look.options()? };
+    let options = Options { cluster: arguments.cluster.clone(), ..arguments.appearance.options()? };
     need_terminal()?;
     let simulated = crate::lab::must_simulate()?;
     crate::logging::to_file("lab");

@@ -35,7 +35,7 @@ pub(super) fn run(
     incidents: mpsc::Receiver<Incident>,
 ) -> Option<Lab> {
     // The console may have closed already; the lab is still shut down.
-    let progress = |text: &str| _ = steps.blocking_send(Ok(Step::Said(text.to_owned())));
+    let progress = |text: &str| _ = steps.blocking_send(Ok(Step::Sentence(text.to_owned())));
     let fail = |why: String| _ = steps.blocking_send(Err(why));
     let options = Options { approvals: 1, scripted_approver: true, is_private: true, ..options };
     let lab = match Lab::create(directory, options, program, progress) {
@@ -63,7 +63,7 @@ pub(super) fn run(
 async fn serve(lab: &Lab, steps: &Steps, mut incidents: mpsc::Receiver<Incident>) -> Result<()> {
     let mut approver = ScriptedApprover::new(lab, READING_TIME)?;
     let client = approver.client().clone();
-    let _ = measure::until(&client, HEALTHY_WITHIN, "a healthy cluster", measure::is_calm).await;
+    let _ = measure::until(&client, HEALTHY_WITHIN, "a healthy cluster", measure::is_steady).await;
     let operator = Identity::read(&lab.identity("operator"))?;
     let _ = steps.send(Ok(Step::Ready(Box::new(operator)))).await;
     // The console shows why a cluster takes no writes.

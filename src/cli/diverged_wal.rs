@@ -14,7 +14,7 @@ use quorate_os as os;
 use quorate_os::errln;
 use quorate_pgdata::programs::Programs;
 use quorate_pgdata::wal::begins;
-use quorate_postgres::rebuild::diverged_wal::{self, Fork};
+use quorate_postgres::rebuild::diverged_wal::{self, DivergedWal};
 use quorate_presentation::number;
 use serde::Serialize;
 
@@ -35,7 +35,7 @@ enum What {
     Show {
         /// Name of the copy, as shown by `list`.
         #[arg(value_name = "NAME")]
-        fork: String,
+        saved_wal: String,
         #[command(flatten)]
         place: Where,
     },
@@ -44,9 +44,9 @@ enum What {
         /// Names of the copies to delete.
         #[arg(value_name = "NAME")]
         #[arg(required_unless_present = "older_than_days")]
-        forks: Vec<String>,
+        diverged: Vec<String>,
         /// Delete every copy saved more than this many days ago.
-        #[arg(long, conflicts_with = "forks")]
+        #[arg(long, conflicts_with = "diverged")]
         older_than_days: Option<u64>,
         #[command(flatten)]
         place: Where,
@@ -71,21 +71,27 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 fn execute(arguments: &Arguments) -> Result<Outcome> {
     match &arguments.what {
         What::List(place) => {
-            let forks = place.forks()?;
+            let diverged = place.diverged()?;
             match Format::or_default(place.output) {
-                Format::Json => output::json(&forks),
-                Format::Table => table(&forks),
+                Format::Json => output::json(&diverged),
+                Format::Table => table(&diverged),
             }
             Ok(Outcome::Done)
         }
-        What::Show { fork: diverged, place } => show(&place.fork(diverged)?, place),
-        What::Prune { forks, older_than_days, place } => {
+        What::Show { saved_wal: diverged, place } => show(&place.saved_wal(diverged)?, place),
+        What::Prune { diverged, older_than_days, place } => {
             let gone = match older_than_days {
-                None => forks.iter().map(|name| place.fork(name)).collect::<Result<Vec<_>>>()?,
+                None => {
+                    diverged.iter().map(|name| place.saved_wal(name)).collect::<Result<Vec<_>>>()?
+                }
                 Some(runs) => {
                     let age = runs.saturating_mul(86_400_000).try_into().unwrap_or(i64::MAX);
                     let until = os::wall().0.saturating_sub(age);
-                    place.forks()?.into_iter().filter(|diverged| diverged.kept.0 < until).collect()
+                    place
+                        .diverged()?
+                        .into_iter()
+                        .filter(|diverged| diverged.kept.0 < until)
+                        .collect()
                 }
             };
             for diverged in &gone {
@@ -106,27 +112,27 @@ impl Where {
         self.agent.read()
     }
 
-    fn forks(&self) -> Result<Vec<Fork>> {
+    fn diverged(&self) -> Result<Vec<DivergedWal>> {
         let config = self.config()?;
         let Some(postgres) = &config.postgres else { return Ok(vec![]) };
         Ok(diverged_wal::all(&config.state_dir, &postgres.data_dir)?)
     }
 
-    fn fork(&self, name: &str) -> Result<Fork> {
-        let found = self.forks()?.into_iter().find(|diverged| diverged.name == name);
+    fn saved_wal(&self, name: &str) -> Result<DivergedWal> {
+        let found = self.diverged()?.into_iter().find(|diverged| diverged.name == name);
         found.ok_or_else(|| {
             eyre!("there is no diverged WAL {name:?} on this host; see `quorate diverged-wal list`")
         })
     }
 }
 
-fn table(forks: &[Fork]) {
-    if forks.is_empty() {
+fn table(all: &[DivergedWal]) {
+    if all.is_empty() {
         say!("no diverged WAL is saved on this host");
         return;
     }
     say!("{:<44} {:>8} {:>10}  SAVED", "NAME", "SEGMENTS", "SIZE");
-    for diverged in forks {
+    for diverged in all {
         say!(
             "{:<44} {:>8} {:>10}  {}",
             diverged.name,
@@ -158,7 +164,7 @@ struct Commit {
     when: String,
 }
 
-fn show_unlogged(copy: &Fork, tables: &str, place: &Where) {
+fn show_unlogged(copy: &DivergedWal, tables: &str, place: &Where) {
     if matches!(Format::or_default(place.output), Format::Json) {
         return output::json(copy);
     }
@@ -173,7 +179,7 @@ fn show_unlogged(copy: &Fork, tables: &str, place: &Where) {
 /// The most transactions that the table lists; the rest are only counted.
 const SHOWN: usize = 20;
 
-fn show(diverged: &Fork, place: &Where) -> Result<Outcome> {
+fn show(diverged: &DivergedWal, place: &Where) -> Result<Outcome> {
     if let Some(tables) = &diverged.unlogged_tables {
         show_unlogged(diverged, tables, place);
         return Ok(Outcome::Done);

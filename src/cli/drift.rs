@@ -19,7 +19,7 @@ use crate::{Outcome, clusters, reload};
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -93,7 +93,7 @@ fn of_link(cluster: &ClusterId, finding: &Finding) -> Drift {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let (mut found, mut unknown) = (vec![], vec![]);
     crate::runtime()?.block_on(async {
         let all = match identity.cluster {

@@ -74,7 +74,7 @@ struct Location {
     #[arg(long)]
     keep: bool,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
 }
 
 #[derive(Debug, Args)]
@@ -99,7 +99,7 @@ struct RunArguments {
     #[command(flatten)]
     location: Location,
     #[command(flatten)]
-    look: AppearanceArguments,
+    appearance: AppearanceArguments,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -236,7 +236,7 @@ fn play(
     runbooks: Option<PathBuf>,
     format: Format,
 ) -> Result<Outcome> {
-    let RunArguments { auto, location: Location { dir, keep, person: operator }, .. } = arguments;
+    let RunArguments { auto, location: Location { dir, keep, operator }, .. } = arguments;
     let in_lab = matches!(drill.place, Place::Lab(_));
     if arguments.solo && !in_lab {
         return Err(eyre!("--solo needs a lab; on a cluster, its own approvers approve"));
@@ -247,7 +247,7 @@ fn play(
             drill.id
         ));
     }
-    let options = arguments.look.options()?;
+    let options = arguments.appearance.options()?;
     if !auto {
         need_terminal().map_err(|_| eyre!("a drill needs a terminal; in scripts, add --auto"))?;
     }
@@ -330,7 +330,7 @@ fn guided(
     let ((steps, inbox), (sender, mut inputs)) =
         (mpsc::channel(32), mpsc::channel::<DrillInput>(8));
     let work = async move {
-        let progress = |text: &str| _ = steps.try_send(Ok(Step::Said(text.to_owned())));
+        let progress = |text: &str| _ = steps.try_send(Ok(Step::Sentence(text.to_owned())));
         let identity = tokio::select! {
             identity = runner.prepare(&drill, progress) => identity?,
             () = steps.closed() => return Err(eyre!("the console was closed before the drill began")),
@@ -366,7 +366,7 @@ fn guided(
     })
 }
 
-fn end(Location { dir, keep, person: operator }: &Location) -> Result<Outcome> {
+fn end(Location { dir, keep, operator }: &Location) -> Result<Outcome> {
     let identity = || operator.identity().map_err(|e| e.to_string());
     let left = crate::runtime()?.block_on(drill::end(dir, *keep, identity))?;
     left.iter().for_each(|what| say!("left: {}", output::text(what)));

@@ -65,7 +65,7 @@ async fn is_running(identity: &Identity, node: &NodeId) -> Option<bool> {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let pki = Pki::open(arguments.authority.as_ref().unwrap_or(&arguments.dir))?;
     let id = config::cluster::read(&arguments.dir.join("shared/cluster.yaml"))?.cluster_id;
-    let identity = arguments.delivery.person.identity()?.for_cluster(id);
+    let identity = arguments.delivery.operator.identity()?.for_cluster(id);
     crate::runtime()?.block_on(enrol(arguments, &pki, &identity))
 }
 

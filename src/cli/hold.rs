@@ -7,7 +7,7 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::Span;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_os::errln;
 
 use crate::Outcome;
@@ -17,7 +17,7 @@ use crate::output::say;
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Duration of the hold, such as 30m or 2h; at most 7 days.
     #[arg(long = "for", value_name = "DURATION", value_parser = quorate_model::time::parse_duration, required_unless_present = "end")]
     lasts: Option<Duration>,
@@ -36,27 +36,27 @@ pub(super) struct Arguments {
 #[derive(Debug, Args)]
 pub(super) struct ResumeArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Reason to record in the audit log.
     #[arg(long, default_value = "ended on the command line")]
     reason: String,
 }
 
-pub(super) fn resume(ResumeArguments { person, reason }: ResumeArguments) -> Result<Outcome> {
-    run(&Arguments { person, lasts: None, end: true, reason: Some(reason) })
+pub(super) fn resume(ResumeArguments { operator, reason }: ResumeArguments) -> Result<Outcome> {
+    run(&Arguments { operator, lasts: None, end: true, reason: Some(reason) })
 }
 
-pub(super) fn begin(person: IdentityArguments, lasts: Duration, reason: &str) -> Result<Outcome> {
-    run(&Arguments { person, lasts: Some(lasts), end: false, reason: Some(reason.into()) })
+pub(super) fn begin(operator: IdentityArguments, lasts: Duration, reason: &str) -> Result<Outcome> {
+    run(&Arguments { operator, lasts: Some(lasts), end: false, reason: Some(reason.into()) })
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let lasts = arguments.lasts.map(Span::from);
     let reason = arguments.reason.clone().unwrap_or_default();
-    let order = CallRequest::Order(PersonOrder::Hold { lasts, reason });
+    let request = CallRequest::Operate(OperatorRequest::Hold { lasts, reason });
     let reply = crate::runtime()?.block_on(async {
-        IdentityArguments::call(&IdentityArguments::client(&identity)?, order).await
+        IdentityArguments::call(&IdentityArguments::client(&identity)?, request).await
     })?;
     match reply {
         CallReply::Accepted { plan } => {

@@ -26,7 +26,7 @@ use crate::period::Period;
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, global = true, value_enum)]
     output: Option<Format>,
@@ -96,7 +96,7 @@ fn follow_up(text: &str) -> Result<FollowUp, &'static str> {
 }
 
 pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let format = Format::or_default(arguments.output);
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;

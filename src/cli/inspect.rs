@@ -28,7 +28,7 @@ struct Server {
     #[arg(long)]
     redis: bool,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
 }
 
 #[derive(Debug, Args)]
@@ -124,7 +124,7 @@ fn print_statements(found: &quorate_model::statements::Statements) {
 pub(super) async fn activity(
     ActivityArguments { server, by, statements, output }: &ActivityArguments,
 ) -> Result<Outcome> {
-    let agents = Agents::of(&server.person.identity()?).await?;
+    let agents = Agents::of(&server.operator.identity()?).await?;
     let node = NodeId::new(&server.node);
     let asked = match inquiry(&agents, &node, server.redis).await? {
         Inquiry::Clients if *statements => Inquiry::Commands,
@@ -200,7 +200,7 @@ pub(super) async fn log(
     LogArguments { server, agent, filter, lines, follow }: &LogArguments,
 ) -> Result<Outcome> {
     use std::io::Write as _;
-    let agents = Agents::of(&server.person.identity()?).await?;
+    let agents = Agents::of(&server.operator.identity()?).await?;
     let node = NodeId::new(&server.node);
     let source = match (agent, server.redis) {
         (true, _) => LogSource::Agent,

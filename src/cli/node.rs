@@ -12,9 +12,9 @@ use quorate_client::node_changes::{
 };
 use quorate_config::Identity;
 use quorate_messages::{CallReply, CallRequest};
-use quorate_model::command::{AloneOrder, HistoryOrder, OverrideOrder};
+use quorate_model::command::{CommitAloneRequest, HistoryDeclaration, OverrideRequest};
 use quorate_model::plan::Approval;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::{Digest, NodeId, VoterSet, WallTime};
 use quorate_os as os;
 use quorate_os::errln;
@@ -95,7 +95,7 @@ enum What {
 #[derive(Debug, Args)]
 struct CommitAlone {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Reason to record in the audit log.
     #[arg(long, required_unless_present = "with")]
     reason: Option<String>,
@@ -112,7 +112,7 @@ struct Change {
     /// Name of the node.
     node: String,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Reason to record in the audit log.
     #[arg(long, default_value = "requested on the command line")]
     reason: String,
@@ -139,7 +139,7 @@ struct Restart {
     #[command(flatten)]
     losses: crate::submission::AcceptLoss,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Reason to record in the audit log.
     #[arg(long, default_value = "requested on the command line")]
     reason: String,
@@ -151,7 +151,7 @@ struct Override {
     #[arg(long, value_delimiter = ',', conflicts_with = "with")]
     remove: Vec<String>,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// State how you verified that the hosts are powered off; recorded in the audit log.
     #[arg(long, required_unless_present = "with")]
     attest: Option<String>,
@@ -175,7 +175,7 @@ struct History {
     #[arg(required_unless_present = "with")]
     node: Option<String>,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// State how you verified that this is the cluster's data; recorded in the audit log.
     #[arg(long, required_unless_present = "with")]
     attest: Option<String>,
@@ -191,7 +191,8 @@ struct History {
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Signed<T> {
-    order: T,
+    #[serde(rename = "order")]
+    instruction: T,
     approvals: Vec<Approval>,
 }
 
@@ -232,7 +233,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 fn restart(asked: &Restart) -> Result<Outcome> {
-    let identity = asked.person.identity()?;
+    let identity = asked.operator.identity()?;
     let runtime = crate::runtime()?;
     let Some(node) = &asked.node else {
         let wanted = Rolling {
@@ -254,7 +255,7 @@ fn restart(asked: &Restart) -> Result<Outcome> {
 }
 
 fn change(one: &Change, what: NodeChange) -> Result<Outcome> {
-    change_as(&one.person.identity()?, what, &one.node.as_str().into(), &one.reason)
+    change_as(&one.operator.identity()?, what, &one.node.as_str().into(), &one.reason)
 }
 
 pub(super) fn change_as(
@@ -301,12 +302,16 @@ fn approve(identity: &Identity, digest: Digest, reason: &str) -> Result<Approval
 }
 
 fn override_voters(o: &Override) -> Result<Outcome> {
-    let identity = o.person.identity()?;
+    let identity = o.operator.identity()?;
     let client = || IdentityArguments::client(&identity);
     let signed = match &o.with {
         Some(path) => {
-            let mut signed = Signed::<OverrideOrder>::read(path)?;
-            signed.approvals.push(approve(&identity, signed.order.digest(), &signed.order.reason)?);
+            let mut signed = Signed::<OverrideRequest>::read(path)?;
+            signed.approvals.push(approve(
+                &identity,
+                signed.instruction.digest(),
+                &signed.instruction.reason,
+            )?);
             signed
         }
         None => {
@@ -344,29 +349,30 @@ fn override_voters(o: &Override) -> Result<Outcome> {
                 .unwrap_or(now.epoch)
                 .max(now.epoch);
             let left = VoterSet { version: have.override_version(newest), ..have };
-            let order = OverrideOrder {
+            let instruction = OverrideRequest {
                 cluster: now.cluster.clone(),
                 left,
                 remove,
                 accept_unknown_loss: o.accept_unknown_loss,
                 reason,
             };
-            let approvals = vec![approve(&identity, order.digest(), &order.reason)?];
-            Signed { order, approvals }
+            let approvals = vec![approve(&identity, instruction.digest(), &instruction.reason)?];
+            Signed { instruction, approvals }
         }
     };
     if let Some(path) = &o.sign {
         return signed.write(path, "override");
     }
-    let words = signed.order.words();
-    let order = PersonOrder::Override { order: signed.order, approvals: signed.approvals };
-    send_signed_request(&identity, order, &words)
+    let words = signed.instruction.describe();
+    let instruction =
+        OperatorRequest::Override { instruction: signed.instruction, approvals: signed.approvals };
+    send_signed_request(&identity, instruction, &words)
 }
 
 fn take_history(h: &History) -> Result<Outcome> {
-    let identity = h.person.identity()?;
+    let identity = h.operator.identity()?;
     let mut signed = match (&h.with, &h.node) {
-        (Some(path), _) => Signed::<HistoryOrder>::read(path)?,
+        (Some(path), _) => Signed::<HistoryDeclaration>::read(path)?,
         (None, Some(node)) => {
             let now = crate::runtime()?.block_on(async {
                 IdentityArguments::view(&IdentityArguments::client(&identity)?).await
@@ -374,11 +380,11 @@ fn take_history(h: &History) -> Result<Outcome> {
             let member = member(&now, &NodeId::from(node.as_str())).map_err(|e| eyre!(e))?;
             let found = now.nodes.iter().find(|n| n.node == member.node);
             let data = found.and_then(|n| n.report.as_ref()).map(|r| &r.data);
-            let line = data.and_then(|d| d.line.as_ref());
+            let line = data.and_then(|d| d.history.as_ref());
             let (Some(system), Some(line)) = (data.and_then(|d| d.system), line) else {
                 return Err(eyre!("{node} has no database"));
             };
-            let order = HistoryOrder {
+            let instruction = HistoryDeclaration {
                 cluster: now.cluster.clone(),
                 member,
                 system,
@@ -386,53 +392,65 @@ fn take_history(h: &History) -> Result<Outcome> {
                 over: now.last_epoch(),
                 reason: h.attest.clone().unwrap_or_default(),
             };
-            Signed { order, approvals: vec![] }
+            Signed { instruction, approvals: vec![] }
         }
         (None, None) => return Err(eyre!("name the node whose data is authoritative")),
     };
-    let approval = approve(&identity, signed.order.digest(), &signed.order.reason)?;
+    let approval = approve(&identity, signed.instruction.digest(), &signed.instruction.reason)?;
     signed.approvals.push(approval);
     if let Some(path) = &h.sign {
         return signed.write(path, "accept-data");
     }
-    let words = signed.order.words();
-    let order = PersonOrder::History { order: signed.order, approvals: signed.approvals };
-    send_signed_request(&identity, order, &words)
+    let words = signed.instruction.describe();
+    let instruction =
+        OperatorRequest::History { instruction: signed.instruction, approvals: signed.approvals };
+    send_signed_request(&identity, instruction, &words)
 }
 
 fn commit_alone(asked: &CommitAlone) -> Result<Outcome> {
-    let identity = asked.person.identity()?;
+    let identity = asked.operator.identity()?;
     let runtime = crate::runtime()?;
     let client = runtime.block_on(async { IdentityArguments::client(&identity) })?;
     let mut signed = match &asked.with {
-        Some(path) => Signed::<AloneOrder>::read(path)?,
+        Some(path) => Signed::<CommitAloneRequest>::read(path)?,
         None => {
             let now = runtime.block_on(IdentityArguments::view(&client))?;
             let stage = holder(&now).map_err(|e| eyre!(e))?.sync_stage();
-            let order = AloneOrder {
+            let instruction = CommitAloneRequest {
                 cluster: now.cluster.clone(),
                 epoch: now.epoch,
                 stage: stage.map_or(0, |stage| stage.number),
                 reason: asked.reason.clone().unwrap_or_default(),
             };
-            Signed { order, approvals: vec![] }
+            Signed { instruction, approvals: vec![] }
         }
     };
-    signed.approvals.push(approve(&identity, signed.order.digest(), &signed.order.reason)?);
+    signed.approvals.push(approve(
+        &identity,
+        signed.instruction.digest(),
+        &signed.instruction.reason,
+    )?);
     match &asked.sign {
         Some(path) => signed.write(path, "commit-alone"),
         None => print_change(runtime.block_on(node_changes::commit_alone(
             &client,
-            signed.order,
+            signed.instruction,
             signed.approvals,
         ))?),
     }
 }
 
-fn send_signed_request(identity: &Identity, order: PersonOrder, words: &str) -> Result<Outcome> {
+fn send_signed_request(
+    identity: &Identity,
+    request: OperatorRequest,
+    words: &str,
+) -> Result<Outcome> {
     let reply = crate::runtime()?.block_on(async {
-        IdentityArguments::call(&IdentityArguments::client(identity)?, CallRequest::Order(order))
-            .await
+        IdentityArguments::call(
+            &IdentityArguments::client(identity)?,
+            CallRequest::Operate(request),
+        )
+        .await
     })?;
     match reply {
         CallReply::Accepted { .. } => {

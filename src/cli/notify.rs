@@ -15,7 +15,7 @@ use crate::output::{self, Format, say};
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     #[command(subcommand)]
     command: Command,
 }
@@ -41,7 +41,7 @@ enum Command {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let request = match &arguments.command {
         Command::Status { .. } => CallRequest::View,
         Command::Test { channel } => CallRequest::TestChannel { channel: channel.clone() },

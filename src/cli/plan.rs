@@ -8,7 +8,7 @@ use color_eyre::Result;
 use color_eyre::eyre::eyre;
 use quorate_messages::{CallReply, CallRequest, reply};
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::{Digest, NodeId};
 use quorate_os::errln;
 
@@ -25,7 +25,7 @@ use crate::{Outcome, simulate};
 #[derive(Debug, Args)]
 pub(super) struct PlanArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     #[command(flatten)]
     wanted: ProposalArguments,
     #[command(flatten)]
@@ -91,7 +91,7 @@ impl ProposalArguments {
 #[derive(Clone, Debug, Args)]
 pub(super) struct ExecuteArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Digest of the plan, or its first 8 characters; not needed with --cluster FILE or --plan.
     #[arg(required_unless_present_any = ["cluster", "file"], default_value = "")]
     plan: String,
@@ -134,7 +134,7 @@ pub(super) struct ExecuteArguments {
 #[derive(Debug, Args)]
 pub(super) struct SwitchoverArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Node to promote; default: the best candidate.
     #[arg(long)]
     to: Option<String>,
@@ -163,7 +163,7 @@ pub(super) struct SwitchoverArguments {
 #[derive(Debug, Args)]
 pub(super) struct DismissArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Digest of the plan, or its first 8 characters.
     plan: String,
     /// Reason to record in the audit log.
@@ -172,7 +172,7 @@ pub(super) struct DismissArguments {
 }
 
 pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let view = client.read(reply::View).await?;
@@ -191,8 +191,9 @@ pub(super) fn dismiss(arguments: &DismissArguments) -> Result<Outcome> {
             );
             return Ok(Outcome::Refused);
         };
-        let order = PersonOrder::Dismiss { plan: plan.clone(), reason: arguments.reason.clone() };
-        match IdentityArguments::call(&client, CallRequest::Order(order)).await? {
+        let request =
+            OperatorRequest::Dismiss { plan: plan.clone(), reason: arguments.reason.clone() };
+        match IdentityArguments::call(&client, CallRequest::Operate(request)).await? {
             CallReply::Accepted { .. } if is_upgraded => {
                 say!("ended plan {}: the upgrade stands, and the agents go on", plan.short());
                 Ok(Outcome::Done)
@@ -223,10 +224,11 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
         output::PLAN.may_overwrite(path)?;
     }
     let wanted = arguments.wanted.proposal();
-    if let Some(warm) = arguments.files.with(&arguments.person)?.warm_cluster_for(&wanted)? {
-        return Ok(match warm.propose(PersonOrder::Propose(wanted.clone())) {
+    if let Some(warm) = arguments.files.with(&arguments.operator)?.warm_cluster_for(&wanted)? {
+        return Ok(match warm.propose(OperatorRequest::Propose(wanted.clone())) {
             Ok(plan) => {
-                let drawn = PlanSource { files: arguments.files.with(&arguments.person)?, wanted };
+                let drawn =
+                    PlanSource { files: arguments.files.with(&arguments.operator)?, wanted };
                 let written =
                     PlanFile { digest: plan.digest(), plan, drawn: Some(drawn), warnings: vec![] };
                 present(&written, destination.as_ref())?;
@@ -238,7 +240,7 @@ pub(super) fn plan(arguments: &PlanArguments) -> Result<Outcome> {
             }
         });
     }
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let client_identity = identity.clone();
     let (reply, missing, warnings) = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&client_identity)?;
@@ -270,7 +272,7 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
     // These depend on whether --cluster is a file or an id, which the parser cannot tell.
     let describes =
         arguments.to.is_some() || !arguments.away.is_empty() || arguments.accept_unknown_loss;
-    let misused = match arguments.person.cluster_file() {
+    let misused = match arguments.operator.cluster_file() {
         Some(_) if arguments.file.is_some() || arguments.break_glass => {
             Some("--cluster FILE cannot be used with --plan or --break-glass")
         }
@@ -292,7 +294,7 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
         let plan = digest.as_str().to_owned();
         return execute(&ExecuteArguments { plan, file: None, ..arguments.clone() });
     }
-    if arguments.files.with(&arguments.person)?.is_given() {
+    if arguments.files.with(&arguments.operator)?.is_given() {
         let wanted = Proposal {
             to: arguments.to.as_deref().map(NodeId::new),
             away: arguments.away.iter().map(NodeId::new).collect(),
@@ -302,13 +304,13 @@ pub(super) fn execute(arguments: &ExecuteArguments) -> Result<Outcome> {
         };
         return run_simulated(
             arguments,
-            &PlanSource { files: arguments.files.with(&arguments.person)?, wanted },
+            &PlanSource { files: arguments.files.with(&arguments.operator)?, wanted },
         );
     }
     if arguments.dry_run {
         return dry_run(arguments);
     }
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let view = client.read(reply::View).await?;
@@ -352,7 +354,7 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
     let Some(warm) = drawn.files.warm_cluster_for(&drawn.wanted)? else {
         return Ok(Outcome::Usage);
     };
-    let (plan, outcome) = match warm.carry_out(PersonOrder::Propose(drawn.wanted.clone())) {
+    let (plan, outcome) = match warm.carry_out(OperatorRequest::Propose(drawn.wanted.clone())) {
         Ok(done) => done,
         Err(why) => {
             errln!("quorate: the plan would be refused (plan): {why}");
@@ -376,7 +378,7 @@ fn run_simulated(arguments: &ExecuteArguments, drawn: &PlanSource) -> Result<Out
 }
 
 fn dry_run(arguments: &ExecuteArguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let request = CallRequest::DryRun { plan: arguments.plan.clone() };
     let (reply, warnings) = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
@@ -417,7 +419,7 @@ pub(super) fn switchover(arguments: &SwitchoverArguments) -> Result<Outcome> {
         errln!("quorate: pass the name of the node to be demoted with --confirm");
         return Ok(Outcome::Usage);
     }
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let wanted = Move {
         to: arguments.to.clone(),
         confirm: arguments.confirm.clone(),

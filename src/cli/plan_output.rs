@@ -99,7 +99,7 @@ pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
     let outcome = run.outcome.map_or("", view::Outcome::word);
     say!("");
     for part @ (name, _, found) in &run.verification {
-        say!("  {} {name:<12} {found}", quorate_model::words::mark(part));
+        say!("  {} {name:<12} {found}", quorate_model::wording::mark(part));
     }
     let rto =
         run.rto.map_or("unknown".into(), |t| format!("{}{t}", view.incidents.at_least(&run.plan)));
@@ -148,7 +148,7 @@ pub(super) fn print_result(run: &RunView, view: &view::ClusterView) {
     } else {
         say!("{outcome}: downtime {rto}{times}; data loss: {rpo}");
     }
-    quorate_model::words::slot_problem(&run.verification)
+    quorate_model::wording::slot_problem(&run.verification)
         .inspect(|problem| say!("warning: {problem}"));
 }
 

@@ -15,14 +15,14 @@ use crate::output::{self, Format, say};
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let runtime = crate::runtime()?;
     let regions = runtime.block_on(async { Client::of(&identity)?.read(reply::Regions).await })?;
     for listed in

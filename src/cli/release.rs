@@ -124,18 +124,18 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
                 return Ok(Outcome::Refused);
             }
         };
-        let look = inspect(&config, &arguments.progress, &own).await;
+        let appearance = inspect(&config, &arguments.progress, &own).await;
         match Format::or_default(arguments.output) {
-            Format::Json => output::json(&look),
-            Format::Table => table(&look, arguments.begin.is_some()),
+            Format::Json => output::json(&appearance),
+            Format::Table => table(&appearance, arguments.begin.is_some()),
         }
-        if !look.missing.is_empty() {
+        if !appearance.missing.is_empty() {
             return Ok(Outcome::Refused);
         }
         if arguments.begin.is_none() {
             return Ok(Outcome::Done);
         }
-        begin(&config, &own, &look).await
+        begin(&config, &own, &appearance).await
     })
 }
 
@@ -306,22 +306,22 @@ fn fate(route: &Route, lease: Span) -> String {
     format!("{}: {fate}", route.name)
 }
 
-fn table(look: &Preflight, begins: bool) {
-    let of = look.primary.as_ref().map_or(String::new(), |p| format!(" of {p}"));
-    say!("{}  {}{of}", look.node, look.role);
-    let names: Vec<&str> = look.owned.iter().map(NodeId::as_str).collect();
-    say!("  not released yet: {} (quorum: {})", names.join(", "), look.quorum);
-    for route in &look.routes {
+fn table(appearance: &Preflight, begins: bool) {
+    let of = appearance.primary.as_ref().map_or(String::new(), |p| format!(" of {p}"));
+    say!("{}  {}{of}", appearance.node, appearance.role);
+    let names: Vec<&str> = appearance.owned.iter().map(NodeId::as_str).collect();
+    say!("  not released yet: {} (quorum: {})", names.join(", "), appearance.quorum);
+    for route in &appearance.routes {
         say!("route {}", output::text(route));
     }
-    for missing in &look.missing {
+    for missing in &appearance.missing {
         say!("missing: {missing}");
     }
-    if look.missing.is_empty() && !begins {
+    if appearance.missing.is_empty() && !begins {
         say!(
             "ready to release. To start, repeat this command with --begin {}\n  (the server \
              keeps running; this node no longer fails over, fences or votes)",
-            look.node
+            appearance.node
         );
     }
 }
@@ -374,7 +374,7 @@ pub(super) async fn end_processes(config: &AgentConfig) -> Result<(), String> {
     Ok(())
 }
 
-async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Result<Outcome> {
+async fn begin(config: &AgentConfig, own: &NodeReport, appearance: &Preflight) -> Result<Outcome> {
     if let Err(why) = end_agent(config, own).await {
         errln!("quorate: {why}; nothing was released");
         return Ok(Outcome::NotDone);
@@ -386,11 +386,11 @@ async fn begin(config: &AgentConfig, own: &NodeReport, look: &Preflight) -> Resu
         errln!(
             "quorate: the server is no longer running. {0} is released (--released {0}={word}); \
              start the server manually (on a PostgreSQL primary, remove standby.signal first)",
-            look.node
+            appearance.node
         );
         return Ok(Outcome::NotDone);
     }
-    restore_settings(config, look.primary.as_ref()).await
+    restore_settings(config, appearance.primary.as_ref()).await
 }
 
 /// Restores the server's settings for use without an agent, and says what was done.

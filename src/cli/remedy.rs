@@ -155,12 +155,12 @@ pub(super) struct Change {
     #[arg(long, default_value = "requested on the command line")]
     reason: String,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
 }
 
 impl Change {
     fn place(&self) -> (&IdentityArguments, &str) {
-        (&self.person, &self.node)
+        (&self.operator, &self.node)
     }
 }
 
@@ -212,12 +212,12 @@ impl Sessions {
 
 /// Reads what a node lists now, so that a remedy names exactly that. `pick` takes `sought` from the answer.
 fn listed<T>(
-    (person, node): (&IdentityArguments, &str),
+    (operator, node): (&IdentityArguments, &str),
     of_redis: bool,
     sought: &Sought,
     pick: impl FnOnce(Inspection) -> Option<T>,
 ) -> Result<Result<T, NotDone>> {
-    let (identity, id) = (person.identity()?, NodeId::new(node));
+    let (identity, id) = (operator.identity()?, NodeId::new(node));
     let found = crate::runtime()?.block_on(async {
         let agents = Agents::of(&identity).await?;
         let inquiry = crate::inspect::inquiry(&agents, &id, of_redis).await?;
@@ -255,7 +255,7 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
         Command::FinishPrepared { node, gid, commit, submission, .. } => {
             let find = |found| activity(found)?.prepared.into_iter().find(|one| one.gid == *gid);
             let sought = Sought::Prepared(gid.clone());
-            return match listed((&submission.person, node), false, &sought, find)? {
+            return match listed((&submission.operator, node), false, &sought, find)? {
                 Ok(one) => {
                     let finish = Finish { gid: one.gid, xid: one.xid, commits: *commit };
                     plan(node, Task::Finish(finish), submission)
@@ -307,7 +307,7 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
     let typed = match &change.confirm {
         None if std::io::stdin().is_terminal() => Some(prompt(&format!(
             "to confirm {}, type the node's name",
-            output::text(&asked.words())
+            output::text(&asked.describe())
         ))?),
         given => given.clone(),
     };
@@ -315,7 +315,7 @@ pub(super) fn run(command: &Command) -> Result<Outcome> {
         errln!("quorate: nothing was done: confirm with --confirm {}", output::text(&change.node));
         return Ok(Outcome::Usage);
     }
-    send(&change.person.identity()?, asked)
+    send(&change.operator.identity()?, asked)
 }
 
 fn send(identity: &Identity, asked: Intervention) -> Result<Outcome> {

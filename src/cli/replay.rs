@@ -10,7 +10,7 @@ use color_eyre::eyre::eyre;
 use quorate_config as config;
 use quorate_engine::journal::{self, Entry, Replayed};
 use quorate_model::Span;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::plan::Plan;
 use quorate_model::record::{Record, RecordKind};
 use quorate_model::topology::{Cluster, Policy, Strategy};
@@ -191,9 +191,9 @@ pub(super) fn backtest(arguments: &BacktestArguments) -> Result<Outcome> {
         .filter_map(|d| [d.recorded, d.other].into_iter().flatten().min())
         .min();
     let begin = recorded.records.iter().chain(&other.records).map(|r| r.at).min();
-    let steady = begin
-        .zip(first)
-        .and_then(|(begin, first)| journal::calm_before(&entries, wire::program(), begin + first));
+    let steady = begin.zip(first).and_then(|(begin, first)| {
+        journal::steady_before(&entries, wire::program(), begin + first)
+    });
     if let Some(engine) = &steady {
         say!("");
         say!(
@@ -275,7 +275,7 @@ pub(super) fn plans(records: &[Record]) -> String {
         .filter(|r| r.kind() == RecordKind::Plan)
         .filter_map(|r| Plan::from_evidence(&r.data))
         .collect();
-    let loss: Vec<String> = plans.iter().map(|p: &Plan| LossAccount::short(&p.loss)).collect();
+    let loss: Vec<String> = plans.iter().map(|p: &Plan| LossAssessment::short(&p.loss)).collect();
     let refused = records.iter().filter(|r| r.kind() == RecordKind::Refusal).count();
     format!(
         "plans: {} (data loss: {}), refusals: {refused}",

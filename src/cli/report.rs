@@ -15,7 +15,7 @@ use crate::period::Period;
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     #[command(flatten)]
     scope: Scope,
     /// Output format; default: `table` on a terminal, otherwise `json`.
@@ -46,7 +46,7 @@ fn percent(text: &str) -> Result<f64, &'static str> {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let (report, ..) = crate::runtime()?.block_on(async {
         pack::report(&IdentityArguments::client(&identity)?, arguments.scope.checked()?).await
     })?;
@@ -59,7 +59,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         say!("{label:<15} {value}");
     }
     say!("");
-    let item = |i: &Item| [i.item.to_owned(), i.state.words().to_owned(), i.evidence.clone()];
+    let item = |i: &Item| [i.item.to_owned(), i.state.describe().to_owned(), i.evidence.clone()];
     output::table(["READINESS", "RESULT", "EVIDENCE"], report.readiness.iter().map(item));
     say!("");
     section(

@@ -23,7 +23,7 @@ use crate::output::{self, Format, say};
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     #[command(flatten)]
     files: FileArguments,
     /// Assess the cluster that this plane.yaml names, from the files alone.
@@ -126,23 +126,23 @@ impl EveryHost {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let mut every_host = None;
-    let losses = match (&arguments.config, arguments.files.with(&arguments.person)?.warm_cluster()?)
-    {
-        (Some(path), _) => from_files(&PlaneConfig::read(path)?),
-        (None, Some(warm)) => {
-            let unlocated = Places { planes: vec![Default::default()], ..Places::default() };
-            warm.domain_losses(&Places::declared(warm.cluster()).unwrap_or(unlocated))
-        }
-        (None, None) => {
-            let identity = arguments.person.identity()?;
-            crate::runtime()?.block_on(async {
-                let client = IdentityArguments::client(&identity)?;
-                let view = IdentityArguments::view(&client).await?;
-                every_host = EveryHost::ask(&client, view.backup.is_some()).await;
-                color_eyre::eyre::Ok(view.losses)
-            })?
-        }
-    };
+    let losses =
+        match (&arguments.config, arguments.files.with(&arguments.operator)?.warm_cluster()?) {
+            (Some(path), _) => from_files(&PlaneConfig::read(path)?),
+            (None, Some(warm)) => {
+                let unlocated = Places { planes: vec![Default::default()], ..Places::default() };
+                warm.domain_losses(&Places::declared(warm.cluster()).unwrap_or(unlocated))
+            }
+            (None, None) => {
+                let identity = arguments.operator.identity()?;
+                crate::runtime()?.block_on(async {
+                    let client = IdentityArguments::client(&identity)?;
+                    let view = IdentityArguments::view(&client).await?;
+                    every_host = EveryHost::ask(&client, view.backup.is_some()).await;
+                    color_eyre::eyre::Ok(view.losses)
+                })?
+            }
+        };
     if losses.is_empty() {
         errln!(
             "quorate: not assessed: that needs a control plane of this release, agents, one primary and \

@@ -55,7 +55,7 @@ pub(super) struct Arguments {
     #[arg(long = "signature", value_name = "FILE")]
     signatures: Vec<PathBuf>,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -275,7 +275,7 @@ fn other_planes(identity: &Identity, node: &NodeId) -> String {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let id = config::cluster::read(&arguments.dir.join("shared").join(CLUSTER))?.cluster_id;
     let node = NodeId::new(&arguments.node);
-    let identity = arguments.person.identity()?.for_cluster(id.clone());
+    let identity = arguments.operator.identity()?.for_cluster(id.clone());
     let view = view(&identity)?;
     let files = shared_files(&identity)?;
     let primary = holder(&view).map_err(|why| eyre!(why))?.member.node.clone();
@@ -301,7 +301,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     if planes == 0 && cluster_of(&files)?.plane_nodes().next().is_some() {
         return refuse(format!("{node} has the only plane. Hint: quorate node enrol --with-plane"));
     }
-    let remaining = arguments.person.at(&id, other_planes(&identity, &node));
+    let remaining = arguments.operator.at(&id, other_planes(&identity, &node));
     let retirement = Retirement { arguments, node, primary, identity, after };
     let steps = retirement.steps(&view, &files)?;
     list(
@@ -317,7 +317,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         return refuse("the steps were not confirmed (--yes); nothing was changed".into());
     }
     let mut delivery = Delivery {
-        person: remaining,
+        operator: remaining,
         dry_run: arguments.dry_run,
         reason: arguments.reason.clone(),
         signatures: arguments.signatures.clone(),

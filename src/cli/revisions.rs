@@ -15,7 +15,7 @@ use quorate_model::plan::Approval;
 use quorate_model::reload::{ReloadRequest, file_names};
 use quorate_model::revision::{Revision, RevisionQuery};
 use quorate_model::topology::Cluster;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Digest, NotDone, WallTime};
 use quorate_os as os;
 use quorate_os::errln;
@@ -32,7 +32,7 @@ use crate::reload::report::{Report, ask};
 #[derive(Debug, Args)]
 pub(super) struct Delivery {
     #[command(flatten)]
-    pub(super) person: IdentityArguments,
+    pub(super) operator: IdentityArguments,
     /// Validate on every host, and show the diff and the back-test, without changing anything.
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -242,7 +242,7 @@ pub(super) fn apply(directory: &Path, delivery: &Delivery) -> Result<Outcome> {
     {
         errln!("quorate: warning: {name} is not delivered; copy it to the planes, and reload");
     }
-    let identity = delivery.person.identity()?;
+    let identity = delivery.operator.identity()?;
     let identity = identity.for_cluster(identity.cluster.clone().unwrap_or(cluster.cluster_id));
     let marker = directory.join(staleness::MARKER);
     crate::runtime()?.block_on(async {
@@ -278,7 +278,7 @@ fn out_of_date(directory: &Path, Undone { revision, path }: &Undone<'_>) -> Stri
 }
 
 pub(super) fn roll_back(number: Option<u64>, delivery: &Delivery) -> Result<Outcome> {
-    let identity = delivery.person.identity()?;
+    let identity = delivery.operator.identity()?;
     crate::runtime()?.block_on(async {
         let hosts = Hosts::of(&identity).await?;
         let number = number
@@ -345,11 +345,11 @@ pub(super) async fn deliver(
 }
 
 pub(super) fn history(
-    person: &IdentityArguments,
+    operator: &IdentityArguments,
     limit: u64,
     format: Option<Format>,
 ) -> Result<Outcome> {
-    let identity = person.identity()?;
+    let identity = operator.identity()?;
     let chain = crate::runtime()?.block_on(async {
         let hosts = Hosts::or_agents(&identity).await?;
         Ok::<_, color_eyre::Report>(hosts.since(hosts.newest.number.saturating_sub(limit)).await?)
@@ -396,11 +396,11 @@ pub(super) fn history(
 }
 
 pub(super) fn export(
-    person: &IdentityArguments,
+    operator: &IdentityArguments,
     directory: &Path,
     number: Option<u64>,
 ) -> Result<Outcome> {
-    let identity = person.identity()?;
+    let identity = operator.identity()?;
     let revision = crate::runtime()?.block_on(async {
         let hosts = Hosts::or_agents(&identity).await?;
         hosts.get(number.unwrap_or(hosts.newest.number)).await

@@ -15,7 +15,7 @@ use quorate_model::avoidable_loss::LossKind;
 use quorate_model::maintenance::Maintenance;
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::view::{ClusterState, ClusterView, NodeView, Phase};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os::errln;
 use quorate_wire::Client;
 

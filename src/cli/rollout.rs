@@ -7,9 +7,9 @@ use color_eyre::Result;
 use quorate_messages::CallRequest;
 use quorate_model::NodeId;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::rollout::{Gate, Limit, RolloutKind, RolloutState, Schedule, Stage};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_presentation::applications;
 
 use crate::Outcome;
@@ -87,7 +87,7 @@ struct Start {
 #[derive(Debug, Args)]
 struct Status {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Wait until it has ended. Exits 5 if it was rolled back.
     #[arg(long)]
     wait: bool,
@@ -99,7 +99,7 @@ struct Status {
 #[derive(Debug, Args)]
 struct Abort {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Reason to record in the audit log.
     #[arg(long, default_value = "requested on the command line")]
     reason: String,
@@ -156,9 +156,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         ),
         What::Status(status) => crate::runtime()?.block_on(show(status)),
         What::Abort(abort) => crate::runtime()?.block_on(async {
-            let client = IdentityArguments::client(&abort.person.identity()?)?;
-            let order = PersonOrder::AbortRollout { reason: abort.reason.clone() };
-            let reply = IdentityArguments::change(&client, CallRequest::Order(order)).await?;
+            let client = IdentityArguments::client(&abort.operator.identity()?)?;
+            let request = OperatorRequest::AbortRollout { reason: abort.reason.clone() };
+            let reply = IdentityArguments::change(&client, CallRequest::Operate(request)).await?;
             Ok(reply
                 .inspect(|_| say!("rolling back; follow it with `quorate rollout status --wait`"))
                 .err()
@@ -168,7 +168,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 async fn show(arguments: &Status) -> Result<Outcome> {
-    let client = IdentityArguments::client(&arguments.person.identity()?)?;
+    let client = IdentityArguments::client(&arguments.operator.identity()?)?;
     let mut rollout = IdentityArguments::view(&client).await?.rollout;
     while arguments.wait && rollout.as_ref().is_some_and(|rollout| rollout.is_open()) {
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -21,7 +21,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum, global = true)]
     output: Option<Format>,
@@ -46,7 +46,7 @@ enum Command {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let format = Format::or_default(arguments.output);
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
@@ -58,9 +58,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// A plane with an encrypted store always has such a job.
-pub(super) fn rotate_key(person: &IdentityArguments) -> Result<Outcome> {
+pub(super) fn rotate_key(operator: &IdentityArguments) -> Result<Outcome> {
     crate::runtime()?.block_on(async {
-        let client = IdentityArguments::client(&person.identity()?)?;
+        let client = IdentityArguments::client(&operator.identity()?)?;
         let all = IdentityArguments::view(&client).await?.jobs;
         let job = all.into_iter().find(|job| job.kind == Work::KeyRotation.word());
         let job =

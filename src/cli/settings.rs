@@ -53,7 +53,7 @@ enum Command {
         #[arg(value_name = "NAME")]
         names: Vec<String>,
         #[command(flatten)]
-        person: IdentityArguments,
+        operator: IdentityArguments,
         /// Output format; default: `table` on a terminal, otherwise `json`.
         #[arg(long, value_enum)]
         output: Option<Format>,
@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             (settings, submission, losses, "NAME=VALUE")
         }
         Command::Reset { names, submission, losses } => (names, submission, losses, "NAME"),
-        Command::Show { names, person, output } => return show(names, person, *output),
+        Command::Show { names, operator, output } => return show(names, operator, *output),
     };
     let misfit = words.iter().find(|word| word.contains('=') != form.contains('='));
     let changes = match misfit
@@ -78,7 +78,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             return Ok(Outcome::Usage);
         }
     };
-    let identity = submission.person.identity()?;
+    let identity = submission.operator.identity()?;
     match crate::runtime()?
         .block_on(async { Client::of(&identity)?.settings_proposal(&identity, changes).await })?
     {
@@ -89,8 +89,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     }
 }
 
-fn show(names: &[String], person: &IdentityArguments, format: Option<Format>) -> Result<Outcome> {
-    let identity = person.identity()?;
+fn show(names: &[String], operator: &IdentityArguments, format: Option<Format>) -> Result<Outcome> {
+    let identity = operator.identity()?;
     let names = Vec::from_iter(names.iter().map(|name| name.to_lowercase()));
     let request = CallRequest::NodeSettings { names: names.clone() };
     let replies = crate::runtime()?

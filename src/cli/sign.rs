@@ -19,7 +19,7 @@ const PAST_DEADLINE: Span = Span::secs(15 * 60);
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Digest of the pending plan or of a configuration change, or at least its first 8 characters.
     #[arg(value_parser = digest_prefix)]
     digest: String,
@@ -39,7 +39,7 @@ enum Signed {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let key = approval_key(&identity)?;
     let Some((signed, (digest, expires))) =
         crate::runtime()?.block_on(show(&identity, &arguments.digest))?

@@ -353,7 +353,7 @@ pub(super) fn print_course(outcome: &sim::Outcome) {
     }
     say!("{} writes acknowledged, {} of them lost", outcome.acknowledged, outcome.lost.len());
     let walked = &outcome.walked;
-    say!("unhealthy states: {}, recovery options tried: {}", walked.states, walked.ways);
+    say!("unhealthy states: {}, recovery options tried: {}", walked.states, walked.options);
     if outcome.met > 0 {
         say!(
             "acknowledged writes that conflicted with a concurrent write to the same key: {} (one \
@@ -471,7 +471,7 @@ fn run_seeds(range: &str, live: fn(u64, bool) -> chaos::Day) -> Result<Outcome> 
         "unhealthy states: {}, recovery options tried: {} ({} of them commands); runs that needed \
          an operator's decision: {}",
         total(|s| s.4.states),
-        total(|s| s.4.ways),
+        total(|s| s.4.options),
         total(|s| s.4.orders),
         total(|s| s.4.decisions)
     );

@@ -9,7 +9,7 @@ use quorate_messages::{CallReply, CallRequest};
 use quorate_model::Span;
 use quorate_model::finding::{Answer, Code, Finding};
 use quorate_model::view::{ClusterState, ClusterView, NodeView};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::writes::Writes;
 use quorate_os as os;
 use quorate_os::errln;
@@ -27,7 +27,7 @@ use crate::{Outcome, clusters};
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     #[command(flatten)]
     files: FileArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
@@ -62,19 +62,19 @@ fn next(view: &ClusterView) -> next_step::NextStep {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let warm = arguments.files.with(&arguments.person)?.warm_cluster()?;
+    let warm = arguments.files.with(&arguments.operator)?.warm_cluster()?;
     let (view, own) = match &warm {
         // A simulation has no repository to judge.
         Some(warm) => (ClusterView { backup: None, ..warm.view() }, None),
-        None => match fetch_view(&arguments.person) {
+        None => match fetch_view(&arguments.operator) {
             Err(error) if clusters::are_several(&error) => {
                 return clusters::status(
-                    &arguments.person.identity()?,
+                    &arguments.operator.identity()?,
                     arguments.output,
                     arguments.check,
                 );
             }
-            view => (view?, own(&arguments.person)?),
+            view => (view?, own(&arguments.operator)?),
         },
     };
     let view = view.assessed();
@@ -180,7 +180,7 @@ pub(super) fn table(view: &ClusterView, from_plane: bool) {
     }
     let next = next(view);
     for line in answers::lines(view, Span::ZERO).into_iter().chain([next.line()]) {
-        output::labelled(line.label.word(), INDENTS.0, &line.said.to_string());
+        output::labelled(line.label.word(), INDENTS.0, &line.reported.to_string());
     }
     next.shell.iter().for_each(|command| output::labelled("", INDENTS.0, command));
     say!("");
@@ -256,7 +256,7 @@ fn details(view: &ClusterView, from_plane: bool) {
         print("last change", &format!("{}{}", run.body.title(), by.unwrap_or_default()));
     }
     for line in last.into_iter().chain([headline::cost(view, Span::ZERO)]) {
-        print(line.label.word(), &line.said.without_offer_of(":run").to_string());
+        print(line.label.word(), &line.reported.without_offer_of(":run").to_string());
     }
     if from_plane && view.source == quorate_model::view::Maker::Plane {
         print("failover", &quorate_presentation::incident::last_failover(view));

@@ -82,13 +82,13 @@ enum Command {
         #[arg(long)]
         online: bool,
         #[command(flatten)]
-        person: crate::identity::IdentityArguments,
+        operator: crate::identity::IdentityArguments,
     },
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    if let Command::RotateKey { online: true, person } = &arguments.command {
-        return crate::schedule::rotate_key(person);
+    if let Command::RotateKey { online: true, operator } = &arguments.command {
+        return crate::schedule::rotate_key(operator);
     } else if let Command::Member { promote } = arguments.command {
         // An error in a cluster's files must not stop etcd.
         return crate::member::run(&arguments.config, promote);

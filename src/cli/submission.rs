@@ -14,7 +14,7 @@ use quorate_model::avoidable_loss::LossKind;
 use quorate_model::cost::Warning;
 use quorate_model::plan::{Plan, Proposal};
 use quorate_model::record::RecordKind;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::text::counted;
 use quorate_model::{Digest, NodeId, NotDone, WallTime, view};
 use quorate_os as os;
@@ -47,7 +47,7 @@ pub(super) struct AcceptLoss {
 #[derive(Debug, Args)]
 pub(super) struct Submission {
     #[command(flatten)]
-    pub(super) person: IdentityArguments,
+    pub(super) operator: IdentityArguments,
     /// Confirm with the node name that the plan asks for; prompted for on a terminal.
     ///
     /// Otherwise, or if approvals are missing, the plan stays pending for `quorate execute`.
@@ -63,7 +63,7 @@ pub(super) struct Submission {
 
 /// Makes and prints a plan, and executes it if it is confirmed and approved.
 pub(super) fn submit(arguments: &Submission, proposal: Proposal) -> Result<Outcome> {
-    let Submission { person: operator, confirm, reason, output } = arguments;
+    let Submission { operator, confirm, reason, output } = arguments;
     let identity = operator.identity()?;
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
@@ -212,8 +212,8 @@ async fn withdraw(client: &Client, plan: Digest) {
     if view.plan.is_none_or(|pending| pending.digest() != plan) {
         return;
     }
-    let order = PersonOrder::Dismiss { plan, reason: "it was not executed".into() };
-    if let Ok(CallReply::Accepted { plan }) = client.call(&CallRequest::Order(order)).await {
+    let request = OperatorRequest::Dismiss { plan, reason: "it was not executed".into() };
+    if let Ok(CallReply::Accepted { plan }) = client.call(&CallRequest::Operate(request)).await {
         errln!("quorate: plan {} was withdrawn; nothing was changed", plan.short());
     }
 }
@@ -224,7 +224,7 @@ pub(super) async fn propose(
 ) -> Result<std::result::Result<(Plan, Digest), Outcome>> {
     let is_recent = wanted.maintenance.is_some() || wanted.divert.is_some();
     let repairs = wanted.maintenance.as_ref().is_some_and(|wanted| wanted.repair().is_some());
-    let request = CallRequest::Order(PersonOrder::Propose(wanted));
+    let request = CallRequest::Operate(OperatorRequest::Propose(wanted));
     match IdentityArguments::call(client, request).await? {
         CallReply::Plan { plan, digest }
             if is_recent && plan.maintenance.is_none() && plan.diversion.is_none()
@@ -320,7 +320,7 @@ pub(super) async fn confirm_and_run(
         .approve(signed, &identity.name, reason.as_deref().unwrap_or(CONFIRMED), expires)
         .map_err(|e| eyre!("signing: {e}"))?;
     let request =
-        CallRequest::Order(PersonOrder::Execute { plan: digest.clone(), demoted, approval });
+        CallRequest::Operate(OperatorRequest::Execute { plan: digest.clone(), demoted, approval });
     match client.call(&request).await {
         Ok(CallReply::Accepted { .. }) => follow(client, &digest, format).await,
         Ok(CallReply::Refused(refused)) => {

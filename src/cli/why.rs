@@ -7,9 +7,9 @@ use quorate_client::verify;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::Span;
 use quorate_model::plan::Check;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::{Explanation, PhaseView, band};
-use quorate_model::words::Part;
+use quorate_model::wording::Part;
 use quorate_os::errln;
 use quorate_presentation::recovery_reasons;
 
@@ -23,7 +23,7 @@ pub(super) struct WhyArguments {
     /// Cluster ID; default: the cluster that the control plane manages.
     name: Option<String>,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     #[command(flatten)]
     files: FileArguments,
     /// Show the decisions of this recent period.
@@ -37,7 +37,7 @@ pub(super) struct WhyArguments {
 #[derive(Debug, Args)]
 pub(super) struct VerifyArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     #[command(flatten)]
     files: FileArguments,
     /// Reason to record in the audit log.
@@ -51,17 +51,17 @@ pub(super) struct VerifyArguments {
 #[derive(Debug, Args)]
 pub(super) struct AcknowledgeArguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// What you found, to record in the audit log.
     #[arg(long)]
     reason: String,
 }
 
 pub(super) fn why(arguments: &WhyArguments) -> Result<Outcome> {
-    let explanation = match arguments.files.with(&arguments.person)?.warm_cluster()? {
+    let explanation = match arguments.files.with(&arguments.operator)?.warm_cluster()? {
         Some(warm) => warm.explain(),
         None => {
-            let identity = arguments.person.identity()?;
+            let identity = arguments.operator.identity()?;
             let within = Span(u64::try_from(arguments.within.as_nanos()).unwrap_or(u64::MAX));
             let reply = crate::runtime()?.block_on(async {
                 IdentityArguments::call(
@@ -179,12 +179,12 @@ fn table(e: &Explanation, within: &str) {
 
 /// Prints the recovery options of an unhealthy cluster, each with its command.
 fn print_recovery_options(phase: &PhaseView) {
-    if phase.ways_out.is_empty() {
+    if phase.recovery_options.is_empty() {
         return;
     }
     say!("");
     say!("recovery options");
-    for way in &phase.ways_out {
+    for way in &phase.recovery_options {
         say!("  - {}", recovery_reasons::whole(way));
         if let Some(command) = way.act.command() {
             say!("      {command}");
@@ -193,11 +193,11 @@ fn print_recovery_options(phase: &PhaseView) {
 }
 
 pub(super) fn verify(arguments: &VerifyArguments) -> Result<Outcome> {
-    if let Some(warm) = arguments.files.with(&arguments.person)?.warm_cluster()? {
+    if let Some(warm) = arguments.files.with(&arguments.operator)?.warm_cluster()? {
         let (parts, confidence) = warm.verify_by_a_write();
         return Ok(verified(&parts, confidence, arguments.output));
     }
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let (parts, confidence) = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         match verify::prove(&client, &arguments.reason).await? {
@@ -215,7 +215,7 @@ fn verified(parts: &[Part], confidence: u64, format: Option<Format>) -> Outcome 
         ),
         Format::Table => {
             for part @ (name, _, found) in parts {
-                say!("{} {name:<12} {found}", quorate_model::words::mark(part));
+                say!("{} {name:<12} {found}", quorate_model::wording::mark(part));
             }
             say!("confidence {confidence} of 100 ({})", band(confidence));
         }
@@ -224,11 +224,14 @@ fn verified(parts: &[Part], confidence: u64, format: Option<Format>) -> Outcome 
 }
 
 pub(super) fn acknowledge(arguments: &AcknowledgeArguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
-    let order = PersonOrder::Acknowledge { reason: arguments.reason.clone() };
+    let identity = arguments.operator.identity()?;
+    let request = OperatorRequest::Acknowledge { reason: arguments.reason.clone() };
     let reply = crate::runtime()?.block_on(async {
-        IdentityArguments::call(&IdentityArguments::client(&identity)?, CallRequest::Order(order))
-            .await
+        IdentityArguments::call(
+            &IdentityArguments::client(&identity)?,
+            CallRequest::Operate(request),
+        )
+        .await
     })?;
     match reply {
         CallReply::Accepted { .. } => {

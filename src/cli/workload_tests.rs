@@ -2,7 +2,7 @@
 
 use quorate_model::Span;
 use quorate_model::finding::{Action, Code};
-use quorate_model::observation::{Blocked, LockWaits, Room};
+use quorate_model::observation::{Blocked, DiskSpace, LockWaits};
 use quorate_model::sessions::Owner;
 use quorate_model::view::{ClusterState, ClusterView};
 use quorate_model::vitals::{Vital, Vitals};
@@ -87,10 +87,10 @@ fn an_unknown_refusal_is_quoted_and_its_outage_begins_with_the_last_write() {
     }
     let view = plane.controller.view();
     assert_eq!(view.findings[0].summary, "n1 refuses writes: out of widgets");
-    let moves = |option: &quorate_model::recovery::WayOut| {
+    let moves = |option: &quorate_model::recovery::RecoveryOption| {
         matches!(option.act, quorate_model::recovery::Act::Propose(_))
     };
-    assert!(!view.phase.ways_out.iter().any(moves), "{:?}", view.phase.ways_out);
+    assert!(!view.phase.recovery_options.iter().any(moves), "{:?}", view.phase.recovery_options);
     let incident = plane.controller.open_incident().unwrap();
     assert_eq!(incident.title, view.findings[0].summary);
     assert_eq!(incident.application_outage(plane.wall()).as_millis() / 500, 23);
@@ -137,8 +137,8 @@ fn a_read_only_default_has_its_own_remedy_and_no_failover_runbook() {
 fn a_filling_disk_names_its_figure_and_the_slot_that_fills_it() {
     let filled = |used: u64, name: &str| {
         after(2, |e| {
-            let room = Room::new("data", "/data", (1 << 40, 2 << 40));
-            e.node(1).rooms = vec![room];
+            let space = DiskSpace::new("data", "/data", (1 << 40, 2 << 40));
+            e.node(1).disks = vec![space];
             let slot = serde_json::json!({"name": name, "logical": false, "active": false, "holds": 0, "carried": false});
             e.serving(1).slots = vec![serde_json::from_value(slot).unwrap()];
             vitals(e).set_each(Vital::UsedBytes, [("/data".into(), used << 30)]);
@@ -249,7 +249,7 @@ fn a_hold_does_not_explain_a_part_that_never_reports() {
 #[test]
 fn a_volume_without_space_for_a_segment_ranks_before_the_standby_that_it_stops() {
     let view = after(16, |e| {
-        e.node(2).rooms = vec![Room::new("wal", "/wal", (9 << 20, 1 << 30))];
+        e.node(2).disks = vec![DiskSpace::new("wal", "/wal", (9 << 20, 1 << 30))];
         e.node(2).resource.receiving_from = None;
     });
     assert_eq!(next(&view).text, "You: free disk space on n2");

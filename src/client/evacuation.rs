@@ -129,10 +129,12 @@ async fn plan_part(client: &Client, part: &EvacuationPart) -> Result<(Digest, Wa
     };
     let plan = match view.plan.clone().filter(is_kept) {
         Some(plan) => plan,
-        None => match ask(client, cluster, CallRequest::Order(change.order(&part.reason))).await? {
-            CallReply::Plan { plan, .. } => *plan,
-            _ => return Err(refused(cluster, "unexpected reply")),
-        },
+        None => {
+            match ask(client, cluster, CallRequest::Operate(change.request(&part.reason))).await? {
+                CallReply::Plan { plan, .. } => *plan,
+                _ => return Err(refused(cluster, "unexpected reply")),
+            }
+        }
     };
     evacuation::still_fits(change, &plan).map_err(|why| refused(cluster, why))?;
     let request = view_of(client, cluster).await?.approvals.request;

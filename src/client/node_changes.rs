@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use quorate_access::ApprovalKey;
 use quorate_messages::{CallReply, CallRequest, reply};
-use quorate_model::command::{AloneOrder, VoterOrder};
+use quorate_model::command::{CommitAloneRequest, VoterRequest};
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::Approval;
 use quorate_model::record::ChainedRecord;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::ClusterView;
 use quorate_model::{Member, NodeId, NotDone, Span, WallTime, rules};
 use quorate_wire::channel::{Client, Refused};
@@ -96,7 +96,7 @@ async fn drain(client: &Client, node: &NodeId, reason: Option<&str>) -> Result<C
     let reason = reason.map(str::to_owned);
     let drains = reason.is_some();
     if let Err(ended) =
-        send_request(client, PersonOrder::Drain { node: node.clone(), reason }).await?
+        send_request(client, OperatorRequest::Drain { node: node.clone(), reason }).await?
     {
         return Ok(ended);
     }
@@ -119,8 +119,8 @@ async fn restart(client: &Client, node: &NodeId, reason: &str) -> Result<Changed
     };
     let before = current_view(client).await?;
     let postmaster = found(&before).and_then(|r| r.pids.postmaster);
-    let order = PersonOrder::Restart { node: node.clone(), reason: reason.to_owned() };
-    if let Err(ended) = send_request(client, order).await? {
+    let request = OperatorRequest::Restart { node: node.clone(), reason: reason.to_owned() };
+    if let Err(ended) = send_request(client, request).await? {
         return Ok(ended);
     }
     // A receiver also connects if it cannot write, so it has to flush WAL, unless it lacked none.
@@ -149,26 +149,26 @@ async fn change_voters(
     signer: Signer<'_>,
 ) -> Result<Changed, Refused> {
     let before = current_view(client).await?;
-    let order = match voter_order(&before, change, node, reason) {
-        Ok(order) => order,
+    let instruction = match voter_order(&before, change, node, reason) {
+        Ok(instruction) => instruction,
         Err(why) => return Ok(Changed::NotAsked(why)),
     };
     let Signer { key, name, expires } = signer;
-    let approval = match key.approve(order.digest(), name, reason, expires) {
+    let approval = match key.approve(instruction.digest(), name, reason, expires) {
         Ok(approval) => approval,
         Err(why) => return Ok(Changed::NotAsked(why)),
     };
-    let asked = PersonOrder::Voters { order: order.clone(), approval };
+    let asked = OperatorRequest::Voters { instruction: instruction.clone(), approval };
     if let Err(ended) = send_request(client, asked).await? {
         return Ok(ended);
     }
-    let words = order.words();
+    let words = instruction.describe();
     let done = |now: &ClusterView| {
         let report = holder(now).ok()?;
         let vote = &report.vote;
-        let out = order.remove.as_ref().is_none_or(|m| !vote.members.contains(m));
-        let inside = order.add.as_ref().is_none_or(|m| vote.members.contains(m));
-        let newer = vote.voters_version > order.from_version;
+        let out = instruction.remove.as_ref().is_none_or(|m| !vote.members.contains(m));
+        let inside = instruction.add.as_ref().is_none_or(|m| vote.members.contains(m));
+        let newer = vote.voters_version > instruction.from_version;
         (out && inside && newer && report.activity.is_empty()).then(|| {
             let voters = vote.members.len();
             let may_fail = voters.saturating_sub(1) / 2;
@@ -186,11 +186,13 @@ async fn change_voters(
 /// Sends the request, and waits until the primary's commits need no standby.
 pub async fn commit_alone(
     client: &Client,
-    order: AloneOrder,
+    instruction: CommitAloneRequest,
     approvals: Vec<Approval>,
 ) -> Result<Changed, Refused> {
     let before = current_view(client).await?;
-    if let Err(ended) = send_request(client, PersonOrder::CommitAlone { order, approvals }).await? {
+    if let Err(ended) =
+        send_request(client, OperatorRequest::CommitAlone { instruction, approvals }).await?
+    {
         return Ok(ended);
     }
     let primary = match holder(&before) {
@@ -234,8 +236,11 @@ async fn await_outcome(
 }
 
 /// Sends a request. The inner error is the final result if the plane refused it.
-async fn send_request(client: &Client, order: PersonOrder) -> Result<Result<(), Changed>, Refused> {
-    Ok(match client.call(&CallRequest::Order(order)).await? {
+async fn send_request(
+    client: &Client,
+    request: OperatorRequest,
+) -> Result<Result<(), Changed>, Refused> {
+    Ok(match client.call(&CallRequest::Operate(request)).await? {
         CallReply::Accepted { .. } => Ok(()),
         CallReply::Refused(why) => Err(Changed::Refused(why)),
         _ => return Err(client.refused(&unexpected())),
@@ -256,7 +261,7 @@ fn voter_order(
     change: NodeChange,
     node: &NodeId,
     reason: &str,
-) -> Result<VoterOrder, String> {
+) -> Result<VoterRequest, String> {
     let holder = holder(view)?;
     let voter = holder.vote.members.iter().find(|m| m.node == *node).cloned();
     let (remove, add) = if change == NodeChange::Remove {
@@ -283,7 +288,7 @@ fn voter_order(
             (_, voter) => (voter, Some(new)),
         }
     };
-    Ok(VoterOrder {
+    Ok(VoterRequest {
         cluster: view.cluster.clone(),
         from_version: holder.vote.voters_version,
         remove,

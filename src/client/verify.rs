@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_messages::{CallReply, CallRequest};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::ClusterView;
-use quorate_model::words::{PartName, Proof};
+use quorate_model::wording::{PartName, Proof};
 use quorate_wire::channel::{Client, Refused};
 
 /// How long to wait for the write, which waits for standbys. The result reports a write that did
@@ -30,8 +30,8 @@ pub async fn prove(client: &Client, reason: &str) -> Result<CallReply, Refused> 
         CallReply::View(view) => proof(&view),
         _ => None,
     };
-    let order = PersonOrder::Verify { reason: reason.to_owned() };
-    let refused = match client.call(&CallRequest::Order(order)).await? {
+    let request = OperatorRequest::Verify { reason: reason.to_owned() };
+    let refused = match client.call(&CallRequest::Operate(request)).await? {
         CallReply::Refused(why) => Some(why.to_string()),
         _ => None,
     };
@@ -49,7 +49,7 @@ pub async fn prove(client: &Client, reason: &str) -> Result<CallReply, Refused> 
     let mut reply = client.call(&CallRequest::Verify).await?;
     if let (CallReply::Verified { parts, confidence }, Some(why)) = (&mut reply, refused) {
         parts.retain(|(name, ..)| *name != PartName::Write);
-        parts.push(Proof::NotAllowed { said: why }.part(false));
+        parts.push(Proof::NotAllowed { reported: why }.part(false));
         *confidence = quorate_engine::confidence(parts);
     }
     Ok(reply)

@@ -199,7 +199,7 @@ impl Param {
 
 impl Command {
     /// The program and its arguments, with the parameters' values in place.
-    pub fn words(&self, values: &BTreeMap<String, String>) -> Result<Vec<String>, String> {
+    pub fn describe(&self, values: &BTreeMap<String, String>) -> Result<Vec<String>, String> {
         let one = |word: &String| {
             let Some((name, param)) =
                 placeholder(word).and_then(|name| self.params.get_key_value(name))
@@ -235,12 +235,12 @@ impl Command {
 mod tests {
     use super::*;
 
-    fn words(rest: &str, value: &str) -> Result<Vec<String>, String> {
+    fn describe(rest: &str, value: &str) -> Result<Vec<String>, String> {
         let commands =
             Commands::parse(&format!("{{name: c, permission: 'continuity:operate', {rest}}}"))
                 .map_err(|problem| problem.to_string())?;
         let values = [("a".into(), value.into())].into();
-        commands.find("c", &values)?.words(&values)
+        commands.find("c", &values)?.describe(&values)
     }
 
     #[test]
@@ -251,9 +251,9 @@ mod tests {
             ("{one_of: [--force]}", "--force", &["force"]),
         ] {
             let rest = format!("command: [p, '{{a}}', '{{}}'], params: {{a: {param}}}");
-            assert_eq!(words(&rest, valid).unwrap(), ["p", valid, "{}"]);
+            assert_eq!(describe(&rest, valid).unwrap(), ["p", valid, "{}"]);
             invalid.iter().for_each(|value| {
-                assert!(words(&rest, value).unwrap_err().contains("expected"), "{value}")
+                assert!(describe(&rest, value).unwrap_err().contains("expected"), "{value}")
             });
         }
     }
@@ -270,7 +270,7 @@ mod tests {
                 "no command c for this cluster",
             ),
         ] {
-            assert!(words(rest, "x").unwrap_err().contains(why), "{rest}");
+            assert!(describe(rest, "x").unwrap_err().contains(why), "{rest}");
         }
     }
 }

@@ -13,7 +13,7 @@ use std::path::Path;
 use bstr::{BString, ByteSlice as _, ByteVec as _};
 use quorate_model::route::{AccessRules, Route};
 use quorate_model::topology::{Cluster, Node, Role};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::agent::PostgresConfig;
 use crate::problem::Spanned;

@@ -122,7 +122,7 @@ pub(super) fn pooled_users(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_model::words::joined;
+    use quorate_model::wording::joined;
 
     #[test]
     fn the_servers_admit_the_pooler_only_for_users_who_have_a_rule() {

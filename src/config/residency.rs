@@ -235,8 +235,10 @@ pub(super) fn check(
                 .nearest(&exception.class.value, classes.keys().map(String::as_str)));
         }
         if exception.basis != TransferBasis::ExplicitConsent && exception.version.is_none() {
-            let what =
-                format!("a residency exception under {} needs a version", exception.basis.words());
+            let what = format!(
+                "a residency exception under {} needs a version",
+                exception.basis.describe()
+            );
             return Err(Problem::at(path, &exception.class, what));
         }
         if let Some(what) = forbids(&exception.class.value, &exception.to) {

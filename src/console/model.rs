@@ -8,7 +8,7 @@ use quorate_access::permissions::Permissions;
 use quorate_config::Identity;
 use quorate_config::identity::Context;
 use quorate_model::view::{ClusterView, Maker, RunView};
-use quorate_model::words::Part;
+use quorate_model::wording::Part;
 use quorate_model::{ClusterId, Digest, NodeId, NotDone, Span, Timestamp, WallTime};
 use quorate_presentation::number;
 use tui_input::Input;

@@ -15,7 +15,7 @@ use quorate_model::view::{ClusterState, ClusterView, Phase};
 use quorate_model::{ClusterId, Span, Timestamp};
 use quorate_os as os;
 use quorate_os::errln;
-use quorate_presentation::votes::HEARD;
+use quorate_presentation::votes::SEEN_WITHIN;
 use quorate_supervised::Servers;
 use ratatui::Terminal;
 use ratatui::backend::Backend as _;
@@ -55,7 +55,7 @@ pub enum Source {
 /// Progress of a lab that is starting.
 pub enum Step {
     /// A progress message.
-    Said(String),
+    Sentence(String),
     /// The lab is running and accepts this identity.
     Ready(Box<Identity>),
     /// The state of a drill.
@@ -263,7 +263,7 @@ pub async fn run_with(
             Some((identity, clusters)) = discovered.recv() => { runner.add_clusters(&identity, clusters); None }
             Some((stretch, found)) = sampled.recv() => { runner.model.on_samples(stretch, found); Some(Event::Tick) }
             step = next_step(&mut starting) => match step {
-                Some(Ok(Step::Said(text))) => Some(Event::Progress(text)),
+                Some(Ok(Step::Sentence(text))) => Some(Event::Progress(text)),
                 Some(Ok(Step::Ready(identity))) => { runner.connect(vec![*identity]); None }
                 Some(Err(why)) => Some(Event::Failed(why)),
                 Some(Ok(Step::Drill(progress))) => Some(Event::Drill(progress)),
@@ -389,13 +389,13 @@ fn restore_views(model: &mut Model, source: &Source, cluster: Option<String>, re
 /// tick.
 fn can_wait(model: &Model, event: &Event) -> bool {
     let Event::View(_, next) = event else { return false };
-    let is_calm = |view: &ClusterView| {
+    let is_steady = |view: &ClusterView| {
         (view.state, view.phase.phase) == (ClusterState::Healthy, Phase::Steady)
     };
     model.clusters.get(&next.cluster).is_some_and(|seen| {
-        seen.age(model.moment.now) < HEARD
-            && is_calm(&seen.view)
-            && is_calm(next)
+        seen.age(model.moment.now) < SEEN_WITHIN
+            && is_steady(&seen.view)
+            && is_steady(next)
             && seen.view.record_count == next.record_count
     })
 }

@@ -12,7 +12,7 @@ use quorate_model::message::Message;
 use quorate_model::operation::Operation;
 use quorate_model::permission::Privilege;
 use quorate_model::plan::{Approval, Plan, PlanKind};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::runbook::{RunbookRequest, StepInput};
 use quorate_model::schedule::Work;
 use quorate_model::text::{TEXT_MAX, counted};
@@ -69,7 +69,7 @@ impl Controller {
             .map_err(Rejection::Denied)?;
         admit_size(request)?;
         match request {
-            CallRequest::Order(order) => self.admit_order(who, order, wall)?,
+            CallRequest::Operate(instruction) => self.admit_order(who, instruction, wall)?,
             CallRequest::Approval(request) => self.admit_approval(who, request, wall)?,
             CallRequest::Runbook(request) => {
                 admit_texts(request)?;
@@ -103,20 +103,25 @@ impl Controller {
         Ok(())
     }
 
-    fn admit_order(&self, who: &str, order: &PersonOrder, wall: WallTime) -> Result<(), NotDone> {
+    fn admit_order(
+        &self,
+        who: &str,
+        instruction: &OperatorRequest,
+        wall: WallTime,
+    ) -> Result<(), NotDone> {
         let engine = &self.engine;
         let signed = |digest: Digest, signatures: &[Approval], signers, privilege| {
             access::check_signers(&digest, signatures, (signers, privilege), &self.allowlist, wall)
                 .map_err(approval_refused)
         };
-        use quorate_model::request::PersonOrder::{History, Hold, Override, Restart, Voters};
+        use quorate_model::request::OperatorRequest::{History, Hold, Override, Restart, Voters};
         if let Voters { .. } | Override { .. } | History { .. } | Restart { .. } | Hold { .. } =
-            order
+            instruction
         {
-            engine.needs_agents(&order.words())?;
+            engine.needs_agents(&instruction.describe())?;
         }
-        match order {
-            PersonOrder::Propose(proposal) => {
+        match instruction {
+            OperatorRequest::Propose(proposal) => {
                 self.approvals.protect()?;
                 engine.would_propose(who, proposal)?;
                 self.admit_diversion(proposal.divert, proposal.divert_to.as_ref())?;
@@ -130,28 +135,28 @@ impl Controller {
                     workflow::check_accepted_loss(&plan, &self.allowlist).map_err(approval_refused)
                 })
             }
-            PersonOrder::Execute { plan, demoted, approval } => {
+            OperatorRequest::Execute { plan, demoted, approval } => {
                 self.admit_execution(who, plan, demoted, approval, wall)
             }
-            PersonOrder::Dismiss { plan, .. } => engine.would_dismiss(plan),
-            PersonOrder::Voters { order, approval } => {
+            OperatorRequest::Dismiss { plan, .. } => engine.would_dismiss(plan),
+            OperatorRequest::Voters { instruction, approval } => {
                 let signatures = std::slice::from_ref(approval);
-                signed(order.digest(), signatures, 1, Privilege::ManageCluster)?;
-                engine.would_change_voters(order)
+                signed(instruction.digest(), signatures, 1, Privilege::ManageCluster)?;
+                engine.would_change_voters(instruction)
             }
-            PersonOrder::Override { order, approvals } => {
-                signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
-                engine.would_override(order)
+            OperatorRequest::Override { instruction, approvals } => {
+                signed(instruction.digest(), approvals, 2, Privilege::EmergencyOverride)?;
+                engine.would_override(instruction)
             }
-            PersonOrder::CommitAlone { order, approvals } => {
-                signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
-                engine.would_commit_alone(order)
+            OperatorRequest::CommitAlone { instruction, approvals } => {
+                signed(instruction.digest(), approvals, 2, Privilege::EmergencyOverride)?;
+                engine.would_commit_alone(instruction)
             }
-            PersonOrder::History { order, approvals } => {
-                signed(order.digest(), approvals, 2, Privilege::EmergencyOverride)?;
-                engine.would_take_history(order).and_then(|()| engine.no_lease_runs())
+            OperatorRequest::History { instruction, approvals } => {
+                signed(instruction.digest(), approvals, 2, Privilege::EmergencyOverride)?;
+                engine.would_take_history(instruction).and_then(|()| engine.no_lease_runs())
             }
-            PersonOrder::Drain { node, reason } => {
+            OperatorRequest::Drain { node, reason } => {
                 engine.would_drain(node, reason.is_some())?;
                 let needs_approval =
                     reason.is_some() && self.allowlist.rbac().workflow_for(false).is_some();
@@ -166,19 +171,19 @@ impl Controller {
                     None => Ok(()),
                 }
             }
-            PersonOrder::Restart { .. } if engine.cluster().service.is_some() => {
+            OperatorRequest::Restart { .. } if engine.cluster().service.is_some() => {
                 refused("service", "agents do not start or stop a service")
             }
-            PersonOrder::Restart { node, .. } => engine.would_restart(node),
-            PersonOrder::Copy { to_time, node, .. } => {
+            OperatorRequest::Restart { node, .. } => engine.would_restart(node),
+            OperatorRequest::Copy { to_time, node, .. } => {
                 engine.copy_node(*to_time, node.as_ref()).map(drop)
             }
-            PersonOrder::Backup { task, node } => {
+            OperatorRequest::Backup { task, node } => {
                 engine.backup_node(*task, node.as_ref()).map(drop)
             }
-            PersonOrder::AbortRollout { .. } => engine.would_abort_rollout(),
-            PersonOrder::Hold { lasts, .. } => engine.would_hold(*lasts),
-            PersonOrder::Acknowledge { .. } | PersonOrder::Verify { .. } => Ok(()),
+            OperatorRequest::AbortRollout { .. } => engine.would_abort_rollout(),
+            OperatorRequest::Hold { lasts, .. } => engine.would_hold(*lasts),
+            OperatorRequest::Acknowledge { .. } | OperatorRequest::Verify { .. } => Ok(()),
         }
     }
 

@@ -9,7 +9,7 @@ use quorate_messages::CallReply;
 use quorate_model::approval::{ApprovalRequest, Ending, PastRequest, Remark, Review};
 use quorate_model::event::EventFacts;
 use quorate_model::plan::Approval;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::rules::{self, RuleId};
 use quorate_model::text::{counted, visible};
 use quorate_model::{Digest, NotDone, Span, WallTime};
@@ -283,8 +283,9 @@ impl Controller {
                 let data = json!({"plan": plan, "rejection": signature});
                 self.audit(transaction, rules::REJECTED, who, &text, data);
                 self.end_request(transaction, Ending::Rejected, who, &signature.reason);
-                let order = PersonOrder::Dismiss { plan: plan.clone(), reason: "rejected".into() };
-                self.feed(transaction, Input::Person { who: who.to_owned(), order });
+                let instruction =
+                    OperatorRequest::Dismiss { plan: plan.clone(), reason: "rejected".into() };
+                self.feed(transaction, Input::Operator { who: who.to_owned(), instruction });
                 plan
             }
             ApprovalRequest::CloseReview { plan, reason } => {
@@ -320,8 +321,8 @@ impl Controller {
         if self.approvals.open.as_ref().is_some_and(|open| open.plan == plan) {
             self.end_request(transaction, Ending::Withdrawn, who, &reason);
         }
-        let order = PersonOrder::Dismiss { plan, reason };
-        self.feed(transaction, Input::Person { who: who.to_owned(), order });
+        let instruction = OperatorRequest::Dismiss { plan, reason };
+        self.feed(transaction, Input::Operator { who: who.to_owned(), instruction });
     }
 
     /// Starts an admitted execution.

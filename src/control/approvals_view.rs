@@ -3,7 +3,7 @@
 use quorate_model::approval::{ApprovalsView, Change, Remark, RequestView};
 use quorate_model::plan::{Candidate, Check, Plan};
 use quorate_model::view::ClusterView;
-use quorate_model::words::CheckName;
+use quorate_model::wording::CheckName;
 use quorate_model::{NodeId, Span};
 
 use crate::Controller;

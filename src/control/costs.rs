@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_engine::planning::costs::Readings;
 use quorate_model::cost::{Costs, Workload, WorkloadReply, WorkloadRequest};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{ClusterId, Digest, NodeId, Span, Timestamp, rules};
 use quorate_presentation as presentation;
 use serde_json::json;

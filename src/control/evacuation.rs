@@ -8,7 +8,7 @@ use quorate_model::evacuation::{EvacuationPart, EvacuationRequest, Standing};
 use quorate_model::link::Divert;
 use quorate_model::message::Message;
 use quorate_model::plan::Approval;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::text::{counted, visible};
 use quorate_model::view::ClusterView;
 use quorate_model::{ClusterId, Digest, NodeId, NotDone, Timestamp, WallTime, rules};
@@ -169,8 +169,8 @@ impl Controller {
     ) {
         let pending = self.engine.snapshot().pending.as_ref();
         let demoted = pending.and_then(|p| p.plan.demoted()).map_or("", NodeId::as_str).to_owned();
-        let order = PersonOrder::Execute { plan: part.plan.clone(), demoted, approval };
-        match self.submit(transaction, &part.requested_by, &CallRequest::Order(order)) {
+        let instruction = OperatorRequest::Execute { plan: part.plan.clone(), demoted, approval };
+        match self.submit(transaction, &part.requested_by, &CallRequest::Operate(instruction)) {
             Ok(_) => self.set_standing(transaction, "plane", Standing::Running),
             Err(rejection) => {
                 let request = self.approvals_view().request;

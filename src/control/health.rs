@@ -69,7 +69,7 @@ impl Controller {
             .engine
             .domain_losses(facts.as_ref().map_or(&Places::default(), |facts| &facts.places));
         let way_back = after_regional_failover(&view).and_then(|(_, way)| way);
-        view.phase.ways_out.extend(way_back);
+        view.phase.recovery_options.extend(way_back);
         facts.iter().for_each(|facts| facts.show(&mut view));
         if let IfDied::Judged(death) = &mut view.outlook.if_primary_died {
             let is_host = |loss: &&DomainLoss| {

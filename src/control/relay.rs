@@ -5,7 +5,7 @@ use quorate_access as access;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::approval::ApprovalRequest;
 use quorate_model::plan::Approval;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::{Digest, NodeId, NotDone, rules};
 use serde_json::json;
 
@@ -52,9 +52,12 @@ impl Controller {
             let pending = self.engine.snapshot().pending.as_ref();
             let demoted =
                 pending.and_then(|p| p.plan.demoted()).map_or("", NodeId::as_str).to_owned();
-            let order =
-                PersonOrder::Execute { plan: plan.clone(), demoted, approval: signature.clone() };
-            self.submit_for(transaction, who, signature, &CallRequest::Order(order))?;
+            let instruction = OperatorRequest::Execute {
+                plan: plan.clone(),
+                demoted,
+                approval: signature.clone(),
+            };
+            self.submit_for(transaction, who, signature, &CallRequest::Operate(instruction))?;
         }
         Ok(CallReply::Accepted { plan: plan.clone() })
     }

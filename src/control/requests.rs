@@ -4,7 +4,7 @@ use quorate_engine::{Decision, Input, RefusedRequest};
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::event::{EventFacts, RefusedKind};
 use quorate_model::message::Kind;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::text::{TEXT_MAX, shortened};
 use quorate_model::{Digest, NodeId, NotDone, Timestamp, WallTime, rules};
 
@@ -57,7 +57,9 @@ impl Controller {
     ) -> Result<Option<CallReply>, Rejection> {
         self.admit(who, request, transaction.wall)?;
         Ok(Some(match request {
-            CallRequest::Order(order) => self.order(transaction, who, order.clone())?,
+            CallRequest::Operate(instruction) => {
+                self.operator_request(transaction, who, instruction.clone())?
+            }
             CallRequest::Approval(request) => self.approval(transaction, who, request),
             CallRequest::Runbook(request) => self.runbook(transaction, who, request)?,
             CallRequest::Incident(request) => self.incident(transaction, who, request)?,
@@ -133,7 +135,7 @@ impl Controller {
             (_, Rejection::Refused(why)) if why.why.is(Kind::UnfinishedTask) => {
                 RefusedKind::UnfinishedTask
             }
-            (CallRequest::Order(PersonOrder::Propose(what)), _) if what.is_role_change() => {
+            (CallRequest::Operate(OperatorRequest::Propose(what)), _) if what.is_role_change() => {
                 RefusedKind::RoleChange
             }
             _ => RefusedKind::Other,
@@ -149,10 +151,10 @@ impl Controller {
                 (why, Answer::Reply(CallReply::Refused(refusal)))
             }
         };
-        let stranger = !self.allowlist.is_member(who);
+        let unknown_identity = !self.allowlist.is_member(who);
         let [who, asked, why] =
-            [who, &request.words(), &why].map(|text| shortened(text, 2 * TEXT_MAX));
-        let refused = RefusedRequest { who, stranger, asked, why };
+            [who, &request.describe(), &why].map(|text| shortened(text, 2 * TEXT_MAX));
+        let refused = RefusedRequest { who, unknown_identity, asked, why };
         let earlier = transaction.decision.records().len();
         self.feed(transaction, Input::Refused(refused));
         for record in &mut transaction.decision.records_mut()[earlier..] {
@@ -163,25 +165,27 @@ impl Controller {
         answer
     }
 
-    pub(super) fn order(
+    pub(super) fn operator_request(
         &mut self,
         transaction: &mut Transaction,
         who: &str,
-        order: PersonOrder,
+        instruction: OperatorRequest,
     ) -> Result<CallReply, NotDone> {
-        let subject = match &order {
-            PersonOrder::Execute { plan, .. } | PersonOrder::Dismiss { plan, .. } => plan.clone(),
-            PersonOrder::Voters { order, .. } => order.digest(),
-            PersonOrder::Override { order, .. } => order.digest(),
-            PersonOrder::History { order, .. } => order.digest(),
-            PersonOrder::CommitAlone { order, .. } => order.digest(),
+        let subject = match &instruction {
+            OperatorRequest::Execute { plan, .. } | OperatorRequest::Dismiss { plan, .. } => {
+                plan.clone()
+            }
+            OperatorRequest::Voters { instruction, .. } => instruction.digest(),
+            OperatorRequest::Override { instruction, .. } => instruction.digest(),
+            OperatorRequest::History { instruction, .. } => instruction.digest(),
+            OperatorRequest::CommitAlone { instruction, .. } => instruction.digest(),
             _ => Digest::new(""),
         };
-        let operator = |order| Input::Person { who: who.to_owned(), order };
-        match order {
-            PersonOrder::Propose(_) => {
+        let operator = |instruction| Input::Operator { who: who.to_owned(), instruction };
+        match instruction {
+            OperatorRequest::Propose(_) => {
                 let before = self.engine.snapshot().plans;
-                self.feed(transaction, operator(order));
+                self.feed(transaction, operator(instruction));
                 let snapshot = self.engine.snapshot();
                 let made = snapshot.pending.as_ref().filter(|_| snapshot.plans > before);
                 let made = made.ok_or_else(|| NotDone::new("plan", self.engine.refusal()))?;
@@ -189,13 +193,15 @@ impl Controller {
                 let digest = made.digest.clone();
                 return Ok(CallReply::Plan { plan, digest });
             }
-            PersonOrder::Execute { plan, demoted, approval } => {
+            OperatorRequest::Execute { plan, demoted, approval } => {
                 self.execute(transaction, plan, demoted, approval);
             }
-            PersonOrder::Dismiss { plan, reason } => self.withdraw(transaction, who, plan, reason),
-            PersonOrder::Copy { to_time, ref node, .. } => {
+            OperatorRequest::Dismiss { plan, reason } => {
+                self.withdraw(transaction, who, plan, reason)
+            }
+            OperatorRequest::Copy { to_time, ref node, .. } => {
                 let node = self.engine.copy_node(to_time, node.as_ref())?;
-                self.feed(transaction, operator(order));
+                self.feed(transaction, operator(instruction));
                 let id = transaction
                     .decision
                     .records()
@@ -203,21 +209,21 @@ impl Controller {
                     .find_map(|record| record.data["copy"].as_str());
                 return Ok(CallReply::BackupStarted { node, id: id.unwrap_or_default().into() });
             }
-            PersonOrder::Backup { task, ref node } => {
+            OperatorRequest::Backup { task, ref node } => {
                 let node = self.engine.backup_node(task, node.as_ref())?;
-                self.feed(transaction, operator(order));
+                self.feed(transaction, operator(instruction));
                 let id =
                     self.engine.snapshot().backup_tasks.get(&node).cloned().unwrap_or_default();
                 return Ok(CallReply::BackupStarted { node, id });
             }
-            PersonOrder::Hold { lasts: Some(_), .. } => {
-                self.feed(transaction, operator(order));
+            OperatorRequest::Hold { lasts: Some(_), .. } => {
+                self.feed(transaction, operator(instruction));
                 // An automatic failover that had already begun continues; the reply names it.
                 if let Some(plan) = self.engine.run_by_policy() {
                     return Ok(CallReply::Accepted { plan: plan.clone() });
                 }
             }
-            order => self.feed(transaction, operator(order)),
+            instruction => self.feed(transaction, operator(instruction)),
         }
         Ok(CallReply::Accepted { plan: subject })
     }

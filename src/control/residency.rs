@@ -3,7 +3,7 @@
 
 use quorate_model::flows::Survey;
 use quorate_model::plan::{Candidate, Check};
-use quorate_model::words::{CheckName, Refusal};
+use quorate_model::wording::{CheckName, Refusal};
 use quorate_model::{NotDone, rules};
 
 use crate::{Controller, Transaction};

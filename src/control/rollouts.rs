@@ -2,7 +2,7 @@
 
 use quorate_engine::{Decision, Input};
 use quorate_model::rollout::{Gates, RolloutState, Schedule};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{NotDone, Timestamp, WallTime};
 
 use crate::{Controller, Transaction};

@@ -4,10 +4,10 @@
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::approval::ApprovalsView;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::runbook::{RunbookRequest, StepInput, StepRef};
 use quorate_model::view::ClusterView;
-use quorate_model::words::Part;
+use quorate_model::wording::Part;
 use quorate_model::{Digest, NotDone, WallTime};
 use quorate_runbook::{Facts, Submission, Submitted};
 
@@ -133,7 +133,7 @@ impl Controller {
     ) {
         let pending = self.engine.snapshot().pending.as_ref().map(|pending| &pending.digest);
         if let Some(plan) = plan.filter(|plan| Some(plan) == pending) {
-            let request = CallRequest::Order(PersonOrder::Dismiss { plan, reason });
+            let request = CallRequest::Operate(OperatorRequest::Dismiss { plan, reason });
             let _ = self.submit(transaction, who, &request);
         }
     }
@@ -153,8 +153,8 @@ impl Controller {
                 self.take_up(transaction, who, reason);
                 Ok(Submitted::Plan(plan))
             }
-            Submission::Order(order) => self
-                .submit(transaction, who, &CallRequest::Order(order))
+            Submission::Operate(instruction) => self
+                .submit(transaction, who, &CallRequest::Operate(instruction))
                 .map(|_| Submitted::Accepted),
             Submission::Plan(proposals) => {
                 self.approvals.protect()?;
@@ -183,7 +183,7 @@ impl Controller {
         let mut first = None;
         for proposal in proposals {
             let kind = self.engine.would_plan(who, &proposal);
-            let request = CallRequest::Order(PersonOrder::Propose(proposal));
+            let request = CallRequest::Operate(OperatorRequest::Propose(proposal));
             let refusal = match kind.filter(|kind| !self.runs.accepts(run, *kind)) {
                 Some(kind) => {
                     self.admit(who, &request, transaction.wall)?;

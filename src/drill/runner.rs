@@ -149,7 +149,7 @@ impl Runner {
         let lab = Lab::create(dir, options, program, &mut progress)?;
         progress("initialising the primary and cloning the standbys");
         let identity = Identity::read(&lab.identity("operator")).map_err(failed)?;
-        let steady = |view: &ClusterView| measure::is_calm(view) && drill.is_steady(view);
+        let steady = |view: &ClusterView| measure::is_steady(view) && drill.is_steady(view);
         measure::until(&client(&identity)?, HEALTHY_WITHIN, "the steady state", steady).await?;
         if drill.incident() == Some(Incident::PreparedTransaction) {
             progress("restarting the servers with their settings");
@@ -314,8 +314,8 @@ impl Runner {
     /// If a process survives, or the directory cannot be removed.
     pub fn close(self) -> Result<(), DrillError> {
         // `quorate drill end` may have removed the directory, and another drill taken its name.
-        let is_ours = faults::is_locked_by(&self.setup.dir, &self.lock);
-        if !is_ours || self.setup.keep && self.setup.dir.join("lab.json").exists() {
+        let is_managed = faults::is_locked_by(&self.setup.dir, &self.lock);
+        if !is_managed || self.setup.keep && self.setup.dir.join("lab.json").exists() {
             return Ok(());
         }
         remove(&self.setup.dir)
@@ -360,7 +360,7 @@ async fn restore(
         let view = measure::picture(client).await;
         let why = match &view {
             Ok(view) if is_steady(view) => return Some(view.clone()),
-            Ok(view) if view.phase.owner == Owner::Person => {
+            Ok(view) if view.phase.owner == Owner::Operator => {
                 format!(
                     "the cluster is {} and waits for an operator in `quorate console`: {}",
                     view.state.word(),
@@ -370,7 +370,7 @@ async fn restore(
             Ok(view) => format!("the cluster is {}: {}", view.state.word(), view.why),
             Err(error) => format!("the state of the cluster is unknown: {error}"),
         };
-        if view.as_ref().is_ok_and(|view| view.phase.owner != Owner::Person) {
+        if view.as_ref().is_ok_and(|view| view.phase.owner != Owner::Operator) {
             moving = Instant::now();
         }
         if started.elapsed() > HEALTHY_WITHIN || moving.elapsed() > STUCK_FOR {

@@ -2,7 +2,7 @@
 
 use quorate_access::ApprovalKey;
 use quorate_messages::CallRequest;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::runbook::{Awaits, RunbookRequest, StepInput};
 use quorate_model::{NodeId, Span};
 use quorate_runbook::StepBody;
@@ -49,7 +49,11 @@ pub(super) fn next(session: &Session, name: &str, key: &ApprovalKey) -> Option<C
             let approval =
                 key.approve(plan.clone(), name, REASON, view.made + Span::secs(900)).ok()?;
             let demoted = demoted.map_or("", NodeId::as_str).to_owned();
-            return Some(CallRequest::Order(PersonOrder::Execute { plan, demoted, approval }));
+            return Some(CallRequest::Operate(OperatorRequest::Execute {
+                plan,
+                demoted,
+                approval,
+            }));
         }
         Awaits::Simulation | Awaits::Approval | Awaits::Cluster => return None,
     };

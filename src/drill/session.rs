@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use quorate_model::drill::{
     DrillInput, DrillProgress, DrillReport, Injected, LoadResult, ObjectiveState,
 };
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::runbook::{Awaits, Progress, RunState, RunbookRun};
 use quorate_model::view::{ClusterState, ClusterView};
 use quorate_model::{Epoch, Span, rules};
@@ -436,7 +436,7 @@ impl Session {
             Some(Ending::TimeUp) | None => "the time was up".into(),
         };
         let announced = last.and_then(|run| run.rpo.as_ref());
-        let announced = announced.is_some_and(|loss| !matches!(loss, LossAccount::None { .. }));
+        let announced = announced.is_some_and(|loss| !matches!(loss, LossAssessment::None { .. }));
         for (fails, why) in [
             (report.score < report.pass, format!("the score is below {}", report.pass)),
             (!left.is_empty(), "the steady state was not restored".into()),

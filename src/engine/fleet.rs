@@ -82,7 +82,7 @@ impl Engine {
 pub struct Fleet {
     engines: BTreeMap<ClusterId, Engine>,
     wakeups: BTreeSet<(Timestamp, ClusterId)>,
-    looked: Timestamp,
+    checked: Timestamp,
     paused: bool,
 }
 
@@ -122,10 +122,10 @@ impl Fleet {
     /// engine's decision when that changes. Call it on every wake-up; it checks at most once a
     /// second.
     pub fn guard(&mut self, now: Timestamp, wall: WallTime) -> Vec<(ClusterId, Decision)> {
-        if now.since(self.looked) < CHECK_INTERVAL || self.engines.len() < CLUSTERS_MIN {
+        if now.since(self.checked) < CHECK_INTERVAL || self.engines.len() < CLUSTERS_MIN {
             return vec![];
         }
-        self.looked = now;
+        self.checked = now;
         let suspected =
             suspicion(self.engines.values().map(|engine| engine.unexplained_silence(now)));
         if suspected.is_some() == self.paused {

@@ -1,9 +1,9 @@
 //! The inputs of an engine. They are plain data, so that the plane can journal and replay them.
 
 use quorate_model::command::CommandReply;
-use quorate_model::observation::{Certificate, NodeReport, Room};
+use quorate_model::observation::{Certificate, DiskSpace, NodeReport};
 use quorate_model::plan::Approval;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::{Digest, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -24,11 +24,13 @@ pub enum Input {
         reply: CommandReply,
     },
     /// A request from an operator, already authenticated by the plane's server.
-    Person {
+    #[serde(rename = "person")]
+    Operator {
         /// The operator's name.
         who: String,
         /// What the operator asks the engine to do.
-        order: PersonOrder,
+        #[serde(rename = "order")]
+        instruction: OperatorRequest,
     },
     /// Execute the pending plan; its signatures and approvals have been checked.
     Authorized {
@@ -55,7 +57,8 @@ pub enum Input {
     /// The remaining validity of the plane's own certificates.
     Certificates(Vec<Certificate>),
     /// The free disk space in the plane's state directory.
-    Room(Room),
+    #[serde(rename = "room")]
+    DiskSpace(DiskSpace),
     /// What each server lacks to admit the clients of each other.
     Differences(Vec<quorate_model::drift::Difference>),
     /// News from the tool that runs a supervised cluster.

@@ -47,7 +47,7 @@ pub use decision::{Decision, Effect};
 pub use execution::verification::confidence;
 pub use input::Input;
 pub use requests::refused::RefusedRequest;
-pub(crate) use requests::refused::Strangers;
+pub(crate) use requests::refused::UnknownIdentities;
 pub(crate) use sharing::Traffic;
 
 use std::cell::OnceCell;
@@ -77,7 +77,7 @@ use supervised::Supervision;
 /// The evaluation interval while the cluster is not steady or a heartbeat is overdue.
 const JUDGE_INTERVAL: Span = Span::millis(50);
 /// The longest interval between two evaluations.
-const JUDGE_INTERVAL_CALM: Span = Span::secs(1);
+const JUDGE_INTERVAL_STEADY: Span = Span::secs(1);
 /// The longest wait for the standbys' final WAL positions before a target is chosen.
 const GATHER_MAX: Span = Span::millis(60);
 /// A gap between inputs longer than this means that the plane itself was stalled.
@@ -127,8 +127,8 @@ pub struct Run {
     /// When the last command was sent.
     sent: Timestamp,
     /// Since when the plan's preconditions have not held; `None` while they do.
-    #[serde(default)]
-    doubted: Option<Timestamp>,
+    #[serde(rename = "doubted", default)]
+    had_warning: Option<Timestamp>,
     /// The bytes of WAL that the candidate must replay before promotion, and when that number last
     /// changed. `None` until it reports one.
     #[serde(default)]
@@ -204,8 +204,8 @@ pub struct Snapshot {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     found: BTreeMap<NodeId, WallTime>,
     /// Refused requests from unknown identities that are not in the audit log yet.
-    #[serde(default)]
-    strangers: Strangers,
+    #[serde(rename = "strangers", default)]
+    unknown_identities: UnknownIdentities,
     /// The rollout, and the change of shares that is due.
     #[serde(default, skip_serializing_if = "Traffic::is_empty")]
     traffic: Traffic,
@@ -284,7 +284,7 @@ impl Engine {
             epoch: Epoch(0),
             holder: None,
             found: BTreeMap::new(),
-            strangers: Strangers::default(),
+            unknown_identities: UnknownIdentities::default(),
             traffic: Traffic::default(),
             backup_tasks: BTreeMap::new(),
             backup_failures: BackupFailures::default(),
@@ -375,7 +375,7 @@ impl Engine {
             nodes,
             durable,
             state: ClusterState::Unknown,
-            state_why: StateReason::NobodyHeard,
+            state_why: StateReason::NoneSeen,
             judge_at: now,
             plane: PlaneState { started: now, ..PlaneState::default() },
             last_primary: PrimaryHistory {
@@ -420,9 +420,9 @@ impl Engine {
                     self.runner().command_refused(&mut decision, &node, &reply.id, why);
                 }
             }
-            Input::Person { who, order } => {
+            Input::Operator { who, instruction } => {
                 judge = true;
-                self.requests().handle_request(&mut decision, &who, order);
+                self.requests().handle_request(&mut decision, &who, instruction);
             }
             Input::Authorized { plan, demoted, requested_by, signatures } => {
                 judge = true;
@@ -463,7 +463,7 @@ impl Engine {
                 judge = true;
                 self.plane.certificates = found;
             }
-            Input::Room(found) => {
+            Input::DiskSpace(found) => {
                 judge = true;
                 self.plane.disk_space = Some(found);
             }

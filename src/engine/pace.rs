@@ -5,7 +5,7 @@ use quorate_model::{Span, Timestamp, freshness};
 
 use crate::evidence::detector::Silence;
 use crate::evidence::node::NodeEvidence;
-use crate::{Engine, JUDGE_INTERVAL, JUDGE_INTERVAL_CALM, STALL};
+use crate::{Engine, JUDGE_INTERVAL, JUDGE_INTERVAL_STEADY, STALL};
 
 /// The evaluation interval while something is unsettled, but no role change depends on the next moments.
 const UNHURRIED: Span = Span::millis(250);
@@ -56,12 +56,12 @@ impl Engine {
         let is_starting = self.now.since(self.plane.started) < STARTING;
         let latest = match self.durable.phase {
             _ if self.durable.run.is_some() || self.durable.pending.is_some() => return soon,
-            Phase::Steady if !is_starting => self.now + JUDGE_INTERVAL_CALM,
+            Phase::Steady if !is_starting => self.now + JUDGE_INTERVAL_STEADY,
             Phase::Steady | Phase::Stabilising => later,
             _ => return soon,
         };
         if self.supervisor().is_some() {
-            return latest.min(self.now + Span(JUDGE_INTERVAL_CALM.0 / 2));
+            return latest.min(self.now + Span(JUDGE_INTERVAL_STEADY.0 / 2));
         }
         let due = |node: &NodeEvidence| {
             let is_expected =

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_model::loss::Doubt;
-use quorate_model::observation::{Certificate, Room};
+use quorate_model::loss::DurabilityWarning;
+use quorate_model::observation::{Certificate, DiskSpace};
 use quorate_model::outlook::{ForecastView, Rehearsed};
 use quorate_model::{Epoch, NodeId, Span, SyncSet, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub(super) struct PlaneState {
     pub(super) certificates: Vec<Certificate>,
     /// The free disk space in the plane's state directory.
     #[serde(rename = "own_room")]
-    pub(super) disk_space: Option<Room>,
+    pub(super) disk_space: Option<DiskSpace>,
     /// What the plane has found by comparing the servers' settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) differences: Vec<quorate_model::drift::Difference>,
@@ -64,13 +64,14 @@ pub(super) struct PrimaryHistory {
     pub(super) sync: Option<SyncSet>,
     /// The last durability warning that the primary reported.
     #[serde(rename = "last_doubt")]
-    pub(super) warning: Doubt,
+    pub(super) warning: DurabilityWarning,
 }
 
 impl PrimaryHistory {
     /// Forgets what applied only to the previous primary.
     pub(super) fn begin_epoch(&mut self, now: Timestamp) {
-        (self.epoch_since, self.low_since, self.warning) = (now, None, Doubt::default());
+        (self.epoch_since, self.low_since, self.warning) =
+            (now, None, DurabilityWarning::default());
         self.failing_since = None;
     }
 

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use quorate_model::constraints::{DecisionClass, DecisionClasses, Failback};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::outlook::{IfDied, Then};
 use quorate_model::plan::{PlanKind, Proposal};
 use quorate_model::probe::{ProbeState, ProbeStatus};
-use quorate_model::recovery::{Act, Ground, WayOut};
+use quorate_model::recovery::{Act, Ground, RecoveryOption};
 use quorate_model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
 use quorate_model::supervised::Tool;
 use quorate_model::text::counted;
@@ -42,7 +42,7 @@ pub fn has_failed(view: &ClusterView, region: &str) -> bool {
 }
 
 /// The data that a cluster would lose if its primary failed now.
-pub fn loss(view: &ClusterView) -> Option<&LossAccount> {
+pub fn loss(view: &ClusterView) -> Option<&LossAssessment> {
     let IfDied::Judged(death) = &view.outlook.if_primary_died else { return None };
     match &death.then {
         Then::Promotes { loss, .. } | Then::TooMuch { loss, .. } => Some(loss),
@@ -52,7 +52,7 @@ pub fn loss(view: &ClusterView) -> Option<&LossAccount> {
 
 /// After a failover between regions: what fails for applications, and
 /// the switchover that leads back if the former region has an eligible standby.
-pub fn after_regional_failover(view: &ClusterView) -> Option<(String, Option<WayOut>)> {
+pub fn after_regional_failover(view: &ClusterView) -> Option<(String, Option<RecoveryOption>)> {
     let run = view.run.as_ref().filter(|run| run.body.kind == PlanKind::Failover)?;
     let to = view.primary.as_ref().filter(|primary| **primary == run.body.to.node)?;
     let (left, here) = (region_of(view, run.body.demoted())?, region_of(view, Some(to))?);
@@ -85,7 +85,7 @@ pub fn after_regional_failover(view: &ClusterView) -> Option<(String, Option<Way
             from: Some(to.clone()),
             loses: false,
         };
-        WayOut::new(
+        RecoveryOption::new(
             Act::Propose(Proposal { to: Some(back.node.clone()), ..Proposal::default() }),
             ground,
         )
@@ -103,10 +103,10 @@ fn risk(view: &ClusterView) -> LossRisk {
     match loss(view) {
         _ if view.nodes.iter().any(runs) && !is_patroni => LossRisk::None,
         _ if view.links.iter().any(|link| link.active_active) => LossRisk::High,
-        Some(LossAccount::None { .. }) => LossRisk::None,
-        Some(LossAccount::AtMost { bytes, .. }) if *bytes <= view.rpo_bytes => LossRisk::Minimal,
-        Some(LossAccount::AtMost { .. }) => LossRisk::Moderate,
-        Some(LossAccount::Unknown { .. }) | None => LossRisk::High,
+        Some(LossAssessment::None { .. }) => LossRisk::None,
+        Some(LossAssessment::AtMost { bytes, .. }) if *bytes <= view.rpo_bytes => LossRisk::Minimal,
+        Some(LossAssessment::AtMost { .. }) => LossRisk::Moderate,
+        Some(LossAssessment::Unknown { .. }) | None => LossRisk::High,
     }
 }
 

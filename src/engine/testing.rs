@@ -3,12 +3,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "only tests run this")]
 
 use quorate_model::approval::Authority;
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::fixtures::report;
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::{Approval, Proposal};
 use quorate_model::record::Durable;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::rules::RuleId;
 use quorate_model::topology::{Cluster, Detection, Policy, Strategy};
 use quorate_model::view::ClusterState;
@@ -80,8 +80,8 @@ impl World {
         self.begin(Proposal::default());
     }
     pub fn begin(&mut self, proposal: Proposal) {
-        let order = PersonOrder::Propose(proposal);
-        self.input(Input::Person { who: "ann".into(), order });
+        let instruction = OperatorRequest::Propose(proposal);
+        self.input(Input::Operator { who: "ann".into(), instruction });
         let plan = self.engine.view().plan.clone().expect("it waits");
         let approval = Approval {
             plan: plan.digest(),
@@ -154,29 +154,31 @@ impl World {
     }
     /// The kinds of the commands sent so far, in order.
     pub fn orders(&self) -> Vec<&str> {
-        let kind = |c: &Command| match &c.order {
-            Order::Arm { .. } => "arm",
-            Order::Demote { .. } => "demote",
-            Order::Disarm { .. } => "disarm",
-            Order::Prove => "prove",
-            Order::Pause { .. } | Order::PauseForPeer { .. } => "pause",
-            Order::Unpause { .. } => "unpause",
-            Order::Checkpoint => "checkpoint",
-            Order::Restart => "restart",
-            Order::Drain { .. } => "drain",
-            Order::EndLease { .. } => "end",
-            Order::Voters { .. } => "voters",
-            Order::Override { .. } => "override",
-            Order::History { .. } => "history",
-            Order::CommitAlone { .. } => "alone",
-            Order::Shift { .. } => "shift",
-            Order::Maintain { stage: quorate_model::maintenance::Stage::Undone, .. } => "undo",
-            Order::BeginMaintenance { .. } | Order::Maintain { .. } => "maintain",
-            Order::Divert { .. } => "divert",
-            Order::Backup { .. } | Order::Copy { .. } => "backup",
-            Order::Restore { .. } => "restore",
-            Order::CancelRestore { .. } => "cancel",
-            Order::BeginUpgrade { .. } | Order::Upgrade { .. } => "upgrade",
+        let kind = |c: &Command| match &c.instruction {
+            Instruction::Arm { .. } => "arm",
+            Instruction::Demote { .. } => "demote",
+            Instruction::Disarm { .. } => "disarm",
+            Instruction::Prove => "prove",
+            Instruction::Pause { .. } | Instruction::PauseForPeer { .. } => "pause",
+            Instruction::Unpause { .. } => "unpause",
+            Instruction::Checkpoint => "checkpoint",
+            Instruction::Restart => "restart",
+            Instruction::Drain { .. } => "drain",
+            Instruction::EndLease { .. } => "end",
+            Instruction::Voters { .. } => "voters",
+            Instruction::Override { .. } => "override",
+            Instruction::History { .. } => "history",
+            Instruction::CommitAlone { .. } => "alone",
+            Instruction::Shift { .. } => "shift",
+            Instruction::Maintain { stage: quorate_model::maintenance::Stage::Undone, .. } => {
+                "undo"
+            }
+            Instruction::BeginMaintenance { .. } | Instruction::Maintain { .. } => "maintain",
+            Instruction::Divert { .. } => "divert",
+            Instruction::Backup { .. } | Instruction::Copy { .. } => "backup",
+            Instruction::Restore { .. } => "restore",
+            Instruction::CancelRestore { .. } => "cancel",
+            Instruction::BeginUpgrade { .. } | Instruction::Upgrade { .. } => "upgrade",
         };
         self.sent.iter().map(|(_, c)| kind(c)).collect()
     }

@@ -2,15 +2,15 @@
 
 use quorate_health::Assessed as _;
 use quorate_model::Lsn;
-use quorate_model::command::{CommandReply, Order};
+use quorate_model::command::{CommandReply, Instruction};
 use quorate_model::fixtures::{member, report, stepped_down, won};
 use quorate_model::observation::{
-    ArmedFacts, ArmedStage, Checkpoint, HoldingFacts, NodeReport, PeerProbe, ResourceFacts,
-    ResourceState, Room, Setback, StopEvidence,
+    ArmedFacts, ArmedStage, Checkpoint, DiskSpace, HoldingFacts, NodeReport, PeerProbe,
+    ResourceFacts, ResourceState, Setback, StopEvidence,
 };
 use quorate_model::plan::{PlanKind, Proposal, StepKind};
-use quorate_model::recovery::{Act, Ground, WayOut};
-use quorate_model::request::PersonOrder;
+use quorate_model::recovery::{Act, Ground, RecoveryOption};
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::Strategy;
 use quorate_model::view::{Outcome, Verdict};
 
@@ -77,7 +77,7 @@ fn a_primary_that_cannot_be_killed_is_failed_over_once_its_lease_is_over() {
 fn a_proof_outlasts_a_late_step_and_a_restart_of_the_winners_agent() {
     let mut world = World::steady(Strategy::Automatic);
     fail(&mut world);
-    let proof = quorate_model::loss::LossAccount::None {
+    let proof = quorate_model::loss::LossAssessment::None {
         proof: "the grants".into(),
         by: vec![],
         excluded: vec![],
@@ -109,8 +109,9 @@ fn a_plans_proof_and_a_nodes_lag_expire_with_their_evidence() {
         }
     };
     fail(&mut world);
-    let order = PersonOrder::Propose(Proposal { to: Some("n2".into()), ..Proposal::default() });
-    world.input(Input::Person { who: "ann".into(), order });
+    let instruction =
+        OperatorRequest::Propose(Proposal { to: Some("n2".into()), ..Proposal::default() });
+    world.input(Input::Operator { who: "ann".into(), instruction });
     only(&mut world, &["n1", "n2", "n3"]);
     assert_eq!(world.engine.view().plan.as_ref().unwrap().requested_by, "ann");
     only(&mut world, &["n2"]);
@@ -178,7 +179,7 @@ fn a_pending_plan_is_replaced_only_on_a_lasting_change_and_with_a_notice() {
     let tick = |world: &mut World, mute: bool| {
         let mut n2 = stepped_down("n2");
         if mute {
-            n2.rooms = vec![Room::new("data", "/data", (1 << 20, 1_000 << 20))];
+            n2.disks = vec![DiskSpace::new("data", "/data", (1 << 20, 1_000 << 20))];
         }
         world.receive(stepped_down("n1"));
         world.receive(n2);
@@ -216,7 +217,7 @@ fn an_empty_node_shows_unknown_values() {
             killed: 0,
             remaining: 0,
             final_position: None,
-            looked: String::new(),
+            checked: String::new(),
         }),
         ..ResourceFacts::default()
     };
@@ -350,7 +351,7 @@ fn a_repeatedly_refused_command_is_escalated_to_an_operator() {
     for _ in 0..100 {
         if let Some((node, command)) = world.sent.pop() {
             world.sent.clear();
-            if matches!(command.order, Order::Arm { .. }) {
+            if matches!(command.instruction, Instruction::Arm { .. }) {
                 let outcome = Err("the plan needs a person's approval".into());
                 world.input(Input::Reply { node, reply: CommandReply { id: command.id, outcome } });
                 refused += 1;
@@ -360,7 +361,7 @@ fn a_repeatedly_refused_command_is_escalated_to_an_operator() {
         fail(&mut world);
     }
     let view = world.engine.view();
-    assert_eq!(view.phase.phase, Phase::NeedsPerson, "{refused}");
+    assert_eq!(view.phase.phase, Phase::NeedsOperator, "{refused}");
     assert!((3..7).contains(&refused), "{refused} times in ten seconds");
 }
 
@@ -397,12 +398,12 @@ fn the_same_inputs_give_the_same_decisions_byte_for_byte() {
 #[test]
 fn every_phase_has_a_deadline_or_a_recovery_option() {
     let mut world = World::steady(Strategy::Manual);
-    let exits = [Phase::Aborted, Phase::RolledBack, Phase::NeedsPerson];
+    let exits = [Phase::Aborted, Phase::RolledBack, Phase::NeedsOperator];
     for phase in Phase::LADDER.into_iter().chain(exits).filter(|p| *p != Phase::Steady) {
         world.engine.durable.phase = phase;
         world.engine.view.take();
         let view = world.engine.view().phase.clone();
-        assert!(view.deadline.is_some() || !view.ways_out.is_empty(), "{phase:?}");
+        assert!(view.deadline.is_some() || !view.recovery_options.is_empty(), "{phase:?}");
     }
 }
 
@@ -428,7 +429,7 @@ fn a_node_that_rejoins_automatically_is_waited_for() {
             world.receive(back);
             world.pass(100);
         }
-        let options = &world.engine.view().phase.ways_out;
+        let options = &world.engine.view().phase.recovery_options;
         assert!(options.iter().any(|w| w.act == act), "{state:?}: {options:?}");
         assert_eq!(options.len(), 1, "{state:?}: {options:?}");
     }
@@ -468,8 +469,8 @@ fn a_test_write_proves_nothing_on_a_primary_with_a_full_data_disk() {
         ("n2", "data", 0, Writes::Yes),
     ] {
         let mut world = World::steady(Strategy::Automatic);
-        let disk = quorate_model::observation::Room::new(what, "/d", (free, 1 << 30));
-        world.receive(NodeReport { rooms: vec![disk], ..report(node) });
+        let disk = quorate_model::observation::DiskSpace::new(what, "/d", (free, 1 << 30));
+        world.receive(NodeReport { disks: vec![disk], ..report(node) });
         assert_eq!(world.engine.view().assessed().writes(), expected, "{node} {what} {free}");
         let (name, kind, why) = ("pooler".into(), "pgbouncer".into(), String::new());
         let routes = vec![RouteStatus {
@@ -509,11 +510,15 @@ fn a_reachable_host_is_not_reported_as_down() {
         }
         let view = world.engine.view();
         let n3 = |nodes: &[NodeId]| nodes == [NodeId::new("n3")];
-        let message = |w: &WayOut| match &w.ground {
+        let message = |w: &RecoveryOption| match &w.ground {
             Ground::Silent { closed: answers, dark, .. } => n3(if closed { answers } else { dark }),
             _ => false,
         };
-        assert!(view.phase.ways_out.iter().any(message), "{:?}", view.phase.ways_out);
+        assert!(
+            view.phase.recovery_options.iter().any(message),
+            "{:?}",
+            view.phase.recovery_options
+        );
         let node = view.nodes.iter().find(|n| n.node.as_str() == "n3").unwrap();
         assert_eq!(!node.closed.is_empty(), closed);
     }
@@ -618,17 +623,17 @@ fn no_operator_is_asked_while_the_last_primary_is_restarting() {
         tick(&mut world, "");
         let view = world.engine.view();
         let words = (world.engine.refusal(), &world.rules);
-        assert_ne!(view.phase.phase, Phase::NeedsPerson, "{words:?}");
+        assert_ne!(view.phase.phase, Phase::NeedsOperator, "{words:?}");
     }
-    let first = &world.engine.view().phase.ways_out[0];
+    let first = &world.engine.view().phase.recovery_options[0];
     let back = matches!(&first.ground, Ground::ComesBack { node, .. } if node.as_str() == "n1");
     assert!(first.act == Act::Wait && back, "{first:?}");
     // The wait is limited: the server may be prompting for a passphrase.
     (0..100).for_each(|_| tick(&mut world, ""));
-    assert_eq!(world.engine.view().phase.phase, Phase::NeedsPerson);
+    assert_eq!(world.engine.view().phase.phase, Phase::NeedsOperator);
     let mut world = World::steady(Strategy::Automatic);
     (0..200).for_each(|_| tick(&mut world, "no space left on device"));
-    assert_eq!(world.engine.view().phase.phase, Phase::NeedsPerson, "it says that it cannot");
+    assert_eq!(world.engine.view().phase.phase, Phase::NeedsOperator, "it says that it cannot");
 }
 
 /// A primary that is shutting down is not reported as "not promoted yet", or as rejoining
@@ -647,7 +652,7 @@ fn a_primary_that_is_shutting_down_is_not_reported_as_starting() {
     }
     let view = world.engine.view();
     assert!(view.why.contains("rejects all connections"), "{}", view.why);
-    let options = &view.phase.ways_out;
+    let options = &view.phase.recovery_options;
     assert!(!options.iter().any(|w| matches!(w.ground, Ground::ComesBack { .. })), "{options:#?}");
     assert!(
         options.iter().any(|w| matches!(w.ground, Ground::LetsNobodyIn { .. })),
@@ -661,8 +666,8 @@ fn a_notice_about_one_plan_is_not_shown_for_the_next() {
     let mut world = World::steady(Strategy::Manual);
     fail(&mut world);
     let first = world.engine.snapshot().pending.clone().unwrap().digest;
-    let drop = PersonOrder::Dismiss { plan: first.clone(), reason: "not now".into() };
-    world.input(Input::Person { who: "alice".into(), order: drop });
+    let drop = OperatorRequest::Dismiss { plan: first.clone(), reason: "not now".into() };
+    world.input(Input::Operator { who: "alice".into(), instruction: drop });
     let news = world.engine.view().outlook.plan_news.clone();
     assert!(news.contains(first.short()) && news.contains("by alice"), "{news}");
     let timeout = world.engine.policy.approval_timeout.as_millis() / 100;
@@ -682,8 +687,8 @@ fn a_notice_about_one_plan_is_not_shown_for_the_next() {
 fn a_pending_plan_invalidated_by_a_failover_is_named() {
     let mut world = World::steady(Strategy::Automatic);
     let what = quorate_model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
-    let asked = PersonOrder::Propose(what);
-    world.input(Input::Person { who: "alice".into(), order: asked });
+    let asked = OperatorRequest::Propose(what);
+    world.input(Input::Operator { who: "alice".into(), instruction: asked });
     let waits = world.engine.view().plan.as_ref().expect("it waits").digest();
     fail(&mut world);
     (0..50).for_each(|_| fail(&mut world));
@@ -698,8 +703,8 @@ fn a_pending_plan_invalidated_by_a_failover_is_named() {
 fn a_switchover_begins_after_the_primarys_checkpoint() {
     let mut world = World::steady(Strategy::Automatic);
     let what = quorate_model::plan::Proposal { to: Some("n3".into()), ..Default::default() };
-    let asked = PersonOrder::Propose(what);
-    world.input(Input::Person { who: "alice".into(), order: asked });
+    let asked = OperatorRequest::Propose(what);
+    world.input(Input::Operator { who: "alice".into(), instruction: asked });
     let plan = world.engine.view().plan.clone().expect("it waits");
     let mut builder = DecisionBuilder::new(world.now, WallTime(0));
     world.engine.runner().begin(&mut builder, plan, None, None);
@@ -712,7 +717,11 @@ fn a_switchover_begins_after_the_primarys_checkpoint() {
     for _ in 0..600 {
         [holder.clone(), report("n2"), report("n3")].into_iter().for_each(|r| world.receive(r));
     }
-    assert!(world.orders().iter().all(|order| *order == "checkpoint"), "{:?}", world.orders());
+    assert!(
+        world.orders().iter().all(|instruction| *instruction == "checkpoint"),
+        "{:?}",
+        world.orders()
+    );
     assert!(world.engine.view().run.as_ref().unwrap().is_preparing());
     let took = Some(Span::secs(60));
     let written = Checkpoint { asked, took, failed: String::new() };
@@ -737,7 +746,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
                     r = armed(r, world, ArmedStage::Abandoned);
                     let facts = r.armed.as_mut().unwrap();
                     plans.insert(facts.plan.as_str().to_owned());
-                    facts.loss = Some(quorate_model::loss::LossAccount::unknown("w"));
+                    facts.loss = Some(quorate_model::loss::LossAssessment::unknown("w"));
                     facts.granted = ["n1", "n2", "n3"].map(NodeId::from).to_vec();
                     facts.why = "the loss would be unknown".into();
                 }
@@ -749,7 +758,7 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
     let mut plans = BTreeSet::new();
     refuses(&mut world, &mut plans);
     assert_eq!(plans.len(), 3, "{}", world.engine.refusal());
-    assert_eq!(world.engine.view().phase.phase, Phase::NeedsPerson);
+    assert_eq!(world.engine.view().phase.phase, Phase::NeedsOperator);
     assert!(
         world.engine.refusal().contains("elected but declined promotion 3 times"),
         "{}",
@@ -761,7 +770,10 @@ fn repeated_refusals_stop_until_the_evidence_changes_and_an_operator_is_asked() 
     assert!(!format!("{:?}", death.then).contains("None {"), "{death:?}");
     let holder = member("n1");
     let expected = world.engine.ranking().expected_loss(&holder, &member("n2"), PlanKind::Failover);
-    assert!(matches!(expected, quorate_model::loss::LossAccount::Unknown { .. }), "{expected:?}");
+    assert!(
+        matches!(expected, quorate_model::loss::LossAssessment::Unknown { .. }),
+        "{expected:?}"
+    );
     // An operator may accept an unknown data loss.
     let what = quorate_model::plan::Proposal {
         accept_unknown_loss: true,
@@ -850,8 +862,9 @@ fn an_unreachable_cluster_is_not_reported_as_accepting_writes() {
     assert_eq!(view.state, ClusterState::Unknown, "{}", view.why);
     assert!(view.why.contains("unknown whether any node accepts writes"), "{}", view.why);
     assert_eq!((view.primary.clone(), view.votes), (None, 0));
-    let silent = |w: &WayOut| matches!(&w.ground, Ground::Silent { dark, .. } if !dark.is_empty());
-    assert!(view.phase.ways_out.iter().any(silent), "{:?}", view.phase.ways_out);
+    let silent =
+        |w: &RecoveryOption| matches!(&w.ground, Ground::Silent { dark, .. } if !dark.is_empty());
+    assert!(view.phase.recovery_options.iter().any(silent), "{:?}", view.phase.recovery_options);
 }
 
 /// The time that an operator takes to decide does not count against `max_failover_time`.
@@ -895,8 +908,9 @@ fn a_node_is_drained_only_where_the_others_are_enough() {
     assert_eq!(why(&world, "n1").check, "role");
     assert_eq!(why(&world, "n9").check, "cluster file");
     let drain = |world: &mut World, node: &str, reason: Option<&str>| {
-        let order = PersonOrder::Drain { node: node.into(), reason: reason.map(Into::into) };
-        world.input(Input::Person { who: "alice".into(), order });
+        let instruction =
+            OperatorRequest::Drain { node: node.into(), reason: reason.map(Into::into) };
+        world.input(Input::Operator { who: "alice".into(), instruction });
     };
     drain(&mut world, "n3", Some("a new kernel"));
     assert_eq!(world.rules.last(), Some(&rules::DRAINED));
@@ -954,7 +968,7 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
         }
         world.pass(100);
     }
-    let order = quorate_model::command::HistoryOrder {
+    let instruction = quorate_model::command::HistoryDeclaration {
         cluster: world.engine.cluster.cluster_id.clone(),
         member: member("n2"),
         system: 1,
@@ -962,7 +976,7 @@ fn the_last_report_of_a_lost_node_blocks_nothing() {
         over: None,
         reason: String::new(),
     };
-    let refused = world.engine.would_take_history(&order).err().map(|refused| refused.check);
+    let refused = world.engine.would_take_history(&instruction).err().map(|refused| refused.check);
     assert_ne!(refused.as_deref(), Some("holder"));
 }
 
@@ -989,8 +1003,9 @@ fn a_checkpoint_that_never_starts_is_recorded_once_and_fails_with_its_cause() {
 #[test]
 fn a_switchover_to_the_primary_says_that_it_is_the_primary() {
     let mut world = World::steady(Strategy::Manual);
-    let order = PersonOrder::Propose(Proposal { to: Some("n1".into()), ..Proposal::default() });
-    world.input(Input::Person { who: "ann".into(), order });
+    let instruction =
+        OperatorRequest::Propose(Proposal { to: Some("n1".into()), ..Proposal::default() });
+    world.input(Input::Operator { who: "ann".into(), instruction });
     assert_eq!(world.engine.refusal(), "n1 is already the primary");
 }
 

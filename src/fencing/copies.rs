@@ -59,7 +59,7 @@ impl Neighbour {
 #[derive(Debug, Default)]
 pub struct Search {
     known: BTreeSet<u32>,
-    looks: u32,
+    polls: u32,
 }
 
 impl Search {
@@ -72,11 +72,11 @@ impl Search {
         others: &[Neighbour],
         managed: &ManagedServer,
     ) -> Vec<String> {
-        match os::memory::makers().filter(|_| self.looks > 0) {
+        match os::memory::makers().filter(|_| self.polls > 0) {
             Some(makers) => self.known.extend(makers),
             None => self.known = processes::all().collect(),
         }
-        self.looks = (self.looks + 1) % ALL_EVERY;
+        self.polls = (self.polls + 1) % ALL_EVERY;
         let found = servers(self.known.iter().copied(), processes::POSTGRES);
         self.known = found.iter().map(|server| server.pid).collect();
         judge(found, data_dir, others, managed)

@@ -116,13 +116,13 @@ fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>, demoter: &Demoter
         }
         let armed =
             deadline.armed().map(|(until, directories)| Armed { until, folders: directories });
-        if stream.write_all(format!("armed {}\n", words(armed.as_ref())).as_bytes()).is_err() {
+        if stream.write_all(format!("armed {}\n", describe(armed.as_ref())).as_bytes()).is_err() {
             return;
         }
     }
 }
 
-fn words(armed: Option<&Armed>) -> String {
+fn describe(armed: Option<&Armed>) -> String {
     let Some(armed) = armed else { return "0 -".into() };
     let directories: Vec<String> = armed.folders.iter().map(ToString::to_string).collect();
     let directories = if directories.is_empty() { "-".to_owned() } else { directories.join(",") };
@@ -291,7 +291,7 @@ impl Guard {
     /// # Errors
     /// If the guard does not echo exactly these values. The server must then not be writable.
     pub(crate) fn arm(&mut self, armed: &Armed) -> std::io::Result<()> {
-        let found = self.exchange(&format!("until {}", words(Some(armed))))?;
+        let found = self.exchange(&format!("until {}", describe(Some(armed))))?;
         // The guard has already acted on a deadline that has passed.
         let served = found.is_none() && os::now() >= armed.until;
         if found.as_ref() == Some(armed) || served {
@@ -382,11 +382,11 @@ mod tests {
         let directories: Folders =
             [FolderId { dev: 1, ino: 2, born: 3 }, FolderId { dev: 4, ino: 5, born: 0 }].into();
         let armed = Armed { until: Timestamp(17), folders: directories };
-        assert_eq!(words(Some(&armed)), "17 1:2:3,4:5:0");
+        assert_eq!(describe(Some(&armed)), "17 1:2:3,4:5:0");
         assert_eq!(parse("17 1:2:3,4:5:0"), Some(armed));
-        assert_eq!(words(None), "0 -");
+        assert_eq!(describe(None), "0 -");
         let nothing = Armed { until: Timestamp(17), folders: Folders::new() };
-        assert_eq!(parse(&words(Some(&nothing))), Some(nothing));
+        assert_eq!(parse(&describe(Some(&nothing))), Some(nothing));
         for wrong in ["17", "x 1:2:3", "17 1:2", "17 1:2:3;"] {
             assert_eq!(parse(wrong), None, "{wrong}");
         }

@@ -21,7 +21,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// A numbered deadline for the guard; `until` is `None` to disarm it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Order {
+struct Instruction {
     number: u64,
     until: Option<Timestamp>,
 }
@@ -40,7 +40,7 @@ pub struct Kept {
 /// The agent loop's handle to the supervisor thread.
 #[derive(Debug)]
 pub struct Keeper {
-    order: Arc<(Mutex<Order>, Condvar)>,
+    instruction: Arc<(Mutex<Instruction>, Condvar)>,
     /// Status updates, oldest first.
     pub kept: mpsc::UnboundedReceiver<Kept>,
     /// The numbers and times of unacknowledged orders, oldest first.
@@ -69,7 +69,8 @@ impl Keeper {
         let (told, kept) = mpsc::unbounded_channel();
         let guarded = armed.is_some();
         let waits = adopted.is_none() && Guard::is_left(state_dir);
-        let order = Arc::new((Mutex::new(Order { number: 0, until: armed }), Condvar::new()));
+        let instruction =
+            Arc::new((Mutex::new(Instruction { number: 0, until: armed }), Condvar::new()));
         let work = Work {
             state_dir: state_dir.to_owned(),
             managed: server,
@@ -78,22 +79,22 @@ impl Keeper {
             demoter,
             knows_target: None,
             waits,
-            order: Arc::clone(&order),
-            done: guarded.then_some(Order { number: 0, until: armed }),
+            instruction: Arc::clone(&instruction),
+            done: guarded.then_some(Instruction { number: 0, until: armed }),
             told,
         };
         os::threads::named("guard-keeper").spawn(move || work.run())?;
         let pending = std::collections::VecDeque::new();
-        Ok(Self { order, kept, pending, guarded, waits })
+        Ok(Self { instruction, kept, pending, guarded, waits })
     }
 
     /// Sets the time at which the guard kills the server (`None`: never). Does not block.
-    pub fn order(&mut self, until: Option<Timestamp>) {
-        let mut order = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *order = Order { number: order.number + 1, until };
-        self.order.1.notify_all();
+    pub fn set_deadline(&mut self, until: Option<Timestamp>) {
+        let mut instruction = self.instruction.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *instruction = Instruction { number: instruction.number + 1, until };
+        self.instruction.1.notify_all();
         if until.is_some() {
-            self.pending.push_back((order.number, os::now()));
+            self.pending.push_back((instruction.number, os::now()));
         } else {
             // No acknowledgement is needed: a guard that misses this finds the server already
             // stopped.
@@ -105,7 +106,7 @@ impl Keeper {
     /// Call when a health check finds no writable server, so an earlier guard is no longer needed.
     pub fn nothing_writes(&mut self) {
         if std::mem::take(&mut self.waits) {
-            self.order(None);
+            self.set_deadline(None);
         }
     }
 
@@ -140,9 +141,9 @@ struct Work {
     outdated: bool,
     /// An earlier guard is left running until the first order.
     waits: bool,
-    order: Arc<(Mutex<Order>, Condvar)>,
+    instruction: Arc<(Mutex<Instruction>, Condvar)>,
     /// The last order that the current guard acknowledged.
-    done: Option<Order>,
+    done: Option<Instruction>,
     told: mpsc::UnboundedSender<Kept>,
 }
 
@@ -158,7 +159,7 @@ impl Work {
                 self.wake_on_guard_exit();
                 came = Instant::now();
             }
-            let confirmed = self.done.map_or(0, |order| order.number);
+            let confirmed = self.done.map_or(0, |instruction| instruction.number);
             let kept = Kept { confirmed, pid, trouble };
             let pause = if kept.trouble.is_empty() { POLL_INTERVAL } else { RETRY };
             if last.as_ref() != Some(&kept) {
@@ -167,13 +168,13 @@ impl Work {
                 }
                 last = Some(kept);
             }
-            let order = self.order.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let instruction = self.instruction.0.lock().unwrap_or_else(PoisonError::into_inner);
             let lives = !self.guard.as_ref().is_some_and(Guard::is_gone);
-            if Some(*order) == self.done && lives || pause == RETRY {
+            if Some(*instruction) == self.done && lives || pause == RETRY {
                 // Poisoned or timed out: the order is read again in either case.
-                drop(self.order.1.wait_timeout(order, pause));
+                drop(self.instruction.1.wait_timeout(instruction, pause));
             } else {
-                drop(order);
+                drop(instruction);
             }
             if self.guard.as_ref().is_some_and(Guard::is_gone) {
                 // Limit the restart rate of guards that exit immediately.
@@ -186,18 +187,18 @@ impl Work {
     /// poll or order detects the exit.
     fn wake_on_guard_exit(&self) {
         let Some(ended) = self.guard.as_ref().and_then(Guard::wait_for_end) else { return };
-        let order = Arc::clone(&self.order);
+        let instruction = Arc::clone(&self.instruction);
         let _ = os::threads::named("guard-end").spawn(move || {
             ended();
             // Take the lock, so that the wakeup is not lost between the supervisor's check and its
             // wait.
-            let _held = order.0.lock();
-            order.1.notify_all();
+            let _held = instruction.0.lock();
+            instruction.1.notify_all();
         });
     }
 
-    fn newest(&self) -> Order {
-        *self.order.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn newest(&self) -> Instruction {
+        *self.instruction.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// One step towards the newest order.

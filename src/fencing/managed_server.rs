@@ -496,17 +496,18 @@ impl ManagedServer {
             }
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
-        let mut strangers: Vec<Listener>;
+        let mut unknown_identities: Vec<Listener>;
         let began = os::now();
         loop {
             let (managed, others): (Vec<_>, Vec<_>) = self
                 .listeners()
                 .into_iter()
                 .partition(|l| l.pid.is_some_and(|pid| self.is_own_process(pid, &directories)));
-            strangers = others;
+            unknown_identities = others;
             // The socket of an exiting process has no PID for a moment.
             let ends = |l: &Listener| l.pid.is_none() && l.may_be(self.0.kind.names);
-            let ending = os::now().since(began) < ENDS_WITHIN && strangers.iter().any(ends);
+            let ending =
+                os::now().since(began) < ENDS_WITHIN && unknown_identities.iter().any(ends);
             if managed.is_empty() && !ending || os::now() >= until {
                 remaining.extend(managed.into_iter().filter_map(|l| l.pid));
                 break;
@@ -524,12 +525,12 @@ impl ManagedServer {
         }
         // Another program may use this port at another address. Only a possible PostgreSQL could be
         // this node's server, unrecognised.
-        if let Some(foreign) = strangers.iter().find(|s| s.may_be(self.0.kind.names)) {
+        if let Some(foreign) = unknown_identities.iter().find(|s| s.may_be(self.0.kind.names)) {
             return Err(format!("{foreign}: not managed by this agent; it was not killed"));
         }
-        let checked = self.words(server.as_ref(), &directories, latched);
+        let checked = self.describe(server.as_ref(), &directories, latched);
         self.forget();
-        Ok(Stopped { killed, looked: checked })
+        Ok(Stopped { killed, checked })
     }
 
     /// Evidence that no process of the server remains and no PostgreSQL listens in its place;
@@ -539,13 +540,13 @@ impl ManagedServer {
         let quiet = self.remaining().is_empty()
             && !self.listeners().iter().any(|l| l.may_be(self.0.kind.names));
         quiet.then(|| {
-            let checked = self.words(self.server().as_ref(), &self.known_folders(), latched);
+            let checked = self.describe(self.server().as_ref(), &self.known_folders(), latched);
             self.forget();
-            Stopped { killed: 0, looked: checked }
+            Stopped { killed: 0, checked }
         })
     }
 
-    fn words(&self, server: Option<&Server>, directories: &Folders, latched: bool) -> String {
+    fn describe(&self, server: Option<&Server>, directories: &Folders, latched: bool) -> String {
         let next = if latched { "; its next start will be as a standby" } else { "" };
         let directories: Vec<String> = directories.iter().map(ToString::to_string).collect();
         let process =
@@ -566,7 +567,7 @@ pub struct Stopped {
     /// How many processes had to be killed.
     pub killed: u32,
     /// A description of what was checked.
-    pub looked: String,
+    pub checked: String,
 }
 
 #[cfg(test)]
@@ -606,7 +607,7 @@ mod tests {
                 managed.kill(os::now() + Span::secs(10)).unwrap()
             };
             server.wait().unwrap();
-            let latched = (data.join(STANDBY_SIGNAL).exists(), stopped.looked.contains("standby"));
+            let latched = (data.join(STANDBY_SIGNAL).exists(), stopped.checked.contains("standby"));
             // A directory with other contents is not modified.
             let its = !["replaced", "emptied"].contains(&how);
             assert_eq!(latched, (its, its), "{how}");

@@ -79,7 +79,7 @@ impl Facts {
         view.exposure = self.exposure;
         for node in &mut view.nodes {
             if let Some(cause) = self.unreadable.get(&node.node) {
-                node.say(node.verdict, NodeReason::Words(cause.clone().into()));
+                node.say(node.verdict, NodeReason::Text(cause.clone().into()));
             }
         }
         // A failover or a fallback follows the agents' files, and the forecast this plane's.
@@ -90,9 +90,8 @@ impl Facts {
         let Some(why) = &self.etcd_unwritable else { return };
         let failovers = view.losses.iter_mut().filter(|loss| loss.fails_over);
         failovers.for_each(|loss| loss.needs(Returns::Operator, Hint::Policy));
-        view.outlook.if_primary_died =
-            IfDied::Words("no failover until etcd accepts writes".into());
-        (view.outlook.forecast, view.phase.ways_out) = (None, vec![]);
+        view.outlook.if_primary_died = IfDied::Text("no failover until etcd accepts writes".into());
+        (view.outlook.forecast, view.phase.recovery_options) = (None, vec![]);
         view.planes.iter_mut().for_each(|plane| plane.problem = Some("etcd refuses writes".into()));
         view.failover_unavailable = Some(why.clone());
     }

@@ -186,11 +186,11 @@ fn state(view: &ClusterView, findings: &[Finding]) -> (ClusterState, Option<Stat
             StateReason::Plane { trouble: Message::from(&trouble.detail).and(&view.why) }
         }
         _ if state == view.state => return (state, None),
-        (None, Some(worst)) => StateReason::Words(Message::from(&worst.detail)),
+        (None, Some(worst)) => StateReason::Text(Message::from(&worst.detail)),
         (None, None) if findings.iter().any(|one| one.is_tentative && one.silenced.is_none()) => {
-            StateReason::Words("no problem has lasted long enough to count".into())
+            StateReason::Text("no problem has lasted long enough to count".into())
         }
-        (None, None) => StateReason::Words("every problem is silenced".into()),
+        (None, None) => StateReason::Text("every problem is silenced".into()),
     };
     (state, Some(reason))
 }
@@ -223,7 +223,7 @@ mod tests {
         let mut view = World::steady(Strategy::Automatic).engine.view().clone();
         view.state = ClusterState::Degraded;
         let found = Code::ArchiveFailing.about("n1").at(Severity::Info);
-        let reason = StateReason::Words("no problem has lasted long enough to count".into());
+        let reason = StateReason::Text("no problem has lasted long enough to count".into());
         assert_eq!(
             state(&view, &[Finding { is_tentative: true, ..found }]),
             (ClusterState::Healthy, Some(reason))

@@ -10,7 +10,7 @@ use quorate_model::record::RecordKind;
 use quorate_model::remedy::{Intervention, Remedy};
 use quorate_model::text::shortened;
 use quorate_model::view::Outcome;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Digest, NodeId, rules};
 use quorate_presentation::number;
 use serde::Deserialize;
@@ -153,7 +153,7 @@ impl Changes {
         let Intervened { node, remedy, reason, outcome } = record.evidence()?;
         self.reasons.extend(reason.map(|reason| (done.by.clone(), reason)));
         let result = outcome.filter(|outcome| outcome != "refused")?;
-        let asked = Intervention { node, remedy, reason: String::new() }.words();
+        let asked = Intervention { node, remedy, reason: String::new() }.describe();
         let detail =
             format!("{}, by {}", done.what, with_reason(&done.by, self.reasons.get(&done.by)));
         let is_done = result == "done";

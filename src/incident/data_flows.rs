@@ -2,7 +2,7 @@
 
 use quorate_model::flows::Flow;
 use quorate_model::history::Configuration;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::postmortem::{escaped, table};
 

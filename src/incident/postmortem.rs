@@ -111,7 +111,7 @@ pub fn facts(incident: &Incident, now: WallTime) -> Vec<(&'static str, String)> 
         let note = "that did not reach the new primary, including the agent's test writes and commits that no client saw acknowledged";
         facts.insert(
             4,
-            ("Measured", format!("{} {note}", quorate_model::words::joined(each, "; "))),
+            ("Measured", format!("{} {note}", quorate_model::wording::joined(each, "; "))),
         );
     }
     if incident.application_outage(now) > incident.outage(now) {
@@ -154,7 +154,7 @@ fn role_change(plan: &ExecutedPlan) -> String {
     let by = plan.authority.as_ref().map_or("automatic".into(), ToString::to_string);
     let _ = write!(text, "; plan {}, {by}", plan.plan.short());
     text.extend(plan.times.map(|times| format!("; {times}")));
-    text.extend(plan.fence.map(|fence| format!("; fence: {}", fence.words())));
+    text.extend(plan.fence.map(|fence| format!("; fence: {}", fence.describe())));
     text
 }
 

@@ -3,7 +3,7 @@
 use quorate_model::Span;
 use quorate_model::history::History;
 use quorate_model::schedule::{JobRun, JobStatus};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 pub const COLUMNS: [&str; 5] = ["Recovery test", "Due", "Result", "Recovery time", "Data loss"];
 

@@ -33,7 +33,7 @@ pub enum Readiness {
 
 impl Readiness {
     /// The words for tables.
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             Self::Met => "met",
             Self::NotMet => "NOT MET",
@@ -195,7 +195,8 @@ impl Report {
     /// The report as Markdown.
     pub fn markdown(&self) -> String {
         let figures = self.figures().into_iter().map(|(label, value)| [label.to_owned(), value]);
-        let item = |i: &Item| [i.item.to_owned(), i.state.words().to_owned(), i.evidence.clone()];
+        let item =
+            |i: &Item| [i.item.to_owned(), i.state.describe().to_owned(), i.evidence.clone()];
         format!(
             "# Reliability of {}\n\n{}## Readiness\n\n{}## Findings\n\n{}## Recovery tests\n\n{}\
              ## Keys\n\n{}## Access\n\n{}",

@@ -7,7 +7,7 @@ use quorate_model::incident::{
     ExecutedPlan, Incident, IncidentRecords, IncidentStatus, IncidentsView, LastFailover, Outage,
     Unwatched,
 };
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::plan::{PlanKind, StepKind};
 use quorate_model::reason::StateReason;
 use quorate_model::record::{ChainedRecord, Record, RecordKind};
@@ -305,10 +305,10 @@ impl Incidents {
                 && now.view.supervisor.is_none();
         if record.rule == rules::ROLE_TAKEN && !has_resumed {
             let why = format!("{} became primary without a plan of this plane", record.actor);
-            add_loss(open, LossAccount::unknown(why));
+            add_loss(open, LossAssessment::unknown(why));
         } else if record.rule == rules::ROLE_TAKEN && had_late_poll(now.view) {
             let why = format!("{} stopped while its settings were unknown", record.actor);
-            add_loss(open, LossAccount::unknown(why));
+            add_loss(open, LossAssessment::unknown(why));
         }
         let by_node = now.view.nodes.iter().any(|node| node.node.as_str() == record.actor);
         if (matches!(record.kind(), RecordKind::Runbook | RecordKind::Plan)
@@ -407,7 +407,7 @@ impl Incidents {
         if !is_upgrade && !is_change_only && (outcome.is_promoted() || outcome == Outcome::Unknown)
         {
             let why = format!("plan {} ended without an assessment", run.plan.short());
-            add_loss(open, run.rpo.clone().unwrap_or(LossAccount::unknown(why)));
+            add_loss(open, run.rpo.clone().unwrap_or(LossAssessment::unknown(why)));
         }
         open.plans.drain(..(open.plans.len() + 1).saturating_sub(LISTED_MAX));
         open.plans.push(ExecutedPlan {
@@ -531,7 +531,9 @@ impl Event {
 /// Whether the voters have the warning of a late poll, which a primary keeps when it resumes.
 fn had_late_poll(view: &ClusterView) -> bool {
     let votes = view.nodes.iter().filter_map(|node| Some(&node.report.as_ref()?.vote));
-    votes.flat_map(|vote| &vote.history).any(|epoch| epoch.doubt.late_in_boot.is_some())
+    votes
+        .flat_map(|vote| &vote.history)
+        .any(|epoch| epoch.durability_warning.late_in_boot.is_some())
 }
 
 /// Notes that an operator has responded. The first one becomes the commander.
@@ -638,12 +640,12 @@ fn add_outage(incident: &mut Incident, outage: Outage) {
     tidy(&mut incident.outages);
 }
 
-fn add_loss(incident: &mut Incident, loss: LossAccount) {
-    use LossAccount::{AtMost, Unknown};
+fn add_loss(incident: &mut Incident, loss: LossAssessment) {
+    use LossAssessment::{AtMost, Unknown};
     incident.loss = Some(match (incident.loss.take(), loss) {
         // One failover's estimate would understate the whole.
         (Some(first @ Unknown { estimate: Some(_), .. }), next @ Unknown { .. }) => {
-            LossAccount::unknown(format!(
+            LossAssessment::unknown(format!(
                 "{}; in a later failover, {}",
                 first.reason(),
                 next.reason()
@@ -703,7 +705,7 @@ mod tests {
         let loss = |late_in_boot: Option<&str>| {
             let mut view = world.engine.view().clone();
             let report = view.nodes[1].report.as_mut().unwrap();
-            report.vote.history[0].doubt.late_in_boot = late_in_boot.map(Into::into);
+            report.vote.history[0].durability_warning.late_in_boot = late_in_boot.map(Into::into);
             let now =
                 Observation { view: &view, wall: view.made, stabilise: Span::ZERO, drill: None };
             let mut incidents = Incidents::default();
@@ -712,7 +714,7 @@ mod tests {
             let resumed = serde_json::json!({"cluster": "c", "at": 0, "wall": 0, "epoch": 3, "rule": rules::ROLE_TAKEN,
                 "actor": "n1", "kind": "role", "text": "", "data": null});
             incidents.read(now, &serde_json::from_value(resumed).unwrap());
-            incidents.open().unwrap().loss.as_ref().map(LossAccount::short)
+            incidents.open().unwrap().loss.as_ref().map(LossAssessment::short)
         };
         assert_eq!([loss(None), loss(Some("boot"))], [None, Some("unknown".into())]);
     }

@@ -11,7 +11,7 @@ use quorate_model::NodeId;
 use quorate_model::finding::{Code, Finding};
 use quorate_model::observation::ResourceState;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::{ClusterState, ClusterView, NodeView, Phase, Verdict};
 use quorate_wire::Client;
 use serde::Serialize;
@@ -122,7 +122,7 @@ pub async fn until(
 }
 
 /// Whether the cluster is healthy and steady, and every standby is ready for promotion.
-pub fn is_calm(view: &ClusterView) -> bool {
+pub fn is_steady(view: &ClusterView) -> bool {
     let serving = |n: &NodeView| n.report.as_ref().and_then(|r| r.resource.serving.clone());
     let refused = |n: &NodeView| {
         serving(n).is_some_and(|s| s.reaches.iter().any(|reach| !reach.refused.is_empty()))
@@ -184,7 +184,7 @@ pub async fn once(
 }
 
 async fn until_steady(client: &Client) -> Result<ClusterView, LabError> {
-    until(client, Duration::from_secs(300), "a healthy, steady cluster", is_calm).await
+    until(client, Duration::from_secs(300), "a healthy, steady cluster", is_steady).await
 }
 
 async fn once_under(
@@ -286,7 +286,7 @@ async fn switchover_to(
     from: &NodeId,
     to: Option<NodeId>,
 ) -> Result<(), LabError> {
-    let request = CallRequest::Order(PersonOrder::Propose(Proposal {
+    let request = CallRequest::Operate(OperatorRequest::Propose(Proposal {
         to,
         reason: "measured".into(),
         ..Proposal::default()
@@ -300,7 +300,7 @@ async fn switchover_to(
     let approval =
         key.approve(digest.clone(), &identity.name, "measured", expires).map_err(LabError)?;
     match client
-        .call(&CallRequest::Order(PersonOrder::Execute {
+        .call(&CallRequest::Operate(OperatorRequest::Execute {
             plan: digest,
             demoted: from.as_str().to_owned(),
             approval,
@@ -368,8 +368,8 @@ pub async fn run_under(
     for i in 0..runs {
         // The repeated failovers are intentional, so reset the policy's cooldown and rate limit.
         let reason = format!("measuring {event:?}, run {} of {runs}", i + 1);
-        let order = CallRequest::Order(PersonOrder::Acknowledge { reason });
-        match client.call(&order).await.map_err(lab_error)? {
+        let request = CallRequest::Operate(OperatorRequest::Acknowledge { reason });
+        match client.call(&request).await.map_err(lab_error)? {
             CallReply::Accepted { .. } => {}
             other => return Err(LabError(format!("not acknowledged: {other:?}"))),
         }

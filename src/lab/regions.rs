@@ -117,7 +117,7 @@ impl Lab {
         if nodes.is_empty() {
             let all: std::collections::BTreeSet<_> =
                 self.nodes().map(|node| options.region_of(node)).collect();
-            let all = quorate_model::words::joined(all, ", ");
+            let all = quorate_model::wording::joined(all, ", ");
             return Err(LabError(format!(
                 "there is no region {region:?} in this lab; it has {all}"
             )));

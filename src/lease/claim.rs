@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use quorate_model::epoch_history::EpochSync;
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::{Capabilities, Epoch, Member, NodeId, Position, Timestamp, VoterSet};
 
-use crate::loss::{Account, list};
+use crate::loss::{LossCalculation, list};
 use crate::message::{ClaimRequest, Grant};
 
 /// A claim under way.
@@ -15,7 +15,7 @@ use crate::message::{ClaimRequest, Grant};
 pub struct Claim {
     request: ClaimRequest,
     sent: Timestamp,
-    assessment: Account,
+    assessment: LossCalculation,
 }
 
 /// The state of a claim.
@@ -51,7 +51,7 @@ pub struct Win {
     /// A voter that has more WAL than the claimant, and the end of that WAL.
     pub fetch: Option<(NodeId, Position)>,
     /// What would be lost once that is fetched.
-    pub loss: LossAccount,
+    pub loss: LossAssessment,
 }
 
 /// The maximum number of former primaries that are tracked.
@@ -64,12 +64,12 @@ impl Win {
             [] => String::new(),
             names => format!(", except for {}", names.join(", ")),
         };
-        let fence = format!("{}{but}", self.fence.words());
+        let fence = format!("{}{but}", self.fence.describe());
         if self.fence == self.last_fence {
             return fence;
         }
         let who: Vec<_> = self.loose.iter().map(|(m, _)| m.node.as_str()).collect();
-        let last = self.last_fence.words();
+        let last = self.last_fence.describe();
         format!("{fence} ({} has not been seen stopped; last primary: {last})", list(&who))
     }
 }
@@ -79,7 +79,8 @@ impl Claim {
     /// database.
     pub fn new(request: ClaimRequest, voters: VoterSet, sent: Timestamp, has_data: bool) -> Self {
         let released = request.released.clone();
-        let assessment = Account::new(voters, request.candidate.clone(), has_data, released);
+        let assessment =
+            LossCalculation::new(voters, request.candidate.clone(), has_data, released);
         Self { request, sent, assessment }
     }
 
@@ -103,14 +104,14 @@ impl Claim {
     }
     /// The voters that have granted it.
     pub fn granted_by(&self) -> impl Iterator<Item = &Member> {
-        self.assessment.said().keys()
+        self.assessment.reported().keys()
     }
 
     /// A grant arrived. Counts only for this epoch and candidate, from a voter of this set.
     pub fn grant(&mut self, grant: Grant) {
         let is_own = grant.epoch == self.request.epoch && grant.candidate == self.request.candidate;
         if is_own {
-            self.assessment.hear(grant.voter, grant.said);
+            self.assessment.receive(grant.voter, grant.reported);
         }
     }
 
@@ -127,8 +128,8 @@ impl Claim {
     /// unknown data loss.
     pub fn standing(&self, attested: &[Member], accept_lease_only: bool) -> Standing {
         let majority = self.voters().majority();
-        if self.assessment.said().len() < majority {
-            let by: Vec<_> = self.assessment.said().keys().map(|m| m.node.as_str()).collect();
+        if self.assessment.reported().len() < majority {
+            let by: Vec<_> = self.assessment.reported().keys().map(|m| m.node.as_str()).collect();
             let why = format!("{} of {majority} required grants ({})", by.len(), list(&by));
             return Standing::Waiting { why };
         }
@@ -152,12 +153,12 @@ impl Claim {
                 self.fence_from_grants(&entry)
             };
             if rung == FenceRung::LeaseExpired && !accept_lease_only {
-                let doubted = || match &entry.doubt.why {
+                let had_warning = || match &entry.durability_warning.why {
                     Some(why) => format!("its commits may be asynchronous: {why}"),
                     None => "its commits are asynchronous".to_owned(),
                 };
                 let needs = self.assessment.fence_grant_counts(&entry).map_or_else(
-                    doubted,
+                    had_warning,
                     |(have, needs)| {
                         format!("{have} of {needs} required synchronous standbys have detached")
                     },
@@ -182,7 +183,8 @@ impl Claim {
     /// The fence that grants alone provide. With its standbys detached, a primary's commits block
     /// indefinitely, unless they are asynchronous.
     fn fence_from_grants(&self, entry: &EpochSync) -> FenceRung {
-        let waits = entry.doubt.why.is_none() || entry.doubt.is_of_before();
+        let waits =
+            entry.durability_warning.why.is_none() || entry.durability_warning.is_of_before();
         if self.assessment.is_sync_fenced(entry) && waits {
             FenceRung::SyncFenced
         } else {
@@ -195,7 +197,7 @@ impl Claim {
         let open = self.assessment.open_epochs();
         let by_grants = open.iter().filter(|e| self.assessment.released(e).is_none());
         let mut names: Vec<String> =
-            by_grants.flat_map(|entry| entry.doubt.excluded.iter().cloned()).collect();
+            by_grants.flat_map(|entry| entry.durability_warning.excluded.iter().cloned()).collect();
         names.sort();
         names.dedup();
         names
@@ -208,11 +210,11 @@ impl Claim {
         let stopped = |m: &Member| {
             *m == self.request.candidate
                 || attested.contains(m)
-                || self.assessment.said().get(m).is_some_and(|g| g.not_writable)
+                || self.assessment.reported().get(m).is_some_and(|g| g.not_writable)
         };
         let mut loose = BTreeMap::new();
         for entry in self.assessment.seen() {
-            for (member, rung) in &entry.doubt.loose {
+            for (member, rung) in &entry.durability_warning.loose {
                 loose.insert(member.clone(), *rung);
             }
             if self.assessment.released(&entry).is_none() {
@@ -234,7 +236,7 @@ impl Claim {
     }
 
     /// The evidence from the grants so far.
-    pub fn account(&self) -> &Account {
+    pub fn assessment(&self) -> &LossCalculation {
         &self.assessment
     }
 

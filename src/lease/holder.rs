@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::injected_bugs::{Bug, planted};
-use quorate_model::loss::{Doubt, FenceRung, Suspicion};
+use quorate_model::loss::{DurabilityWarning, FenceRung, Suspicion};
 use quorate_model::{
     Epoch, Lsn, Member, NodeId, Span, SyncSet, SyncStage, TimelineHistory, Timestamp, VoterSet,
 };
@@ -41,7 +41,7 @@ pub struct Holder {
     /// Whether a voter set that this holder created is in force.
     settled: bool,
     sync: SyncStage,
-    doubt: Doubt,
+    durability_warning: DurabilityWarning,
     /// Set after a restart, when the previous process's last durability warning may not be on disk.
     /// The first warning based on a health check counts as a change and gets at least this number.
     unsaid: Option<u64>,
@@ -71,7 +71,7 @@ impl Holder {
             next: None,
             settled: false,
             sync,
-            doubt: Doubt::default(),
+            durability_warning: DurabilityWarning::default(),
             unsaid: None,
             stage: (first_round, BTreeSet::new()),
             terms,
@@ -105,75 +105,80 @@ impl Holder {
         backed: bool,
     ) -> bool {
         let late_in_boot = late_in_boot.filter(|_| found.is_some());
-        let inherited = self.doubt.inherited.clone().filter(|_| !backed);
+        let inherited = self.durability_warning.inherited.clone().filter(|_| !backed);
         let why = found.map(|f| f.why.clone()).or_else(|| inherited.clone());
         let own_log = found.is_some_and(|f| f.own_log);
-        let same = self.doubt.why == why
-            && self.doubt.own_log == own_log
-            && self.doubt.late_in_boot.as_deref() == late_in_boot;
-        let known = same && self.doubt.excluded == excluded && self.doubt.inherited == inherited;
+        let same = self.durability_warning.why == why
+            && self.durability_warning.own_log == own_log
+            && self.durability_warning.late_in_boot.as_deref() == late_in_boot;
+        let known = same
+            && self.durability_warning.excluded == excluded
+            && self.durability_warning.inherited == inherited;
         let first = self.unsaid.filter(|_| found.is_some() || backed);
         let waits = self.unsaid.is_some() && first.is_none();
-        if waits || known && first.is_none() || planted(Bug::DoubtForgotten) {
+        if waits || known && first.is_none() || planted(Bug::WarningForgotten) {
             return false;
         }
         self.unsaid = None;
-        self.doubt = Doubt {
-            number: (self.doubt.number + 1).max(first.unwrap_or_default()),
+        self.durability_warning = DurabilityWarning {
+            number: (self.durability_warning.number + 1).max(first.unwrap_or_default()),
             why,
             own_log,
             late_in_boot: late_in_boot.map(Into::into),
-            until: self.doubt.until.filter(|_| inherited.is_some()),
+            until: self.durability_warning.until.filter(|_| inherited.is_some()),
             inherited,
             excluded: excluded.to_vec(),
-            loose: std::mem::take(&mut self.doubt.loose),
+            loose: std::mem::take(&mut self.durability_warning.loose),
         };
         true
     }
     /// Warns that commits from before this epoch may exist only on this node. `until` is the end of
     /// the local WAL, if it is known and this epoch's commits are synchronous.
     pub fn inherits(&mut self, why: String, until: Option<Lsn>) {
-        if self.doubt.why.is_none() {
-            (self.doubt.why, self.doubt.own_log) = (Some(why.as_str().into()), false);
+        if self.durability_warning.why.is_none() {
+            (self.durability_warning.why, self.durability_warning.own_log) =
+                (Some(why.as_str().into()), false);
         }
-        (self.doubt.inherited, self.doubt.until) = (Some(why.into()), until);
-        self.doubt.number += 1;
+        (self.durability_warning.inherited, self.durability_warning.until) =
+            (Some(why.into()), until);
+        self.durability_warning.number += 1;
     }
     /// Records the former primaries that had not been seen stopped when this epoch was won.
     pub fn keep_loose(&mut self, loose: Vec<(Member, FenceRung)>) {
-        if self.doubt.loose != loose {
-            (self.doubt.loose, self.doubt.number) = (loose, self.doubt.number + 1);
+        if self.durability_warning.loose != loose {
+            (self.durability_warning.loose, self.durability_warning.number) =
+                (loose, self.durability_warning.number + 1);
         }
     }
     /// Continues the same epoch from the state on disk after an agent restart. Voters may have seen
     /// newer state, so numbering continues from a `number` that no earlier process used.
     #[must_use]
-    pub fn resumed(mut self, warning: Doubt, number: u64) -> Self {
+    pub fn resumed(mut self, warning: DurabilityWarning, number: u64) -> Self {
         self.sync.number = number.max(self.sync.number + 1);
-        (self.doubt, self.unsaid) = (warning, Some(number));
+        (self.durability_warning, self.unsaid) = (warning, Some(number));
         self
     }
     /// Carries the durability warning over an epoch bump. Voters forget the old epoch's warning, so
     /// any that an earlier process may have sent without saving it has to be assumed.
     pub fn goes_on(&mut self, before: &Holder) {
-        self.doubt = before.doubt.clone();
+        self.durability_warning = before.durability_warning.clone();
         if before.unsaid.is_some() {
             let why = "the agent restarted and may not have saved an earlier durability warning";
             self.inherits(why.into(), None);
-            self.doubt.late_in_boot = None;
+            self.durability_warning.late_in_boot = None;
         }
     }
     /// Restores this holder's earlier warning, from this epoch or the one that it resumes from.
-    pub fn keep_doubt(&mut self, warning: Doubt) {
-        self.doubt = warning;
+    pub fn keep_warning(&mut self, warning: DurabilityWarning) {
+        self.durability_warning = warning;
     }
     /// Merges in the warning that was sent with the claim. It stands until a health check clears
     /// it.
-    pub fn foresaw(&mut self, claimed: &Doubt) {
+    pub fn foresaw(&mut self, claimed: &DurabilityWarning) {
         if claimed.number == 0 {
             return;
         }
-        let warning = &mut self.doubt;
+        let warning = &mut self.durability_warning;
         warning.number = warning.number.max(claimed.number) + 1;
         warning.excluded.clone_from(&claimed.excluded);
         if claimed.why.is_some() {
@@ -183,8 +188,8 @@ impl Holder {
         }
     }
     /// The current durability warning.
-    pub fn doubt(&self) -> &Doubt {
-        &self.doubt
+    pub fn durability_warning(&self) -> &DurabilityWarning {
+        &self.durability_warning
     }
 
     /// Begins a stage of a change of the synchronous set.
@@ -294,7 +299,7 @@ impl Holder {
             ended: false,
             system,
             process,
-            doubt: self.doubt.clone(),
+            durability_warning: self.durability_warning.clone(),
         }
     }
 

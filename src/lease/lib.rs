@@ -6,7 +6,7 @@
 //!
 //! - `Voter` grants, renews and releases leases.
 //! - `Holder` counts the voters' grants to know until when it may acknowledge writes.
-//! - `Claim` is one attempt to win an epoch; its `Account` assesses the data loss from the grants.
+//! - `Claim` is one attempt to win an epoch; its `LossCalculation` assesses the data loss from the grants.
 //!
 //! The holder changes the voter set one voter at a time, under a majority of both sets
 //! ([`crate::Voter::change`]). The synchronous set changes jointly
@@ -27,7 +27,7 @@ mod tests;
 
 pub use claim::{Claim, Standing};
 pub use holder::Holder;
-pub use loss::Account;
+pub use loss::LossCalculation;
 pub use message::{Ack, Answer, ClaimRequest, Grant, Refusal, Renew, VoterChange};
 pub use voter::{Cut, Local, Voter, VoterRecord};
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
 use quorate_model::estimate::LagEstimate;
 use quorate_model::injected_bugs::{Bug, planted};
-use quorate_model::loss::LossAccount;
-use quorate_model::words::{Basis, Excluded};
+use quorate_model::loss::LossAssessment;
+use quorate_model::wording::{Basis, Excluded};
 use quorate_model::{Capabilities, Epoch, Lsn, Member, NodeId, Position, SyncSet, VoterSet};
 
 /// A final position is the start of the shutdown checkpoint record. A standby that received the
@@ -16,7 +16,7 @@ const CHECKPOINT_RECORD_MAX: u64 = 256;
 
 /// The evidence for one data-loss assessment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Account {
+pub struct LossCalculation {
     voters: VoterSet,
     candidate: Member,
     /// Whether the candidate has a database. If so, it has every commit that it acknowledged in an
@@ -38,7 +38,7 @@ pub struct Account {
     excused_boot: Option<String>,
 }
 
-impl Account {
+impl LossCalculation {
     /// An empty assessment for a candidate that is collecting grants.
     pub(crate) fn new(
         voters: VoterSet,
@@ -88,7 +88,7 @@ impl Account {
     }
 
     /// Adds a voter's evidence. Non-members are ignored.
-    pub fn hear(&mut self, voter: Member, reply: Testimony) {
+    pub fn receive(&mut self, voter: Member, reply: Testimony) {
         if self.voters.contains(&voter) {
             self.testimonies.insert(voter, reply);
         }
@@ -100,7 +100,7 @@ impl Account {
     }
 
     /// Each voter's evidence.
-    pub fn said(&self) -> &BTreeMap<Member, Testimony> {
+    pub fn reported(&self) -> &BTreeMap<Member, Testimony> {
         &self.testimonies
     }
 
@@ -180,7 +180,7 @@ impl Account {
         let line = |g: &Testimony| g.position.is_some_and(|p| u64::from(p.timeline) == epoch.0);
         self.testimonies
             .values()
-            .any(|g| (!g.unproved_line || planted(Bug::UnprovedLine)) && line(g))
+            .any(|g| (!g.unproved_timeline || planted(Bug::UnprovedTimeline)) && line(g))
     }
 
     pub(super) fn released(&self, entry: &EpochSync) -> Option<&ReleaseNotice> {
@@ -260,7 +260,7 @@ impl Account {
             let usable = self.database.fetches || *voter == self.candidate;
             let position = reply.position.filter(|_| usable)?;
             let alone = open.iter().any(|e| {
-                let shown = e.doubt.why.is_none() && self.is_sync_fenced(e);
+                let shown = e.durability_warning.why.is_none() && self.is_sync_fenced(e);
                 e.holder == *voter && e.holder != self.candidate && shown
             });
             let ahead = own.is_some_and(|own| position.timeline > own.timeline);
@@ -270,13 +270,13 @@ impl Account {
 
     /// The data-loss assessment from the voters' evidence alone: the worst over all epochs that may
     /// have had writes.
-    pub fn loss(&self) -> LossAccount {
+    pub fn loss(&self) -> LossAssessment {
         let reply = self.testimonies.len();
         let needed = self.voters.majority();
         if reply < needed {
             let voters = self.voters.members.len();
             let forecast = self.forecast;
-            return Basis::TooFew { said: reply, voters, needed, forecast }.unknown();
+            return Basis::TooFew { reported: reply, voters, needed, forecast }.unknown();
         }
         if self.is_incomplete() {
             return Basis::Overridden.unknown();
@@ -286,14 +286,14 @@ impl Account {
         }
         let reached = self.best().map(|(_, p)| p.timeline);
         let unproved = |(_, reply): &(&Member, &Testimony)| {
-            reply.unproved_line
+            reply.unproved_timeline
                 && reply.position.is_some_and(|p| Some(p.timeline) == reached)
-                && !planted(Bug::UnprovedLine)
+                && !planted(Bug::UnprovedTimeline)
         };
         if let Some((voter, _)) = self.testimonies.iter().find(unproved) {
             let node = voter.node.clone();
             let timeline = reached.unwrap_or_default();
-            return Basis::UnprovedLine { node, timeline }.unknown();
+            return Basis::UnprovedTimeline { node, timeline }.unknown();
         }
         self.known_loss()
     }
@@ -309,7 +309,7 @@ impl Account {
     }
 
     /// [`Self::loss`], with an estimate that also covers the WAL that these positions prove was written.
-    pub fn loss_knowing(&self, written: impl Iterator<Item = Position>) -> LossAccount {
+    pub fn loss_knowing(&self, written: impl Iterator<Item = Position>) -> LossAssessment {
         let loss = self.loss();
         let (Some(mut estimate), Some((_, reached)), Some(last)) =
             (loss.estimate(), self.best(), self.written_epochs().pop())
@@ -323,18 +323,18 @@ impl Account {
     }
 
     /// The assessment from the granters' evidence, ignoring voters that an override removed.
-    pub fn known_loss(&self) -> LossAccount {
+    pub fn known_loss(&self) -> LossAssessment {
         let accounts = self.open_epochs().into_iter().filter_map(|entry| self.loss_of(&entry));
-        let weight = |assessment: &LossAccount| match assessment {
-            LossAccount::None { .. } => (0, 0),
-            LossAccount::AtMost { bytes, .. } => (1, *bytes),
-            LossAccount::Unknown { estimate, .. } => (2, u64::from(estimate.is_none())),
+        let weight = |assessment: &LossAssessment| match assessment {
+            LossAssessment::None { .. } => (0, 0),
+            LossAssessment::AtMost { bytes, .. } => (1, *bytes),
+            LossAssessment::Unknown { estimate, .. } => (2, u64::from(estimate.is_none())),
         };
         accounts.max_by_key(weight).unwrap_or_else(|| Basis::NeverWritten.proves(vec![], &[]))
     }
 
     /// The assessment of one epoch; `None` if nothing can have been acknowledged in it.
-    fn loss_of(&self, entry: &EpochSync) -> Option<LossAccount> {
+    fn loss_of(&self, entry: &EpochSync) -> Option<LossAssessment> {
         let release = self.released(entry);
         if self.is_unwritten(entry) {
             return None;
@@ -348,7 +348,7 @@ impl Account {
             let by = vec![entry.holder.node.clone()];
             let is_excused = entry.holder == self.candidate
                 && self.excused_boot.is_some()
-                && self.excused_boot == entry.doubt.late_in_boot;
+                && self.excused_boot == entry.durability_warning.late_in_boot;
             Some(
                 loss_from_own_wal_warning(entry)
                     .filter(|_| !is_excused)
@@ -415,7 +415,7 @@ impl Account {
 
     /// The assessment of an epoch whose commits waited for no standby. Every majority has a voter that
     /// granted the last renewal that extended the lease, but only if all of its voters remember theirs.
-    fn asynchronous_loss(&self, entry: &EpochSync) -> LossAccount {
+    fn asynchronous_loss(&self, entry: &EpochSync) -> LossAssessment {
         let holder = entry.holder.node.clone();
         let renewals = || self.testimonies.values().filter_map(|reply| reply.renewal.as_ref());
         let is_asynchronous = entry.sync.sets.iter().all(|set| set.k == 0);
@@ -441,7 +441,11 @@ impl Account {
 
     /// The assessment of an epoch whose writes were acknowledged from memory. Only the final position
     /// proves anything: a restarted server has older data, even if it was the primary.
-    fn loss_from_memory(&self, entry: &EpochSync, release: Option<&ReleaseNotice>) -> LossAccount {
+    fn loss_from_memory(
+        &self,
+        entry: &EpochSync,
+        release: Option<&ReleaseNotice>,
+    ) -> LossAssessment {
         let holder = entry.holder.node.clone();
         match release.and_then(|release| release.final_position).zip(self.own_position()) {
             Some((end, own)) if own.timeline == end.timeline && own.lsn >= end.lsn => {
@@ -462,7 +466,7 @@ impl Account {
         // On an earlier timeline, the candidate may lack writes of earlier epochs.
         let own = self.own_position().filter(|own| u64::from(own.timeline) == entry.epoch.0)?;
         // A replica that is not a member counts for WAIT too.
-        if entry.doubt.why.is_some() || !entry.doubt.excluded.is_empty() {
+        if entry.durability_warning.why.is_some() || !entry.durability_warning.excluded.is_empty() {
             return None;
         }
         let is_covered = |replica: &&Member| {
@@ -481,7 +485,7 @@ impl Account {
         (unknown < replicas.len()).then_some(unknown + 1)
     }
 
-    fn none_by_grants(&self, entry: &EpochSync) -> LossAccount {
+    fn none_by_grants(&self, entry: &EpochSync) -> LossAssessment {
         if let Some(unknown) = self.unknown_if_warned(entry) {
             return unknown;
         }
@@ -496,13 +500,14 @@ impl Account {
 
     /// An unknown loss if the epoch has a durability warning. A warning about earlier epochs is
     /// ignored once a granter's WAL on this timeline reaches the LSN at which the epoch began.
-    fn unknown_if_warned(&self, entry: &EpochSync) -> Option<LossAccount> {
+    fn unknown_if_warned(&self, entry: &EpochSync) -> Option<LossAssessment> {
         let has = |until: Lsn| {
             let of_its_line = |p: &Position| u64::from(p.timeline) == entry.epoch.0;
             let reached = self.best().map(|(_, p)| p).filter(of_its_line);
             reached.is_some_and(|p| p.lsn >= until)
         };
-        let shown = entry.doubt.is_of_before() && entry.doubt.until.is_some_and(has);
+        let shown = entry.durability_warning.is_of_before()
+            && entry.durability_warning.until.is_some_and(has);
         unknown_if_warned(entry).filter(|_| !shown)
     }
 
@@ -522,33 +527,34 @@ fn ends_within_next_record(standby: Position, primary: Position) -> bool {
         && standby.lsn.bytes_since(primary.lsn) <= RECORD_BYTES_MAX
 }
 
-fn estimated(holder: NodeId, estimate: LagEstimate) -> LossAccount {
+fn estimated(holder: NodeId, estimate: LagEstimate) -> LossAssessment {
     let why = Basis::Estimated { holder, lag: estimate.to_string() }.to_string();
-    LossAccount::Unknown { why, estimate: Some(estimate) }
+    LossAssessment::Unknown { why, estimate: Some(estimate) }
 }
 
 /// The writes that the assessment of this epoch does not cover.
 fn excluded(entry: &EpochSync, besides: Option<Excluded>) -> Vec<Excluded> {
-    let listed = entry.doubt.excluded.iter().cloned().map(|whose| Excluded::ByPolicy { whose });
+    let listed =
+        entry.durability_warning.excluded.iter().cloned().map(|whose| Excluded::ByPolicy { whose });
     listed.chain(besides).chain([Excluded::Unlogged]).collect()
 }
 
 /// An unknown loss if the holder sent a durability warning for this epoch.
-fn unknown_if_warned(entry: &EpochSync) -> Option<LossAccount> {
-    let reply = entry.doubt.why.clone()?;
+fn unknown_if_warned(entry: &EpochSync) -> Option<LossAssessment> {
+    let reply = entry.durability_warning.why.clone()?;
     Some(
-        Basis::Doubted {
+        Basis::WithWarning {
             holder: entry.holder.node.clone(),
             epoch: entry.epoch,
-            said: reply.into(),
+            reported: reply.into(),
         }
         .unknown(),
     )
 }
 
 /// As `doubted`, but only for a warning that covers the holder's own WAL.
-fn loss_from_own_wal_warning(entry: &EpochSync) -> Option<LossAccount> {
-    unknown_if_warned(entry).filter(|_| entry.doubt.own_log)
+fn loss_from_own_wal_warning(entry: &EpochSync) -> Option<LossAssessment> {
+    unknown_if_warned(entry).filter(|_| entry.durability_warning.own_log)
 }
 
 pub(super) fn list(names: &[&str]) -> String {

@@ -1,7 +1,7 @@
 //! Messages between voters, holders and claimants.
 
 use quorate_model::epoch_history::{EpochSync, ReleaseNotice, Testimony};
-use quorate_model::loss::Doubt;
+use quorate_model::loss::DurabilityWarning;
 use quorate_model::plan::Approval;
 use quorate_model::{
     Digest, Epoch, Member, NodeId, Position, Span, SyncStage, TimelineHistory, VoterSet,
@@ -43,8 +43,8 @@ pub struct Renew {
     #[serde(default)]
     pub process: u64,
     /// The holder's durability warning.
-    #[serde(default)]
-    pub doubt: Doubt,
+    #[serde(rename = "doubt", default)]
+    pub durability_warning: DurabilityWarning,
     /// With `accept_estimated_loss`: how far the primary has written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trail: Option<quorate_model::estimate::WalTrail>,
@@ -59,7 +59,7 @@ impl Renew {
             sync: self.sync.clone(),
             won: true,
             promoted: self.promoted.is_some(),
-            doubt: self.doubt.clone(),
+            durability_warning: self.durability_warning.clone(),
         }
     }
 }
@@ -116,8 +116,8 @@ pub struct ClaimRequest {
     /// The new epoch's initial durability warning. It travels with the claim because a winner that
     /// is partitioned right after the vote can write for a whole lease without sending anything
     /// more.
-    #[serde(default)]
-    pub doubt: Doubt,
+    #[serde(rename = "doubt", default)]
+    pub durability_warning: DurabilityWarning,
     /// The digest of the claim's plan; `None` when a holder resumes or bumps its epoch on its own.
     pub plan: Option<Digest>,
     /// Signatures over that plan.
@@ -144,8 +144,8 @@ pub struct Answer {
     /// Why it would refuse the claim, and for how long; `None` if it would grant it now.
     pub refusal: Option<Refusal>,
     /// The evidence that it would send with its grant.
-    #[serde(default)]
-    pub said: Testimony,
+    #[serde(rename = "said", default)]
+    pub reported: Testimony,
 }
 
 /// A voter's durable grant of a claim. It guarantees that the voter no longer supports the old
@@ -159,7 +159,8 @@ pub struct Grant {
     /// The member that the epoch is granted to.
     pub candidate: Member,
     /// The voter's evidence. The end of its WAL was read after it detached from its upstream.
-    pub said: Testimony,
+    #[serde(rename = "said")]
+    pub reported: Testimony,
     /// The write count of the voter's store. A decrease shows that the store was restored.
     #[serde(default)]
     pub writes: u64,
@@ -170,7 +171,8 @@ pub struct Grant {
 #[serde(rename_all = "snake_case", tag = "refusal")]
 pub enum Refusal {
     /// The voter has no voter set or another version of it, or the voter or sender is not a member.
-    Stranger {
+    #[serde(rename = "stranger")]
+    UnknownIdentity {
         /// What does not match.
         why: String,
     },
@@ -213,7 +215,7 @@ pub enum Refusal {
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Refusal::Stranger { why } => write!(f, "voter set mismatch: {why}"),
+            Refusal::UnknownIdentity { why } => write!(f, "voter set mismatch: {why}"),
             Refusal::NewerEpoch { epoch, .. } => write!(f, "already at epoch {epoch}"),
             Refusal::Promised { to: Some(to), left } => {
                 write!(f, "lease granted to {} for another {left}", to.node)

@@ -1,7 +1,7 @@
 //! Unit tests of the lease protocol. The exhaustive check is in `tests/lease_model`.
 
 use quorate_model::injected_bugs::{self, Bug};
-use quorate_model::loss::{Doubt, FenceRung, LossAccount};
+use quorate_model::loss::{DurabilityWarning, FenceRung, LossAssessment};
 use quorate_model::{Epoch, Lsn, Member, Position, SyncSet, TimelineHistory, Timestamp, VoterSet};
 
 use super::*;
@@ -20,7 +20,7 @@ fn terms() -> Terms {
 }
 fn at(lsn: u64) -> Local {
     let cut = Cut::At(Position { timeline: 1, lsn: Lsn(lsn) });
-    Local { not_writable: true, cut, unproved_line: false }
+    Local { not_writable: true, cut, unproved_timeline: false }
 }
 fn voter(n: u8) -> Voter {
     let mut v = Voter::restore(VoterRecord::new(member(n)), terms(), Timestamp(0));
@@ -30,7 +30,7 @@ fn voter(n: u8) -> Voter {
 fn claim(epoch: u64, by: u8, s: SyncSet) -> ClaimRequest {
     ClaimRequest {
         system: None,
-        doubt: Doubt::default(),
+        durability_warning: DurabilityWarning::default(),
         voters: set(),
         epoch: Epoch(epoch),
         candidate: member(by),
@@ -56,7 +56,7 @@ fn renew(epoch: u64, by: u8) -> Renew {
         ended: false,
         system: None,
         process: 0,
-        doubt: Doubt::default(),
+        durability_warning: DurabilityWarning::default(),
         trail: None,
     }
 }
@@ -161,15 +161,18 @@ fn the_former_primarys_host_grants_only_when_it_cannot_write() {
 fn non_members_neither_receive_nor_give_grants() {
     let mut blank =
         Voter::restore(VoterRecord::new(Member::new("n2", "reinstalled")), terms(), Timestamp(0));
-    assert!(matches!(blank.renew(Timestamp(1), &renew(1, 1)).reply, Err(Refusal::Stranger { .. })));
+    assert!(matches!(
+        blank.renew(Timestamp(1), &renew(1, 1)).reply,
+        Err(Refusal::UnknownIdentity { .. })
+    ));
     assert!(
-        matches!(blank.install(set()).reply, Err(Refusal::Stranger { .. })),
+        matches!(blank.install(set()).reply, Err(Refusal::UnknownIdentity { .. })),
         "its incarnation is not in the set"
     );
     let other_version = Renew { voters_version: 2, ..renew(1, 1) };
     assert!(matches!(
         voter(2).renew(Timestamp(1), &other_version).reply,
-        Err(Refusal::Stranger { .. })
+        Err(Refusal::UnknownIdentity { .. })
     ));
 }
 
@@ -278,7 +281,7 @@ fn grants_from_before_a_change_do_not_put_it_in_force() {
 fn a_voter_does_not_adopt_a_set_that_excludes_it() {
     let mut v = voter(3);
     let without = VoterSet { version: 9, members: [1, 2].map(member).into_iter().collect() };
-    assert!(v.hear_set(&without).persist.is_none());
+    assert!(v.receive_set(&without).persist.is_none());
     let version = set().override_version(Epoch(1));
     let overridden = VoterSet { version, ..without };
     assert!(v.renew(Timestamp(0), &renew(1, 1)).reply.is_ok());
@@ -286,7 +289,7 @@ fn a_voter_does_not_adopt_a_set_that_excludes_it() {
     // afterwards.
     let mut back = Voter::restore(v.record().clone(), terms(), Timestamp(500));
     assert!(back.lease_left(Timestamp(501)) > Span::ZERO);
-    assert!(back.hear_set(&overridden).persist.is_some());
+    assert!(back.receive_set(&overridden).persist.is_some());
 }
 
 fn won_history() -> Vec<EpochSync> {
@@ -296,7 +299,7 @@ fn won_history() -> Vec<EpochSync> {
         sync: sync(&[2, 3], 1).into(),
         won: true,
         promoted: true,
-        doubt: Doubt::default(),
+        durability_warning: DurabilityWarning::default(),
     }]
 }
 fn grant(n: u8, lsn: u64, history: Vec<EpochSync>) -> Grant {
@@ -304,7 +307,7 @@ fn grant(n: u8, lsn: u64, history: Vec<EpochSync>) -> Grant {
         voter: member(n),
         epoch: Epoch(2),
         candidate: member(2),
-        said: Testimony {
+        reported: Testimony {
             position: Some(Position { timeline: 1, lsn: Lsn(lsn) }),
             history,
             ..Testimony::default()
@@ -315,7 +318,7 @@ fn grant(n: u8, lsn: u64, history: Vec<EpochSync>) -> Grant {
 /// A grant from a voter that does not know where its WAL ends.
 fn blind(n: u8, history: Vec<EpochSync>) -> Grant {
     let mut grant = grant(n, 0, history);
-    grant.said.position = None;
+    grant.reported.position = None;
     grant
 }
 
@@ -327,26 +330,26 @@ fn a_majority_without_the_sync_quorum_is_not_enough() {
     c.grant(grant(2, 50, won_history()));
     c.grant(blind(1, won_history()));
     assert!(matches!(c.standing(&[], false), Standing::Unfenced { .. }));
-    assert!(matches!(c.account().loss(), LossAccount::Unknown { .. }));
+    assert!(matches!(c.assessment().loss(), LossAssessment::Unknown { .. }));
     c.grant(grant(3, 60, won_history()));
     let Standing::Won(win) = c.standing(&[], false) else {
         panic!("two of two synchronous standbys granted")
     };
     assert_eq!(win.fence, FenceRung::SyncFenced);
     assert_eq!(win.fetch, Some(("n3".into(), Position { timeline: 1, lsn: Lsn(60) })));
-    assert!(matches!(win.loss, LossAccount::None { .. }));
+    assert!(matches!(win.loss, LossAssessment::None { .. }));
 }
 
 #[test]
 fn grants_do_not_prove_zero_loss_under_a_durability_warning() {
-    let doubted = |number, why: Option<&str>| {
+    let had_warning = |number, why: Option<&str>| {
         let mut history = won_history();
-        history[0].doubt = Doubt {
+        history[0].durability_warning = DurabilityWarning {
             number,
             why: why.map(Into::into),
             own_log: true,
             excluded: vec!["etl".into()],
-            ..Doubt::default()
+            ..DurabilityWarning::default()
         };
         history
     };
@@ -355,13 +358,13 @@ fn grants_do_not_prove_zero_loss_under_a_durability_warning() {
         let mut c = Claim::new(claim(2, 2, sync(&[1, 3], 1)), set(), Timestamp(0), false);
         c.grant(grant(2, 50, on_2));
         c.grant(grant(3, 60, on_3));
-        c.account().loss()
+        c.assessment().loss()
     };
-    let unknown = assessment(doubted(3, Some("fsync = off")), won_history());
+    let unknown = assessment(had_warning(3, Some("fsync = off")), won_history());
     assert!(unknown.reason().contains("fsync = off"), "{unknown}");
-    assert!(matches!(unknown, LossAccount::Unknown { .. }));
-    let over = assessment(doubted(3, Some("fsync = off")), doubted(4, None));
-    let LossAccount::None { excluded, .. } = over else { panic!("{over}") };
+    assert!(matches!(unknown, LossAssessment::Unknown { .. }));
+    let over = assessment(had_warning(3, Some("fsync = off")), had_warning(4, None));
+    let LossAssessment::None { excluded, .. } = over else { panic!("{over}") };
     assert_eq!(excluded[0], "etl");
     // Grants do not fence asynchronous commits either.
     let fence = |history: Vec<EpochSync>, unknown_accepted: bool| {
@@ -373,16 +376,16 @@ fn grants_do_not_prove_zero_loss_under_a_durability_warning() {
             other => panic!("{other:?}"),
         }
     };
-    assert!(fence(doubted(3, Some("fsync = off")), false).contains("fsync = off"));
-    assert!(fence(doubted(3, Some("fsync = off")), true).contains("lease"));
-    assert_eq!(fence(doubted(3, None), false), "sync standbys detached, except for etl");
+    assert!(fence(had_warning(3, Some("fsync = off")), false).contains("fsync = off"));
+    assert!(fence(had_warning(3, Some("fsync = off")), true).contains("lease"));
+    assert_eq!(fence(had_warning(3, None), false), "sync standbys detached, except for etl");
     // The holder's own WAL does not override the warning either.
     let mut c = Claim::new(claim(2, 1, sync(&[2, 3], 1)), set(), Timestamp(0), true);
     for n in [1, 2] {
-        let history = doubted(1, Some("fsync = off"));
+        let history = had_warning(1, Some("fsync = off"));
         c.grant(Grant { candidate: member(1), ..grant(n, 50, history) });
     }
-    assert!(matches!(c.account().loss(), LossAccount::Unknown { .. }));
+    assert!(matches!(c.assessment().loss(), LossAssessment::Unknown { .. }));
 }
 
 /// A primary resumes, and its host is lost before it can clear its warning about earlier epochs.
@@ -391,20 +394,26 @@ fn grants_do_not_prove_zero_loss_under_a_durability_warning() {
 fn wal_that_a_primary_started_with_is_part_of_its_timeline() {
     let lost = |until| {
         let why = Some("not on 1 of its standbys yet".into());
-        let warning = Doubt { number: 1, inherited: why.clone(), why, until, ..Doubt::default() };
-        vec![EpochSync { epoch: Epoch(2), doubt: warning, ..won_history().remove(0) }]
+        let warning = DurabilityWarning {
+            number: 1,
+            inherited: why.clone(),
+            why,
+            until,
+            ..DurabilityWarning::default()
+        };
+        vec![EpochSync { epoch: Epoch(2), durability_warning: warning, ..won_history().remove(0) }]
     };
     let win = |timeline, until| {
         let mut c = Claim::new(claim(3, 2, sync(&[1, 3], 1)), set(), Timestamp(0), false);
         for n in [2, 3] {
             let mut grant = Grant { epoch: Epoch(3), ..grant(n, 50, lost(until)) };
-            grant.said.position = Some(Position { timeline, lsn: Lsn(50) });
+            grant.reported.position = Some(Position { timeline, lsn: Lsn(50) });
             c.grant(grant);
         }
         c.standing(&[], false)
     };
     let of = |timeline, until| match win(timeline, until) {
-        Standing::Won(win) => (win.fence, matches!(win.loss, LossAccount::None { .. })),
+        Standing::Won(win) => (win.fence, matches!(win.loss, LossAssessment::None { .. })),
         other => panic!("{other:?}"),
     };
     assert_eq!(of(2, Some(Lsn(40))), (FenceRung::SyncFenced, true));
@@ -418,14 +427,17 @@ fn wal_that_a_primary_started_with_is_part_of_its_timeline() {
 fn a_voter_persists_the_newest_durability_warning() {
     let mut v = voter(2);
     let _ = v.renew(Timestamp(0), &renew(1, 1));
-    let warning = Doubt { number: 1, why: Some("x".into()), ..Doubt::default() };
-    let reply = v.renew(Timestamp(1), &Renew { doubt: warning.clone(), ..renew(1, 1) });
-    assert_eq!(reply.persist.unwrap().history[0].doubt, warning);
-    let again = v.renew(Timestamp(2), &Renew { doubt: warning.clone(), ..renew(1, 1) });
+    let warning =
+        DurabilityWarning { number: 1, why: Some("x".into()), ..DurabilityWarning::default() };
+    let reply =
+        v.renew(Timestamp(1), &Renew { durability_warning: warning.clone(), ..renew(1, 1) });
+    assert_eq!(reply.persist.unwrap().history[0].durability_warning, warning);
+    let again =
+        v.renew(Timestamp(2), &Renew { durability_warning: warning.clone(), ..renew(1, 1) });
     assert!(again.persist.is_none(), "nothing new");
     // A delayed renewal does not clear the warning.
     let _ = v.renew(Timestamp(3), &renew(1, 1));
-    assert_eq!(v.record().history[0].doubt, warning);
+    assert_eq!(v.record().history[0].durability_warning, warning);
 }
 
 #[test]
@@ -445,9 +457,9 @@ fn a_clean_stop_gives_an_exact_data_loss_assessment() {
     c.grant(blind(1, won_history()));
     let Standing::Won(win) = c.standing(&[], false) else { panic!("it was released") };
     assert_eq!(win.fence, FenceRung::Stopped);
-    assert!(matches!(win.loss, LossAccount::None { .. }));
+    assert!(matches!(win.loss, LossAssessment::None { .. }));
     c.grant(grant(2, 40, won_history()));
-    assert!(matches!(c.account().loss(), LossAccount::AtMost { bytes: 60, .. }));
+    assert!(matches!(c.assessment().loss(), LossAssessment::AtMost { bytes: 60, .. }));
 }
 
 #[test]
@@ -460,7 +472,7 @@ fn an_epoch_that_may_have_been_won_must_be_fenced_too() {
         sync: sync(&[1, 2], 1).into(),
         won: false,
         promoted: false,
-        doubt: Doubt::default(),
+        durability_warning: DurabilityWarning::default(),
     });
     let mut request = claim(3, 2, sync(&[1, 3], 1));
     request.released = vec![ReleaseNotice {
@@ -525,7 +537,7 @@ fn a_release_outlives_an_abandoned_claim_behind_it() {
     assert!(v.claim(Timestamp(1), &claim(2, 3, sync(&[1, 2], 1)), at(0)).reply.is_ok());
     let _ = v.release(Timestamp(0), &notice(2, 3));
     let grant = v.claim(Timestamp(2), &claim(3, 2, sync(&[1, 3], 1)), at(0)).reply.unwrap();
-    assert_eq!(grant.said.released, [notice(1, 1), notice(2, 3)]);
+    assert_eq!(grant.reported.released, [notice(1, 1), notice(2, 3)]);
 }
 
 /// The primary of epoch 1 was never seen stopped. Epoch 2 was promoted after it, and released.
@@ -534,7 +546,7 @@ fn a_fence_covers_every_former_primary_not_seen_stopped() {
     let mut history = won_history();
     let mut second = history[0].clone();
     (second.epoch, second.holder, second.promoted) = (Epoch(2), member(2), true);
-    second.doubt.loose = vec![(member(1), FenceRung::SyncFenced)];
+    second.durability_warning.loose = vec![(member(1), FenceRung::SyncFenced)];
     history = vec![second];
     let request = ClaimRequest {
         released: vec![ReleaseNotice {
@@ -555,7 +567,7 @@ fn a_fence_covers_every_former_primary_not_seen_stopped() {
         c.grant(of(3));
         if let Some(not_writable) = from_first {
             let mut first = of(1);
-            first.said.not_writable = not_writable;
+            first.reported.not_writable = not_writable;
             c.grant(first);
         }
         let Standing::Won(win) = c.standing(&[], false) else { panic!("released") };
@@ -598,24 +610,29 @@ fn a_former_primary_that_votes_proves_its_epoch_with_its_own_wal() {
         win
     };
     let win = of(grant(1, 12, won_history()));
-    assert!(matches!(win.loss, LossAccount::None { .. }), "{}", win.loss);
+    assert!(matches!(win.loss, LossAssessment::None { .. }), "{}", win.loss);
     assert_eq!(win.fetch.map(|(_, p)| p.lsn), Some(Lsn(12)));
     // There is no proof if the end of its WAL is unknown, or if its durability warning covers it.
     let win = of(blind(1, won_history()));
-    assert!(matches!(win.loss, LossAccount::Unknown { .. }), "{}", win.loss);
-    let doubted = |why: &str, own_log| {
+    assert!(matches!(win.loss, LossAssessment::Unknown { .. }), "{}", win.loss);
+    let had_warning = |why: &str, own_log| {
         let mut history = won_history();
-        history[0].doubt = Doubt { number: 1, why: Some(why.into()), own_log, ..Doubt::default() };
+        history[0].durability_warning = DurabilityWarning {
+            number: 1,
+            why: Some(why.into()),
+            own_log,
+            ..DurabilityWarning::default()
+        };
         history
     };
-    let win = of(grant(1, 12, doubted("fsync was off", true)));
-    assert!(matches!(win.loss, LossAccount::Unknown { .. }), "{}", win.loss);
+    let win = of(grant(1, 12, had_warning("fsync was off", true)));
+    assert!(matches!(win.loss, LossAssessment::Unknown { .. }), "{}", win.loss);
     // A warning about the standbys alone leaves the holder's flushed WAL valid as proof.
-    let alone = doubted("synchronous_standby_names was ''", false);
+    let alone = had_warning("synchronous_standby_names was ''", false);
     let win = of(grant(1, 12, alone.clone()));
-    assert!(matches!(win.loss, LossAccount::None { .. }), "{}", win.loss);
+    assert!(matches!(win.loss, LossAssessment::None { .. }), "{}", win.loss);
     let win = of(blind(1, alone));
-    assert!(matches!(win.loss, LossAccount::Unknown { .. }), "{}", win.loss);
+    assert!(matches!(win.loss, LossAssessment::Unknown { .. }), "{}", win.loss);
 }
 
 /// A winner fails before reporting its promotion, but a survivor streamed its timeline. The epoch
@@ -629,41 +646,42 @@ fn a_received_timeline_closes_earlier_epochs() {
         sync: sync(&[1, 2], 1).into(),
         won: false,
         promoted: false,
-        doubt: Doubt::default(),
+        durability_warning: DurabilityWarning::default(),
     });
     let set = VoterSet { version: 1, members: (1..=4).map(member).collect() };
     let request = ClaimRequest { voters: set.clone(), ..claim(3, 2, sync(&[1, 3], 1)) };
-    let on = |timeline, unproved_line| {
+    let on = |timeline, unproved_timeline| {
         let mut c = Claim::new(request.clone(), set.clone(), Timestamp(0), false);
         for (voter, line) in [(2, timeline), (4, 1), (1, 1)] {
             let position = Some(Position { timeline: line, lsn: Lsn(10) });
             let history = if voter == 4 { won_history() } else { history.clone() };
             let mut grant = Grant { epoch: Epoch(3), ..grant(voter, 10, history) };
-            (grant.said.position, grant.said.unproved_line) = (position, unproved_line);
+            (grant.reported.position, grant.reported.unproved_timeline) =
+                (position, unproved_timeline);
             c.grant(grant);
         }
-        c.account().loss()
+        c.assessment().loss()
     };
-    let LossAccount::None { proof, .. } = on(2, false) else { panic!("{}", on(2, false)) };
+    let LossAssessment::None { proof, .. } = on(2, false) else { panic!("{}", on(2, false)) };
     assert!(proof.contains("2 synchronous standbys"), "{proof}");
-    assert!(matches!(on(2, true), LossAccount::Unknown { .. }), "{}", on(2, true));
+    assert!(matches!(on(2, true), LossAssessment::Unknown { .. }), "{}", on(2, true));
 }
 
 #[test]
 #[should_panic(expected = "none (proved)")]
 fn a_timeline_that_counts_without_proof_is_detected() {
-    injected_bugs::with(Bug::UnprovedLine, a_received_timeline_closes_earlier_epochs);
+    injected_bugs::with(Bug::UnprovedTimeline, a_received_timeline_closes_earlier_epochs);
 }
 
 /// The holder's timeline is newer than the candidate's, and a standby has only part of it. That
 /// part must not be mistaken for all of the holder's WAL.
 #[test]
 fn under_a_durability_warning_the_primarys_wal_counts_to_its_end() {
-    let warning = Doubt {
+    let warning = DurabilityWarning {
         number: 1,
         why: Some("synchronous_standby_names was ''".into()),
         own_log: false,
-        ..Doubt::default()
+        ..DurabilityWarning::default()
     };
     // It claimed another epoch and released it without writes, which says nothing about its WAL.
     let nothing =
@@ -676,8 +694,9 @@ fn under_a_durability_warning_the_primarys_wal_counts_to_its_end() {
         since: None,
         process: 0,
     };
-    let of = |warning: Doubt, others: &[(u8, u64)]| {
-        let held = EpochSync { epoch: Epoch(2), doubt: warning, ..won_history().remove(0) };
+    let of = |warning: DurabilityWarning, others: &[(u8, u64)]| {
+        let held =
+            EpochSync { epoch: Epoch(2), durability_warning: warning, ..won_history().remove(0) };
         let mut request = claim(4, 2, sync(&[1, 3], 1));
         request.released = vec![given_back.clone()];
         let mut c = Claim::new(request, set(), Timestamp(0), false);
@@ -686,19 +705,19 @@ fn under_a_durability_warning_the_primarys_wal_counts_to_its_end() {
         {
             let history = vec![held.clone(), nothing.clone()];
             let mut grant = Grant { epoch: Epoch(4), ..grant(voter, lsn, history) };
-            grant.said.position = Some(Position { timeline: line, lsn: Lsn(lsn) });
+            grant.reported.position = Some(Position { timeline: line, lsn: Lsn(lsn) });
             c.grant(grant);
         }
-        (c.account().loss(), c.fetch())
+        (c.assessment().loss(), c.fetch())
     };
     let (loss, fetch) = of(warning.clone(), &[(1, 100), (3, 60)]);
-    assert!(matches!(loss, LossAccount::None { .. }), "{loss}");
+    assert!(matches!(loss, LossAssessment::None { .. }), "{loss}");
     assert_eq!(fetch.map(|(_, p)| p.lsn), Some(Lsn(100)), "from the holder itself");
     let (loss, _) = of(warning, &[(3, 60)]);
-    assert!(matches!(loss, LossAccount::Unknown { .. }), "{loss}");
+    assert!(matches!(loss, LossAssessment::Unknown { .. }), "{loss}");
     // Without a durability warning, WAL that only the holder has was never acknowledged.
-    let (loss, fetch) = of(Doubt::default(), &[(1, 100), (3, 60)]);
-    assert!(matches!(loss, LossAccount::None { .. }), "{loss}");
+    let (loss, fetch) = of(DurabilityWarning::default(), &[(1, 100), (3, 60)]);
+    assert!(matches!(loss, LossAssessment::None { .. }), "{loss}");
     assert_eq!(fetch.map(|(_, p)| p.lsn), Some(Lsn(60)));
 }
 
@@ -718,10 +737,14 @@ fn wal_beyond_a_final_position_invalidates_it() {
         let mut c = Claim::new(request.clone(), set(), Timestamp(0), false);
         c.grant(grant(2, lsn, won_history()));
         c.grant(blind(1, won_history()));
-        c.account().loss()
+        c.assessment().loss()
     };
-    assert!(matches!(of(1_120), LossAccount::None { .. }), "the checkpoint itself: {}", of(1_120));
-    assert!(matches!(of(9_000), LossAccount::Unknown { .. }), "{}", of(9_000));
+    assert!(
+        matches!(of(1_120), LossAssessment::None { .. }),
+        "the checkpoint itself: {}",
+        of(1_120)
+    );
+    assert!(matches!(of(9_000), LossAssessment::Unknown { .. }), "{}", of(9_000));
 }
 
 /// Failed claims must not accumulate in records, hellos and claims.
@@ -812,20 +835,26 @@ fn a_release_covers_no_epoch_that_may_have_had_writes() {
 /// the earlier asynchronous commits must not prove zero loss.
 #[test]
 fn a_later_epoch_does_not_prove_earlier_asynchronous_commits() {
-    let of = |k, warning: Doubt| {
-        let before =
-            EpochSync { sync: sync(&[2, 3], k).into(), doubt: warning, ..won_history().remove(0) };
+    let of = |k, warning: DurabilityWarning| {
+        let before = EpochSync {
+            sync: sync(&[2, 3], k).into(),
+            durability_warning: warning,
+            ..won_history().remove(0)
+        };
         let mut c = Claim::new(claim(2, 1, sync(&[2, 3], 1)), set(), Timestamp(0), true);
         [1, 2].into_iter().for_each(|n| {
             c.grant(Grant { candidate: member(1), ..grant(n, 50, vec![before.clone()]) });
         });
-        c.account().confirmed_on(&sync(&[2, 3], 1))
+        c.assessment().confirmed_on(&sync(&[2, 3], 1))
     };
-    assert_eq!(of(0, Doubt::default()), Some(0));
-    assert_eq!(of(1, Doubt { why: Some("x".into()), ..Doubt::default() }), None);
+    assert_eq!(of(0, DurabilityWarning::default()), Some(0));
+    assert_eq!(
+        of(1, DurabilityWarning { why: Some("x".into()), ..DurabilityWarning::default() }),
+        None
+    );
     let never = Claim::new(claim(1, 1, sync(&[2, 3], 1)), set(), Timestamp(0), true);
     assert_eq!(
-        never.account().confirmed_on(&sync(&[2, 3], 1)),
+        never.assessment().confirmed_on(&sync(&[2, 3], 1)),
         None,
         "the first epoch, perhaps of old data"
     );
@@ -833,11 +862,14 @@ fn a_later_epoch_does_not_prove_earlier_asynchronous_commits() {
     let new = || Holder::new(member(1), Epoch(2), set(), sync(&[2, 3], 1).into(), terms(), 1);
     let mut holder = new();
     holder.inherits("not on 1 of its standbys yet".into(), Some(Lsn(40)));
-    assert!(!holder.warn(None, None, &[], false) && holder.doubt().why.is_some());
+    assert!(!holder.warn(None, None, &[], false) && holder.durability_warning().why.is_some());
     let wrong = quorate_model::loss::Suspicion { why: "fsync = off".into(), own_log: true };
-    assert!(holder.warn(Some(&wrong), None, &[], false) && holder.doubt().own_log);
-    assert!(holder.warn(None, None, &[], false) && holder.doubt().why.is_some(), "still");
-    assert!(holder.warn(None, None, &[], true) && holder.doubt().why.is_none());
+    assert!(holder.warn(Some(&wrong), None, &[], false) && holder.durability_warning().own_log);
+    assert!(
+        holder.warn(None, None, &[], false) && holder.durability_warning().why.is_some(),
+        "still"
+    );
+    assert!(holder.warn(None, None, &[], true) && holder.durability_warning().why.is_none());
     assert!(!holder.warn(None, None, &[], false), "over is over");
 }
 
@@ -852,15 +884,15 @@ fn an_epoch_bump_after_a_restart_allows_for_an_unsaved_warning() {
         holder.goes_on(before);
         holder
     };
-    let mut restarted = new(2).resumed(Doubt::default(), 9);
+    let mut restarted = new(2).resumed(DurabilityWarning::default(), 9);
     let mut holder = climbed(&restarted);
-    assert!(holder.doubt().why.is_some());
+    assert!(holder.durability_warning().why.is_some());
     assert!(
-        holder.warn(None, None, &[], true) && holder.doubt().why.is_none(),
+        holder.warn(None, None, &[], true) && holder.durability_warning().why.is_none(),
         "until all is there"
     );
     assert!(restarted.warn(None, None, &[], true));
-    assert_eq!(climbed(&restarted).doubt().why, None, "it has said what it found");
+    assert_eq!(climbed(&restarted).durability_warning().why, None, "it has said what it found");
 }
 
 /// A standby that acknowledged commits and was then reinstalled must not count as having them.
@@ -873,7 +905,7 @@ fn a_synchronous_standby_counts_only_while_it_is_a_member() {
             let candidate = member(candidate);
             c.grant(Grant { candidate, ..grant(n, 50, vec![before.clone()]) });
         }
-        c.account().confirmed_on(&sync(of, 1))
+        c.assessment().confirmed_on(&sync(of, 1))
     };
     assert_eq!(on(1, &[2, 3]), Some(0), "the primary resumes: waiting commits become visible");
     assert_eq!(on(2, &[1, 3]), Some(1), "a failover: the former holder has it");
@@ -887,10 +919,10 @@ fn observed_writes_are_not_undone_by_a_later_report() {
         let before = EpochSync { promoted, ..won_history().remove(0) };
         let mut c = Claim::new(claim(2, 2, sync(&[1, 3], 1)), set(), Timestamp(0), true);
         let mut reply = blind(1, vec![]);
-        reply.said.released = vec![given_back(1, 1, false)];
+        reply.reported.released = vec![given_back(1, 1, false)];
         c.grant(reply);
         c.grant(blind(2, vec![before.clone()]));
-        c.account().is_unwritten(&before)
+        c.assessment().is_unwritten(&before)
     };
     assert!(of(false), "no voter saw writes: the holder's report counts");
     assert!(!of(true), "a voter saw writes");

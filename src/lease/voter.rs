@@ -176,13 +176,13 @@ impl VoterRecord {
         self.history.iter().rev().find(|h| h.won && !self.is_unwritten(h))
     }
     /// The timeline that a winner is known to have created, because it reported so or is this node.
-    pub fn won_line(&self) -> Option<&TimelineHistory> {
+    pub fn won_timeline(&self) -> Option<&TimelineHistory> {
         let reply = |epoch| self.history.iter().any(|h| h.promoted && h.epoch == epoch);
         let opened = |line: &&TimelineHistory| {
             let epoch = Epoch(line.timeline.into());
             reply(epoch) || self.is_opened_by(&self.me, epoch)
         };
-        self.data.line.as_ref().filter(opened)
+        self.data.history.as_ref().filter(opened)
     }
     /// Whether `member` won `epoch`, and so owns the timeline with that number.
     pub fn is_opened_by(&self, member: &Member, epoch: Epoch) -> bool {
@@ -251,7 +251,7 @@ pub struct Local {
     pub cut: Cut,
     /// Its WAL is on the timeline of an epoch that may have been won, but nothing proves who wrote
     /// it.
-    pub unproved_line: bool,
+    pub unproved_timeline: bool,
 }
 
 /// Whether a node is detached from its upstream, and so cannot acknowledge the old primary's
@@ -336,7 +336,7 @@ impl Voter {
             return DurableReply { persist: None, reply: Ok(()) };
         }
         if let Some(have) = &self.record.voters {
-            return refuse(Refusal::Stranger {
+            return refuse(Refusal::UnknownIdentity {
                 why: format!(
                     "voter set version {} is already installed on this node",
                     have.version
@@ -344,7 +344,7 @@ impl Voter {
             });
         }
         if !set.contains(&self.record.me) {
-            return refuse(Refusal::Stranger {
+            return refuse(Refusal::UnknownIdentity {
                 why: format!("the proposed voter set does not contain {:?}", self.record.me),
             });
         }
@@ -377,7 +377,7 @@ impl Voter {
             return refuse(refusal);
         }
         if change.set.version <= have.version {
-            return refuse(Refusal::Stranger {
+            return refuse(Refusal::UnknownIdentity {
                 why: format!(
                     "voter set version {} is already installed on this node",
                     have.version
@@ -399,7 +399,7 @@ impl Voter {
         gone: &[Member],
         unknown_accepted: bool,
     ) -> DurableReply<Result<(), Refusal>> {
-        let non_member = |why: String| refuse(Refusal::Stranger { why });
+        let non_member = |why: String| refuse(Refusal::UnknownIdentity { why });
         let Some(have) = &self.record.voters else {
             return non_member("this node has no voter set".into());
         };
@@ -464,7 +464,7 @@ impl Voter {
         }
         if let Some(line) = &renew.promoted {
             self.record.clear_declarations();
-            self.record.data.line = Some(line.clone());
+            self.record.data.history = Some(line.clone());
             if renew.holder == self.record.me {
                 self.record.data.own = Some(line.timeline);
             }
@@ -481,7 +481,7 @@ impl Voter {
                 && h.won
                 && h.promoted >= promoted
                 && h.sync.number >= renew.sync.number
-                && h.doubt.number >= renew.doubt.number
+                && h.durability_warning.number >= renew.durability_warning.number
         });
         if !known {
             self.record.record_epoch(renew.won());
@@ -539,7 +539,7 @@ impl Voter {
             epoch: self.record.epoch,
             holder: self.record.holder.clone(),
             refusal: self.would_grant(now, claim, local).err(),
-            said: self.testimony(claim.epoch, local),
+            reported: self.testimony(claim.epoch, local),
         }
     }
 
@@ -553,7 +553,7 @@ impl Voter {
             position: local.cut.position(),
             history: history.cloned().collect(),
             released: self.record.released.clone(),
-            unproved_line: local.unproved_line,
+            unproved_timeline: local.unproved_timeline,
             history_signed: self.record.history_signed,
             not_writable: local.not_writable,
         }
@@ -637,7 +637,7 @@ impl Voter {
                 sync: claim.sync.clone(),
                 won: false,
                 promoted: false,
-                doubt: claim.doubt.clone(),
+                durability_warning: claim.durability_warning.clone(),
             });
         }
         self.grant_lease(now, claim.duration, !climb && !again);
@@ -645,7 +645,7 @@ impl Voter {
             voter: self.record.me.clone(),
             epoch: claim.epoch,
             candidate: claim.candidate.clone(),
-            said: self.testimony(claim.epoch, local),
+            reported: self.testimony(claim.epoch, local),
             writes: self.record.writes,
         };
         DurableReply {
@@ -770,11 +770,11 @@ impl Voter {
     /// then on, WAL with that timeline and those switch points counts as the winner's, whatever its
     /// source.
     pub fn learn_line(&mut self, line: &TimelineHistory) -> DurableReply<()> {
-        let known = self.record.data.line.as_ref().is_some_and(|l| l.timeline >= line.timeline);
+        let known = self.record.data.history.as_ref().is_some_and(|l| l.timeline >= line.timeline);
         // The operators' history declaration stands until a later winner has written.
         let news = !known && !self.record.history_signed;
         if news {
-            self.record.data.line = Some(line.clone());
+            self.record.data.history = Some(line.clone());
         }
         DurableReply { persist: news.then(|| self.record.clone()), reply: () }
     }
@@ -829,7 +829,7 @@ impl Voter {
     /// nodes. A new set that a majority of the old one has cannot be bypassed, because every
     /// majority of the old set includes a voter that refuses.
     fn check_claim_voter_set(&self, set: &VoterSet, candidate: &Member) -> Result<(), Refusal> {
-        let non_member = |why: String| Err(Refusal::Stranger { why });
+        let non_member = |why: String| Err(Refusal::UnknownIdentity { why });
         match &self.record.voters {
             None => return non_member(format!("{} has no voter set yet", self.record.me.node)),
             Some(mine) if mine.version > set.version => {
@@ -855,7 +855,7 @@ impl Voter {
     /// in force; until then this voter's grants still count. A set created by an override is
     /// accepted immediately from any peer, so that a removed voter whose power returns is a
     /// non-member before its blackout ends, and grants nothing. Existing grants are still honoured.
-    pub fn hear_set(&mut self, set: &VoterSet) -> DurableReply<()> {
+    pub fn receive_set(&mut self, set: &VoterSet) -> DurableReply<()> {
         let within = set.contains(&self.record.me);
         let newer = self.record.voters.as_ref().map_or(within, |mine| {
             let overrides = |of: &VoterSet| VoterSet::overrides_of(of.version);
@@ -868,7 +868,7 @@ impl Voter {
     }
 
     fn knows(&self, version: u64, other: &Member) -> Result<(), Refusal> {
-        let non_member = |why: String| Err(Refusal::Stranger { why });
+        let non_member = |why: String| Err(Refusal::UnknownIdentity { why });
         let Some(set) = &self.record.voters else {
             return non_member(format!("{} has no voter set yet", self.record.me.node));
         };

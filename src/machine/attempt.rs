@@ -7,7 +7,7 @@ use quorate_lease::claim::Win;
 use quorate_lease::{Answer, Claim, Grant, Holder, Refusal, Standing, Voter, VoterRecord};
 use quorate_messages::PeerMessage;
 use quorate_model::injected_bugs::{Bug, planted};
-use quorate_model::loss::Doubt;
+use quorate_model::loss::DurabilityWarning;
 use quorate_model::observation::{ArmedFacts, ArmedStage};
 use quorate_model::plan::{Approval, Plan, PlanKind};
 use quorate_model::{Digest, Epoch, Member, NodeId, Span, SyncSet, Timestamp, VoterSet};
@@ -128,7 +128,7 @@ impl Attempt {
         matches!(self.stage, Stage::Asking { .. } | Stage::Transferring(_))
     }
 
-    pub(super) fn words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let why =
             |default: &str| if self.why.is_empty() { default.to_owned() } else { self.why.clone() };
         match &self.stage {
@@ -139,7 +139,7 @@ impl Attempt {
             Stage::Claiming { claim, .. } => {
                 format!("claiming epoch {}: {}", claim.request().epoch, why("collecting grants"))
             }
-            Stage::Fetching(fetching) => fetching.words(),
+            Stage::Fetching(fetching) => fetching.describe(),
         }
     }
 
@@ -158,7 +158,7 @@ impl Attempt {
         let why = if matches!(self.stage, Stage::Asking { .. }) && left > Span::ZERO {
             format!("waiting for the current lease to expire in {left}")
         } else {
-            self.words()
+            self.describe()
         };
         Some(ArmedFacts {
             plan: digest.clone(),
@@ -196,7 +196,7 @@ impl Machine {
             return;
         }
         if now >= attempt.until {
-            let why = format!("timed out; last status: {}", attempt.words());
+            let why = format!("timed out; last status: {}", attempt.describe());
             self.abandon(&why, output);
             return;
         }
@@ -389,7 +389,7 @@ impl Machine {
                 Self::persist(output, own.persist);
                 match own.reply {
                     Ok(mut grant) => {
-                        testify(&mut grant.said);
+                        testify(&mut grant.reported);
                         claim.grant(grant);
                     }
                     Err(refusal) => *why = format!("{} itself: {refusal}", self.setup.me.node),
@@ -423,7 +423,7 @@ impl Machine {
             // More grants can only improve the data-loss assessment, so a bare majority waits for
             // those that may still come.
             Standing::Won(win) if own_granted && (climbs || claim.own_position().is_some()) => {
-                let enough = matches!(win.loss, quorate_model::loss::LossAccount::None { .. });
+                let enough = matches!(win.loss, quorate_model::loss::LossAssessment::None { .. });
                 // Wait longer for more grants if the assessment so far would be refused.
                 let tolerated = match reason {
                     Reason::Armed { plan, .. } => {
@@ -441,7 +441,7 @@ impl Machine {
                 let mut awaited =
                     claim.voters().members.iter().filter(|voter| !(tolerated && is_excused(voter)));
                 if enough
-                    || awaited.all(|voter| claim.account().said().contains_key(voter))
+                    || awaited.all(|voter| claim.assessment().reported().contains_key(voter))
                     || now.since(claim.sent()) >= patience
                 {
                     let claim = claim.clone();
@@ -457,7 +457,7 @@ impl Machine {
             self.unanswered = if few { self.unanswered.saturating_add(1) } else { 0 };
             *highest = (*highest).max(claim.request().epoch);
             let text = format!("epoch {} was not won: {why}", claim.request().epoch);
-            let assessment = claim.account().clone();
+            let assessment = claim.assessment().clone();
             if !few && self.is_unplanned_attempt() {
                 self.note_refusal(&assessment, &text);
             }
@@ -484,7 +484,7 @@ impl Machine {
         self.unanswered = 0;
         let epoch = claim.request().epoch;
         // A node that was just promoted manually reports its timeline number in its grant.
-        let taken = claim.account().said().values().map(|message| message.taken).max();
+        let taken = claim.assessment().reported().values().map(|message| message.taken).max();
         if let Some(taken) = taken.filter(|taken| *taken >= epoch)
             && self.attempt.as_ref().is_some_and(|a| a.reason != Reason::Climb)
         {
@@ -500,8 +500,8 @@ impl Machine {
             if win.last_fence > plan.least_fence && !plan.accept_unknown_loss {
                 let why = format!(
                     "the fence level is only \"{}\", the plan needs \"{}\"",
-                    win.last_fence.words(),
-                    plan.least_fence.words()
+                    win.last_fence.describe(),
+                    plan.least_fence.describe()
                 );
                 return self.refuse(&why, &claim, win, output);
             }
@@ -531,7 +531,7 @@ impl Machine {
         }
         if self.is_unplanned_attempt()
             && !loses_nothing(self.voter.record(), &claim, &win)
-            && !self.late_poll.allows_resuming(claim.account())
+            && !self.late_poll.allows_resuming(claim.assessment())
             && !planted(Bug::ReclaimsAtAnyLoss)
         {
             // Another node may have been primary and acknowledged commits that are missing here. A
@@ -541,7 +541,7 @@ impl Machine {
                 win.loss.short(),
                 win.loss.reason()
             );
-            self.note_refusal(claim.account(), &why);
+            self.note_refusal(claim.assessment(), &why);
             return self.abandon(&why, output);
         }
         // Earlier failures no longer matter.
@@ -602,9 +602,9 @@ impl Machine {
             // An epoch bump keeps the same database, so its durability warning still applies.
             holder.goes_on(before);
         } else if let Some(warning) = self.resumed_durability_warning() {
-            holder.keep_doubt(warning);
+            holder.keep_warning(warning);
         }
-        holder.foresaw(&request.doubt);
+        holder.foresaw(&request.durability_warning);
         if !climb && let Some(why) = unconfirmed(claim) {
             holder.inherits(why, self.resource.position.map(|p| p.lsn));
         }
@@ -638,11 +638,11 @@ impl Machine {
 
     /// The durability warning of this node's last term as primary. It still applies after resuming,
     /// because that WAL may hold acknowledged commits that no other node has.
-    fn resumed_durability_warning(&self) -> Option<Doubt> {
+    fn resumed_durability_warning(&self) -> Option<DurabilityWarning> {
         let record = self.voter.record();
         let last = record.history.iter().rev().find(|h| h.promoted)?;
-        let mine = last.holder == self.setup.me && last.doubt.why.is_some();
-        mine.then(|| last.doubt.clone())
+        let mine = last.holder == self.setup.me && last.durability_warning.why.is_some();
+        mine.then(|| last.durability_warning.clone())
     }
 
     /// Abandons the attempt. A claimed epoch is released durably and the release is broadcast, so
@@ -705,7 +705,7 @@ impl Machine {
             return;
         }
         // Learn which nodes were primary after this one.
-        let message = self.voter.learn(&grant.said.history);
+        let message = self.voter.learn(&grant.reported.history);
         Self::persist(output, message.persist);
         if let Some(Attempt { stage: Stage::Claiming { claim, .. }, .. }) = &mut self.attempt {
             claim.grant(grant);
@@ -736,7 +736,7 @@ impl Machine {
 /// Whether a node may become primary without a plan: no data is lost, except what two operators
 /// accepted with an override.
 fn loses_nothing(record: &VoterRecord, claim: &Claim, win: &Win) -> bool {
-    win.loss.within(0) || (record.unknown_accepted && claim.account().known_loss().within(0))
+    win.loss.within(0) || (record.unknown_accepted && claim.assessment().known_loss().within(0))
 }
 
 /// The durability warning for a new epoch whose earlier commits may be on fewer standbys than the
@@ -746,7 +746,7 @@ fn unconfirmed(claim: &Claim) -> Option<String> {
     let request = claim.request();
     // An epoch with k = 0 in any set already shows that commits are not synchronous.
     let counted = request.sync.sets.iter().map(|s| s.k).min().filter(|k| *k > 0)?;
-    let lacks = |set: &&SyncSet| claim.account().confirmed_on(set).is_none_or(|on| on < set.k);
+    let lacks = |set: &&SyncSet| claim.assessment().confirmed_on(set).is_none_or(|on| on < set.k);
     let unknown = request.sync.sets.iter().any(|set| lacks(&set));
     (unknown && !planted(Bug::NothingInherited)).then(|| {
         format!(

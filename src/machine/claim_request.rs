@@ -2,7 +2,7 @@
 
 use quorate_lease::{Claim, ClaimRequest};
 use quorate_model::injected_bugs::{Bug, planted};
-use quorate_model::loss::Doubt;
+use quorate_model::loss::DurabilityWarning;
 use quorate_model::{Epoch, SyncSet, SyncStage, VoterSet};
 
 use crate::{LeaseState, Machine, Reason};
@@ -29,7 +29,7 @@ impl Machine {
             candidate: self.setup.me.clone(),
             duration: self.setup.terms.duration,
             sync: self.claimed_sync(),
-            doubt: self.claimed_durability_warning(),
+            durability_warning: self.claimed_durability_warning(),
             plan,
             approvals,
             released,
@@ -40,19 +40,19 @@ impl Machine {
 
     /// The durability warning to send with a claim. An epoch bump sends none: renewals carry it,
     /// and the epoch stays open until one arrives.
-    fn claimed_durability_warning(&self) -> Doubt {
+    fn claimed_durability_warning(&self) -> DurabilityWarning {
         if matches!(self.lease_state, LeaseState::Holding { .. })
-            || planted(Bug::ClaimsWithoutDoubt)
+            || planted(Bug::ClaimsWithoutWarning)
         {
-            return Doubt::default();
+            return DurabilityWarning::default();
         }
-        Doubt::foreseen(self.resource.standing.as_ref(), &self.resource.excluded)
+        DurabilityWarning::foreseen(self.resource.standing.as_ref(), &self.resource.excluded)
     }
 
     /// Whether a durability warning now applies that the claim did not include, because the server
     /// had not been checked yet.
     pub(super) fn claim_lacks_warning(&self, claim: &Claim) -> bool {
-        let message = &claim.request().doubt;
+        let message = &claim.request().durability_warning;
         let found = self.claimed_durability_warning();
         found.why.is_some() && message.why.is_none()
             || found.own_log && !message.own_log

@@ -1,6 +1,6 @@
 //! Commands from the plane. Each is refused if the cluster state that it was made for has changed.
 
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::observation::ArmedStage;
 use quorate_model::plan::{Plan, PlanKind};
 use quorate_model::{Digest, Epoch, Timestamp};
@@ -11,15 +11,15 @@ use crate::{Attempt, Effect, Goal, LeaseState, Machine, Manner, Output, Reason};
 impl Machine {
     /// Handles a command. `authority` is the caller's check of the signatures that the policy
     /// requires.
-    pub fn order(
+    pub fn receive_instruction(
         &mut self,
         now: Timestamp,
-        order: Order,
+        instruction: Instruction,
         authority: Result<(), String>,
     ) -> (Output, Result<(), String>) {
         let mut outcome = Ok(());
         let output = self.process(now, |machine, output| {
-            outcome = machine.execute_command(now, order, authority, output);
+            outcome = machine.execute_command(now, instruction, authority, output);
             if let Err(why) = &outcome {
                 output.effects.push(Effect::Note(format!("refused a command: {why}")));
             }
@@ -30,29 +30,29 @@ impl Machine {
     fn execute_command(
         &mut self,
         now: Timestamp,
-        order: Order,
+        instruction: Instruction,
         authority: Result<(), String>,
         output: &mut Output,
     ) -> Result<(), String> {
-        match order {
-            Order::History { .. } if self.committed_upgrade().is_some() => {}
-            Order::Arm { .. }
-            | Order::Demote { .. }
-            | Order::Voters { .. }
-            | Order::EndLease { .. }
-            | Order::History { .. } => self.require_no_upgrade()?,
+        match instruction {
+            Instruction::History { .. } if self.committed_upgrade().is_some() => {}
+            Instruction::Arm { .. }
+            | Instruction::Demote { .. }
+            | Instruction::Voters { .. }
+            | Instruction::EndLease { .. }
+            | Instruction::History { .. } => self.require_no_upgrade()?,
             _ => {}
         }
-        match order {
-            Order::BeginUpgrade { plan, .. } => {
+        match instruction {
+            Instruction::BeginUpgrade { plan, .. } => {
                 authority?;
                 self.begin_upgrade(&plan, output)
             }
-            Order::Upgrade { plan, step } => {
+            Instruction::Upgrade { plan, step } => {
                 self.upgrade_step(&plan, step, output);
                 Ok(())
             }
-            Order::Arm { plan, approvals, late_transfer } => {
+            Instruction::Arm { plan, approvals, late_transfer } => {
                 authority?;
                 let digest = plan.digest();
                 if self.knows(&digest) {
@@ -72,7 +72,7 @@ impl Machine {
                 if let Some(attempt) = &self.attempt
                     && !attempt.is_waiting()
                 {
-                    return Err(format!("busy: {}", attempt.words()));
+                    return Err(format!("busy: {}", attempt.describe()));
                 }
                 if !self.resource.has_data {
                     return Err("this node has no database".into());
@@ -90,7 +90,7 @@ impl Machine {
                 output.effects.push(Effect::Report);
                 Ok(())
             }
-            Order::Demote { plan, .. } => {
+            Instruction::Demote { plan, .. } => {
                 authority?;
                 let done = self
                     .record()
@@ -141,24 +141,26 @@ impl Machine {
                 Ok(())
             }
             // The runtime passes these on to the routes.
-            Order::Pause { plan, .. }
+            Instruction::Pause { plan, .. }
                 if plan.kind == PlanKind::Diversion && plan.cluster == self.setup.cluster =>
             {
                 authority
             }
             // Its signatures may have expired during the checks.
-            Order::Pause { plan, .. } if self.has_accepted_upgrade(&plan) => Ok(()),
-            Order::Pause { plan, .. } => authority.and_then(|()| self.fits(&plan)),
-            Order::Unpause { .. } | Order::PauseForPeer { .. } | Order::Drain { .. } => Ok(()),
-            Order::Backup { .. }
-            | Order::Copy { .. }
-            | Order::Restore { .. }
-            | Order::CancelRestore { .. } => Err("this agent has no backups".into()),
-            Order::BeginMaintenance { .. } | Order::Maintain { .. } => {
+            Instruction::Pause { plan, .. } if self.has_accepted_upgrade(&plan) => Ok(()),
+            Instruction::Pause { plan, .. } => authority.and_then(|()| self.fits(&plan)),
+            Instruction::Unpause { .. }
+            | Instruction::PauseForPeer { .. }
+            | Instruction::Drain { .. } => Ok(()),
+            Instruction::Backup { .. }
+            | Instruction::Copy { .. }
+            | Instruction::Restore { .. }
+            | Instruction::CancelRestore { .. } => Err("this agent has no backups".into()),
+            Instruction::BeginMaintenance { .. } | Instruction::Maintain { .. } => {
                 Err("this agent changes no settings".into())
             }
-            Order::Divert { .. } => Err("this agent has no links".into()),
-            Order::Disarm { plan } => {
+            Instruction::Divert { .. } => Err("this agent has no links".into()),
+            Instruction::Disarm { plan } => {
                 let waits = self
                     .attempt
                     .as_ref()
@@ -169,27 +171,27 @@ impl Machine {
                 self.abandon_hand_over(now);
                 Ok(())
             }
-            Order::Voters { order, .. } => {
+            Instruction::Voters { instruction, .. } => {
                 authority?;
-                self.accept_membership_change(now, order)
+                self.accept_membership_change(now, instruction)
             }
-            Order::Override { order, .. } => {
+            Instruction::Override { instruction, .. } => {
                 authority?;
-                self.remove_attested(now, &order, output)
+                self.remove_attested(now, &instruction, output)
             }
-            Order::CommitAlone { order, .. } => {
+            Instruction::CommitAlone { instruction, .. } => {
                 authority?;
-                self.commit_alone(now, &order, output)
+                self.commit_alone(now, &instruction, output)
             }
-            Order::History { order, .. } => {
+            Instruction::History { instruction, .. } => {
                 authority?;
-                self.take_history(now, &order, output)
+                self.take_history(now, &instruction, output)
             }
-            Order::Shift { plan, .. } => {
+            Instruction::Shift { plan, .. } => {
                 authority?;
                 self.take_shares(&plan, output)
             }
-            Order::EndLease { epoch } => {
+            Instruction::EndLease { epoch } => {
                 if matches!(self.lease_state, LeaseState::Ending { epoch: ending, .. } if ending == epoch)
                 {
                     return Ok(());
@@ -199,13 +201,13 @@ impl Machine {
                 let holder =
                     holder.ok_or_else(|| format!("this node is not primary in epoch {epoch}"))?;
                 // The plane may have assessed the loss before this warning.
-                if let Some(why) = &holder.doubt().why {
+                if let Some(why) = &holder.durability_warning().why {
                     return Err(format!("the data loss of a failover is unknown: {why}"));
                 }
                 self.end(epoch, "the data volume is frozen", output);
                 Ok(())
             }
-            Order::Restart => {
+            Instruction::Restart => {
                 if !matches!(self.lease_state, LeaseState::None) {
                     return Err("this node is the primary: switch over first".into());
                 }
@@ -218,14 +220,14 @@ impl Machine {
                 output.effects.push(Effect::Restart);
                 Ok(())
             }
-            Order::Checkpoint => {
+            Instruction::Checkpoint => {
                 if self.lease_state.held(now).is_none() {
                     return Err("this node is not the primary".into());
                 }
                 output.effects.push(Effect::Checkpoint);
                 Ok(())
             }
-            Order::Prove => {
+            Instruction::Prove => {
                 if self.lease_state.held(now).is_none() && self.serves().is_none() {
                     return Err("this node does not accept writes".into());
                 }

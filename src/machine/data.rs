@@ -6,7 +6,7 @@
 //! count is at most 1 s old, or 3 s when idle. That count is also the only way to detect a copy of a
 //! node that only votes.
 
-use quorate_model::command::HistoryOrder;
+use quorate_model::command::HistoryDeclaration;
 use quorate_model::injected_bugs::{Bug, planted};
 use quorate_model::{DataFault, DataMark, Epoch, Member, Span, Timestamp};
 
@@ -34,7 +34,7 @@ impl Machine {
     /// Whether the data is on a timeline that this node did not open and that no winner has
     /// confirmed.
     pub(super) fn timeline_is_unproved(&self) -> bool {
-        let Some(line) = &self.resource.data.line else { return false };
+        let Some(line) = &self.resource.data.history else { return false };
         let record = self.voter.record();
         let epoch = Epoch(u64::from(line.timeline));
         !record.is_opened_by(&self.setup.me, epoch) && !record.data.accepts(line)
@@ -71,25 +71,25 @@ impl Machine {
             due = true;
         }
         // This node's own promotion, which it may have died before reporting.
-        if let Some(line) = &found.line
-            && !found.stray
+        if let Some(line) = &found.history
+            && !found.rogue
             && !mark.accepts(line)
             && self.voter.record().is_opened_by(&self.setup.me, Epoch(u64::from(line.timeline)))
         {
-            mark.line = Some(line.clone());
+            mark.history = Some(line.clone());
             due = true;
         }
         let upstream = match &self.goal {
             Goal::Standby { upstream: Some(u), .. } if self.is_settled() => Some(u),
             _ => None,
         };
-        if let (Some(upstream), Some(line)) = (upstream, &found.line)
+        if let (Some(upstream), Some(line)) = (upstream, &found.history)
             && u64::from(line.timeline) == upstream.epoch.0
             && !mark.accepts(line)
-            && !found.stray
+            && !found.rogue
             && upstream.history.as_ref().is_none_or(|h| h == line)
         {
-            mark.line = Some(line.clone());
+            mark.history = Some(line.clone());
             due = true;
         }
         let sound = self.data_fault().is_none();
@@ -109,7 +109,8 @@ impl Machine {
             Self::persist(output, Some(record));
         }
         if let Some(
-            DataFault::Stray { timeline } | DataFault::ForeignLine { found: timeline, .. },
+            DataFault::RoguePrimary { timeline }
+            | DataFault::ForeignTimeline { found: timeline, .. },
         ) = self.data_fault()
         {
             self.note_taken(Epoch(timeline.into()), output);
@@ -132,24 +133,24 @@ impl Machine {
     pub(super) fn take_history(
         &mut self,
         now: Timestamp,
-        order: &HistoryOrder,
+        instruction: &HistoryDeclaration,
         output: &mut Output,
     ) -> Result<(), String> {
-        if order.cluster != self.setup.cluster {
-            return Err(format!("the command is for cluster {}", order.cluster));
+        if instruction.cluster != self.setup.cluster {
+            return Err(format!("the command is for cluster {}", instruction.cluster));
         }
         if !matches!(self.lease_state, LeaseState::None) {
             return Err("this node holds the lease: its data is already authoritative".into());
         }
-        let mine = order.member == self.setup.me;
-        if mine && self.resource.data.system != Some(order.system) {
+        let mine = instruction.member == self.setup.me;
+        if mine && self.resource.data.system != Some(instruction.system) {
             return Err(format!(
                 "this node's system identifier is {:?}, not {}",
-                self.resource.data.system, order.system
+                self.resource.data.system, instruction.system
             ));
         }
         let written = self.voter.record().written_last();
-        if order.over.is_some_and(|over| written > over) {
+        if instruction.over.is_some_and(|over| written > over) {
             return Err(format!(
                 "epoch {written} was written in after the request was signed: check the cluster \
                  and sign again"
@@ -161,14 +162,14 @@ impl Machine {
             );
         }
         let mark = DataMark {
-            system: Some(order.system),
-            own: mine.then_some(order.timeline),
+            system: Some(instruction.system),
+            own: mine.then_some(instruction.timeline),
             pardoned: mine,
             ..DataMark::default()
         };
-        let record = self.voter.take_history(mark, order.over);
+        let record = self.voter.take_history(mark, instruction.over);
         Self::persist(output, Some(record));
-        output.effects.push(Effect::Note(format!("HISTORY: {}", order.words())));
+        output.effects.push(Effect::Note(format!("HISTORY: {}", instruction.describe())));
         output.effects.push(Effect::Report);
         Ok(())
     }

@@ -3,7 +3,7 @@
 use quorate_lease::{ClaimRequest, EpochSync, ReleaseNotice, VoterRecord};
 use quorate_messages::{Hello, PeerMessage, PeerReply};
 use quorate_model::injected_bugs::{self, Bug};
-use quorate_model::loss::Doubt;
+use quorate_model::loss::DurabilityWarning;
 use quorate_model::{
     DataFault, DataFound, DataMark, Epoch, Lsn, Position, Span, SyncSet, TimelineHistory,
 };
@@ -21,7 +21,7 @@ fn standby(system: u64, lsn: u64) -> Machine {
     let line = TimelineHistory { timeline: 2, left: vec![(1, Lsn(1_000))] };
     let mark = DataMark {
         system: Some(7),
-        line: Some(line.clone()),
+        history: Some(line.clone()),
         high: Some(place(50_000)),
         print: None,
         own: None,
@@ -29,7 +29,7 @@ fn standby(system: u64, lsn: u64) -> Machine {
     };
     let marked = VoterRecord { data: mark, ..record("n2") };
     let (mut machine, _) = Machine::start(at(0), setup("n2"), marked, &Found::default());
-    let data = DataFound { system: Some(system), line: Some(line), ..DataFound::default() };
+    let data = DataFound { system: Some(system), history: Some(line), ..DataFound::default() };
     let resource = Resource {
         settled: machine.goal_id,
         has_data: true,
@@ -46,7 +46,7 @@ fn granted_position(machine: &mut Machine) -> Option<Position> {
     let set = machine.record().voters.clone().unwrap();
     let request = ClaimRequest {
         system: None,
-        doubt: Default::default(),
+        durability_warning: Default::default(),
         voters: set,
         epoch: Epoch(3),
         candidate: member("n3"),
@@ -59,7 +59,7 @@ fn granted_position(machine: &mut Machine) -> Option<Position> {
     };
     let (_, reply) = machine.message(at(60_000), PeerMessage::Claim(request), Ok(()));
     let PeerReply::Grant(grant) = reply else { panic!("{reply:?}") };
-    grant.said.position
+    grant.reported.position
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn hello(node: &str, writes: u64, known: &[(&str, u64)]) -> PeerReply {
         voters_version: 1,
         voters: None,
         won: None,
-        line: None,
+        history: None,
         resource_runs: true,
         releases: vec![],
         shares: None,
@@ -135,7 +135,7 @@ fn a_timeline_that_its_winner_announced_to_a_peer_is_proved() {
     let mut machine = standby(7, 60_000);
     let line = TimelineHistory { timeline: 4, left: vec![(1, Lsn(1_000)), (2, Lsn(55_000))] };
     let mut resource = machine.resource.clone();
-    resource.data.line = Some(line.clone());
+    resource.data.history = Some(line.clone());
     let _ = machine.observed(at(2), resource);
     let may_be_won = EpochSync {
         epoch: Epoch(4),
@@ -143,18 +143,20 @@ fn a_timeline_that_its_winner_announced_to_a_peer_is_proved() {
         sync: SyncSet::default().into(),
         won: true,
         promoted: false,
-        doubt: Doubt::default(),
+        durability_warning: DurabilityWarning::default(),
     };
     let reported = |won, line| match hello("n3", 1, &[]) {
-        PeerReply::Hello(message) => PeerReply::Hello(Hello { won: Some(won), line, ..message }),
+        PeerReply::Hello(message) => {
+            PeerReply::Hello(Hello { won: Some(won), history: line, ..message })
+        }
         other => other,
     };
     let _ = machine.reply(at(3), &member("n3").node, reported(may_be_won.clone(), None));
-    assert!(machine.vote_facts(at(3)).unproved_line, "no peer reports its winner");
+    assert!(machine.vote_facts(at(3)).unproved_timeline, "no peer reports its winner");
     let message = EpochSync { promoted: true, ..may_be_won };
     let output = machine.reply(at(4), &member("n3").node, reported(message, Some(line.clone())));
-    assert_eq!(output.persist.expect("durable").data.line, Some(line));
-    assert!(!machine.vote_facts(at(3)).unproved_line);
+    assert_eq!(output.persist.expect("durable").data.history, Some(line));
+    assert!(!machine.vote_facts(at(3)).unproved_timeline);
     assert_eq!(machine.data_fault(), None);
 }
 
@@ -165,8 +167,8 @@ fn no_epoch_uses_the_number_of_a_manually_created_timeline() {
     let mut found = standby(7, 60_000);
     let mut resource = found.resource.clone();
     let left = vec![(1, Lsn(1_000)), (2, Lsn(55_000))];
-    resource.data.line = Some(TimelineHistory { timeline: 3, left });
-    resource.data.stray = true;
+    resource.data.history = Some(TimelineHistory { timeline: 3, left });
+    resource.data.rogue = true;
     let output = found.observed(at(2), resource);
     assert_eq!(output.persist.expect("durable").taken, Epoch(3));
     let next = |machine: &Machine| {
@@ -220,7 +222,7 @@ fn a_bootstrap_node_retries_after_a_failed_first_claim() {
         sync: SyncSet::default().into(),
         won: false,
         promoted: false,
-        doubt: quorate_model::loss::Doubt::default(),
+        durability_warning: quorate_model::loss::DurabilityWarning::default(),
     };
     let notice = ReleaseNotice {
         epoch: Epoch(2),

@@ -3,7 +3,7 @@
 
 use quorate_lease::{Renew, Testimony};
 use quorate_model::estimate::{LagLimits, LastRenewal, WalTrail};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::plan::Plan;
 use quorate_model::{Position, Span, Timestamp};
 
@@ -88,7 +88,11 @@ impl Machine {
     }
 
     /// Where the plane's limits differ from this node's, the stricter ones count.
-    pub(super) fn check_lag_limits(&self, plan: &Plan, loss: &LossAccount) -> Result<(), String> {
+    pub(super) fn check_lag_limits(
+        &self,
+        plan: &Plan,
+        loss: &LossAssessment,
+    ) -> Result<(), String> {
         let is_allowed = |own: LagLimits| own.accept(loss) || loss.within(plan.max_loss_bytes);
         match plan.accept_estimated_loss.is_none() || self.lag_limits().is_some_and(is_allowed) {
             true => Ok(()),

@@ -11,7 +11,7 @@
 //!
 //! A candidate chooses the set of its claim from the peers that answered since the last renewal.
 
-use quorate_model::command::AloneOrder;
+use quorate_model::command::CommitAloneRequest;
 use quorate_model::protection::{Domain, Fallback, stall_limit};
 use quorate_model::{Member, Members, Span, SyncSet, Timestamp};
 
@@ -170,7 +170,7 @@ impl Machine {
     pub(super) fn commit_alone(
         &mut self,
         now: Timestamp,
-        order: &AloneOrder,
+        instruction: &CommitAloneRequest,
         output: &mut Output,
     ) -> Result<(), String> {
         let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } =
@@ -183,7 +183,7 @@ impl Machine {
         if stage.sets.contains(&alone) && self.resource.stalls.is_empty() {
             return Ok(());
         }
-        if (&order.cluster, order.epoch, order.stage)
+        if (&instruction.cluster, instruction.epoch, instruction.stage)
             != (&self.setup.cluster, holder.epoch(), stage.number)
         {
             return Err("the request is out of date: the synchronous set has changed since".into());

@@ -3,7 +3,7 @@
 use quorate_lease::claim::{Claim, Win};
 use quorate_lease::{Ack, ClaimRequest, Grant, Renew, Testimony, VoterRecord};
 use quorate_messages::{PeerMessage, PeerReply};
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::{Epoch, Lsn, Position, Span, SyncSet, Timestamp};
 
 use crate::attempt::Attempt;
@@ -32,7 +32,7 @@ fn fetching() -> (Machine, Output) {
     machine.attempt = Some(Attempt::new(at(5_000), Reason::Found, Epoch(0)));
     let request = ClaimRequest {
         system: None,
-        doubt: Default::default(),
+        durability_warning: Default::default(),
         voters: voters.clone(),
         epoch: Epoch(3),
         candidate: member("n2"),
@@ -49,7 +49,7 @@ fn fetching() -> (Machine, Output) {
             voter: member(voter),
             epoch: Epoch(3),
             candidate: member("n2"),
-            said: Testimony {
+            reported: Testimony {
                 not_writable: true,
                 position: Some(place(if voter == "n3" { 1_000 } else { 10 })),
                 ..Testimony::default()
@@ -63,7 +63,7 @@ fn fetching() -> (Machine, Output) {
         last_fence: FenceRung::SyncFenced,
         loose: vec![],
         fetch: Some(("n3".into(), place(1_000))),
-        loss: LossAccount::None { proof: String::new(), by: vec![], excluded: vec![] },
+        loss: LossAssessment::None { proof: String::new(), by: vec![], excluded: vec![] },
     };
     let mut output = Output::default();
     machine.won(at(5_010), Box::new(claim), win, &mut output);

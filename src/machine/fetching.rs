@@ -40,7 +40,7 @@ pub(crate) struct Fetching {
 }
 
 impl Fetching {
-    pub(super) fn words(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let from = &self.from;
         let target = self.target;
         if self.complete.is_some() {

@@ -4,7 +4,7 @@
 //! But if the host has not rebooted, whatever the server wrote is still there, even with `fsync`
 //! off. No other node has more, and waiting for an operator would only prolong the outage.
 
-use quorate_lease::Account;
+use quorate_lease::LossCalculation;
 
 use crate::Machine;
 
@@ -22,7 +22,7 @@ impl LatePoll {
         self.boot.as_deref().filter(|_| self.is_only_cause)
     }
 
-    pub(super) fn allows_resuming(&self, assessment: &Account) -> bool {
+    pub(super) fn allows_resuming(&self, assessment: &LossCalculation) -> bool {
         self.boot.as_deref().is_some_and(|boot| assessment.lacks_only_polls(boot))
     }
 }

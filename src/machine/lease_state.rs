@@ -99,7 +99,7 @@ impl Machine {
         let first = self.setup.first_round;
         let allowed = sync.sets.first().cloned().unwrap_or_default();
         let holder = Holder::new(me, record.epoch, voters, sync, self.setup.terms, first)
-            .resumed(entry.doubt, first);
+            .resumed(entry.durability_warning, first);
         // Leave the database unchanged until a majority has this stage, which allows every set: the
         // last stage that the voters saw may not be on disk here. The guard kills the server if
         // they do not answer in time.
@@ -231,7 +231,7 @@ impl Machine {
     fn current_timeline_history(&self) -> Option<TimelineHistory> {
         let record = self.voter.record();
         let written = record.last_won().is_some_and(|won| won.promoted);
-        let recorded = || record.data.line.clone().filter(|_| written);
+        let recorded = || record.data.history.clone().filter(|_| written);
         self.resource.history.clone().or_else(recorded)
     }
 
@@ -332,13 +332,13 @@ impl Machine {
     /// Sends a change of the durability warning to the voters immediately; they save it. The
     /// previous warning stays until the database has been checked.
     pub(super) fn update_durability_warning(&mut self, now: Timestamp, output: &mut Output) {
-        let checked = self.is_settled() || self.resource.doubt.is_some();
+        let checked = self.is_settled() || self.resource.durability_warning.is_some();
         let (LeaseState::Holding { holder, renew_at, .. }
         | LeaseState::Resuming { holder, renew_at, .. }) = &mut self.lease_state
         else {
             return;
         };
-        let (warning, backed) = (self.resource.doubt.as_ref(), self.resource.backed);
+        let (warning, backed) = (self.resource.durability_warning.as_ref(), self.resource.backed);
         if checked && holder.warn(warning, self.late_poll.flag(), &self.resource.excluded, backed) {
             *renew_at = now;
             output.effects.push(Effect::Report);
@@ -422,7 +422,7 @@ impl Machine {
         // If commits did not wait for standbys, they must stay attached: WAL still in flight
         // matters more than a fast failover.
         let confirmed = renew.sync.sets.iter().all(|set| set.k > 0)
-            && self.resource.doubt.is_none()
+            && self.resource.durability_warning.is_none()
             && self.resource.excluded.is_empty();
         renew.ended = self.resource.ended && confirmed;
         renew.trail = self.trail(now);

@@ -109,7 +109,7 @@ pub enum Goal {
 
 impl Goal {
     /// What the server is to do, to follow "the server will".
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Stopped(Manner::Graceful) => "stop cleanly".into(),
             Self::Stopped(Manner::Kill) => "be fenced".into(),
@@ -179,7 +179,7 @@ pub struct Resource {
     pub newest_timeline: Option<u32>,
     /// The server was started without an upstream or is not running, so it cannot receive WAL, even
     /// if the end of its WAL is unknown.
-    pub deaf: bool,
+    pub receives_no_wal: bool,
     /// The identity of the local data.
     pub data: DataFound,
     /// Why the goal cannot be reached; empty while it still may be.
@@ -187,7 +187,7 @@ pub struct Resource {
     /// Bytes of WAL that must be replayed before the promotion.
     pub replays_first: Option<u64>,
     /// As primary: the cause of a durability warning, if there is one.
-    pub doubt: Option<Suspicion>,
+    pub durability_warning: Option<Suspicion>,
     /// As standby: what would cause a durability warning after a promotion.
     pub standing: Option<Suspicion>,
     /// The policy's `unsynchronised` entries whose commits do not, or would not, wait for a
@@ -551,7 +551,7 @@ impl Machine {
             (LeaseState::Resuming { .. }, _) => "checking whether it still holds the lease".into(),
             (LeaseState::Holding { stopping: Some(_), .. }, _) => "stepping down".into(),
             (LeaseState::Ending { why, .. }, _) => format!("stopping the database: {why}"),
-            (_, Some(attempt)) => attempt.words(),
+            (_, Some(attempt)) => attempt.describe(),
             (LeaseState::Holding { promoted: None, .. }, None) => "promoting".into(),
             (LeaseState::Holding { .. }, None) if self.membership_change.is_some() => {
                 "changing the voters and synchronous standbys".into()
@@ -717,7 +717,9 @@ impl Machine {
                 None if !self.resource.has_data => Cut::Nothing,
                 None => Cut::Not,
             }
-        } else if self.resource.deaf && matches!(self.goal, Goal::Standby { upstream: None, .. }) {
+        } else if self.resource.receives_no_wal
+            && matches!(self.goal, Goal::Standby { upstream: None, .. })
+        {
             // The server may start slowly or never, but meanwhile it acknowledges nothing for the
             // old primary.
             Cut::Nothing
@@ -729,7 +731,7 @@ impl Machine {
                 && !self.resource.writable
                 && !matches!(self.lease_state, LeaseState::Holding { .. }),
             cut,
-            unproved_line: self.timeline_is_unproved(),
+            unproved_timeline: self.timeline_is_unproved(),
         }
     }
 
@@ -774,7 +776,7 @@ impl Machine {
             unplaced: self.resource.has_data && self.resource.position.is_none(),
             releases: record.released.clone(),
             history: record.history.clone(),
-            unproved_line: self.has_unproved_wal(),
+            unproved_timeline: self.has_unproved_wal(),
             history_signed: record.history_signed,
             won: record.is_won(),
             lease_left: self.voter.lease_left(now),
@@ -798,7 +800,7 @@ impl Machine {
             lapses: self.withholds,
             promised_by: holder.promised_by(now),
             sync: self.reported_sync_set(holder.sync_set()),
-            doubt: holder.doubt().clone(),
+            durability_warning: holder.durability_warning().clone(),
         })
     }
 

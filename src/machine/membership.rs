@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use quorate_lease::{Holder, Refusal, VoterChange};
 use quorate_messages::PeerMessage;
-use quorate_model::command::{OverrideOrder, VoterOrder};
+use quorate_model::command::{OverrideRequest, VoterRequest};
 use quorate_model::{Member, NodeId, Span, Timestamp, VoterSet};
 
 use crate::synchronous_set::without;
@@ -33,7 +33,7 @@ pub(super) const REACHABLE_WITHIN: Span = Span::millis(2_500);
 /// A membership change that the primary was asked to make.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct MembershipChange {
-    order: VoterOrder,
+    instruction: VoterRequest,
     resend: Timestamp,
     /// Why the change is waiting; empty if it is progressing.
     pub(super) waits: String,
@@ -44,17 +44,17 @@ impl Machine {
     pub(super) fn accept_membership_change(
         &mut self,
         now: Timestamp,
-        order: VoterOrder,
+        instruction: VoterRequest,
     ) -> Result<(), String> {
         let LeaseState::Holding { holder, promoted: Some(_), stopping: None, .. } =
             &self.lease_state
         else {
             return Err("only the primary can change the voter set".into());
         };
-        if order.cluster != self.setup.cluster {
-            return Err(format!("the command is for cluster {}", order.cluster));
+        if instruction.cluster != self.setup.cluster {
+            return Err(format!("the command is for cluster {}", instruction.cluster));
         }
-        if self.membership_change.as_ref().is_some_and(|w| w.order == order) {
+        if self.membership_change.as_ref().is_some_and(|w| w.instruction == instruction) {
             return Ok(());
         }
         // A waiting change that has done nothing yet can be superseded: the new command may replace
@@ -67,44 +67,48 @@ impl Machine {
         // A joint stage may predate the change. Only one that involves the change's own member
         // shows that it has begun.
         let begun = |change: &MembershipChange| {
-            let added = change.order.add.as_ref().filter(|m| holder.voters().contains(m));
-            holder.next_voters().is_some() || change.order.remove.iter().chain(added).any(joint)
+            let added = change.instruction.add.as_ref().filter(|m| holder.voters().contains(m));
+            holder.next_voters().is_some()
+                || change.instruction.remove.iter().chain(added).any(joint)
         };
         // A change can also be superseded if it needs a write that no remaining standby can
         // acknowledge.
         let stuck = |change: &MembershipChange| {
             let stops = |gone| !self.commits_continue_without(now, &holder.sync_set(), gone);
             let removal =
-                change.order.remove.as_ref().is_some_and(|gone| joint(gone) && stops(gone));
+                change.instruction.remove.as_ref().is_some_and(|gone| joint(gone) && stops(gone));
             let sets = &holder.sync().sets;
             let nobody = sets.len() > 1 && !sets.iter().any(|set| self.confirmed(now, set));
             holder.next_voters().is_none() && (removal || nobody)
         };
         if let Some(change) = self.membership_change.as_ref().filter(|w| begun(w) && !stuck(w)) {
-            return Err(format!("another change is in progress: {}", change.order.words()));
+            return Err(format!(
+                "another change is in progress: {}",
+                change.instruction.describe()
+            ));
         }
-        if holder.voters().version != order.from_version {
+        if holder.voters().version != instruction.from_version {
             return Err(format!(
                 "the command is out of date: it is for voter set version {}, the current version \
                  is {}",
-                order.from_version,
+                instruction.from_version,
                 holder.voters().version
             ));
         }
-        if let Some(remove) = &order.remove {
+        if let Some(remove) = &instruction.remove {
             if *remove == self.setup.me {
                 return Err("the primary cannot remove itself: switch over first".into());
             }
             if !holder.voters().contains(remove) {
                 return Err(format!("{} is not in the voter set", remove.node));
             }
-            if order.add.is_none() && holder.voters().members.len() <= 2 {
+            if instruction.add.is_none() && holder.voters().members.len() <= 2 {
                 let why =
                     "a single remaining voter could never add another: add or readmit a node first";
                 return Err(format!("{}: {why}", remove.node));
             }
             let sync = holder.sync_set();
-            let confirms = sync.members.contains(remove) && order.add.is_none();
+            let confirms = sync.members.contains(remove) && instruction.add.is_none();
             if confirms && self.sync_set().members.len() <= sync.k {
                 let why = "fewer standbys would remain than commits wait for: lower \
                            synchronous_standbys first";
@@ -118,17 +122,17 @@ impl Machine {
                 ));
             }
         }
-        if let Some(add) = &order.add
+        if let Some(add) = &instruction.add
             && !self.setup.nodes.contains(&add.node)
         {
             return Err(format!("{} is not in the cluster file", add.node));
         }
         if let Some(add) =
-            order.add.as_ref().filter(|add| self.setup.non_voting.contains(&add.node))
+            instruction.add.as_ref().filter(|add| self.setup.non_voting.contains(&add.node))
         {
             return Err(format!("{} has voting: false in the cluster file", add.node));
         }
-        if let (None, Some(add)) = (&order.remove, &order.add)
+        if let (None, Some(add)) = (&instruction.remove, &instruction.add)
             && !holder.voters().contains(add)
         {
             let mut next = holder.voters().clone();
@@ -141,7 +145,7 @@ impl Machine {
             }
         }
         self.membership_change =
-            Some(MembershipChange { order, resend: now, waits: String::new() });
+            Some(MembershipChange { instruction, resend: now, waits: String::new() });
         Ok(())
     }
 
@@ -179,12 +183,13 @@ impl Machine {
         }
         let Some(change) = &mut self.membership_change else { return };
         change.waits.clear();
-        let order = change.order.clone();
-        if let Some(gone) = &order.remove {
+        let instruction = change.instruction.clone();
+        if let Some(gone) = &instruction.remove {
             let confirms = stage.sets.iter().any(|s| s.members.contains(gone));
             // If too few standbys would remain, add the replacement first, so that nothing waits
             // for the departed node.
-            if confirms && (order.add.is_none() || self.commits_continue_without(now, &sync, gone))
+            if confirms
+                && (instruction.add.is_none() || self.commits_continue_without(now, &sync, gone))
             {
                 self.drive_sync(now, &without(&sync, gone), output);
                 return;
@@ -194,20 +199,21 @@ impl Machine {
                 return;
             }
         }
-        if let Some(new) = &order.add {
+        if let Some(new) = &instruction.add {
             if !voters.contains(new) {
                 self.drive_voters(now, |set| _ = set.members.insert(new.clone()), output);
                 return;
             }
             // In a fallback, a new standby is added once it streams.
-            let replaces = order.remove.as_ref().is_some_and(|gone| sync.members.contains(gone));
+            let replaces =
+                instruction.remove.as_ref().is_some_and(|gone| sync.members.contains(gone));
             let is_standby = !self.setup.witnesses.contains(&new.node) && *new != self.setup.me;
             let is_wanted = self.sync_set().members.contains(new) && !self.is_fallback(&sync);
             let confirms = is_standby && (replaces || is_wanted);
             if confirms && (joint || !sync.members.contains(new)) {
                 let mut target = sync.clone();
                 target.members.insert(new.clone());
-                target.members.retain(|m| order.remove.as_ref() != Some(m));
+                target.members.retain(|m| instruction.remove.as_ref() != Some(m));
                 // The new node must be cloned first, which may take hours, so k is raised only once
                 // that many stream. If the cluster file has lowered k, that applies immediately.
                 target.k = target.k.min(target.members.len()).min(self.setup.synchronous_standbys);
@@ -217,7 +223,7 @@ impl Machine {
         }
         output.effects.push(Effect::Note(format!(
             "done: {}; voter set version {}",
-            order.words(),
+            instruction.describe(),
             voters.version
         )));
         output.effects.push(Effect::Report);
@@ -376,17 +382,21 @@ impl Machine {
     pub(super) fn remove_attested(
         &mut self,
         now: Timestamp,
-        order: &OverrideOrder,
+        instruction: &OverrideRequest,
         output: &mut Output,
     ) -> Result<(), String> {
-        if order.cluster != self.setup.cluster {
-            return Err(format!("the override is for cluster {}", order.cluster));
+        if instruction.cluster != self.setup.cluster {
+            return Err(format!("the override is for cluster {}", instruction.cluster));
         }
-        let message =
-            self.voter.remove_attested(now, &order.left, &order.remove, order.accept_unknown_loss);
+        let message = self.voter.remove_attested(
+            now,
+            &instruction.left,
+            &instruction.remove,
+            instruction.accept_unknown_loss,
+        );
         Self::persist(output, message.persist);
         message.reply.map_err(|refusal: Refusal| refusal.to_string())?;
-        output.effects.push(Effect::Note(format!("OVERRIDE: {}", order.words())));
+        output.effects.push(Effect::Note(format!("OVERRIDE: {}", instruction.describe())));
         output.effects.push(Effect::Report);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Tests that membership changes do not leave commits waiting for an absent standby.
 
 use quorate_messages::{Hello, PeerReply};
-use quorate_model::command::VoterOrder;
+use quorate_model::command::VoterRequest;
 
 use super::*;
 use crate::tests::{at, holding, member, writable};
@@ -13,7 +13,7 @@ fn hello(of: Member) -> PeerReply {
         voters_version: 1,
         voters: None,
         won: None,
-        line: None,
+        history: None,
         resource_runs: true,
         releases: vec![],
         shares: None,
@@ -27,8 +27,8 @@ fn hello(of: Member) -> PeerReply {
     })
 }
 
-fn order(remove: &str, add: Option<Member>) -> VoterOrder {
-    VoterOrder {
+fn voter_request(remove: &str, add: Option<Member>) -> VoterRequest {
+    VoterRequest {
         cluster: "c".into(),
         from_version: 1,
         remove: Some(member(remove)),
@@ -46,15 +46,15 @@ fn both(machine: &Machine) -> Resource {
 #[test]
 fn the_last_streaming_synchronous_standby_cannot_be_removed() {
     let mut machine = holding();
-    let refused = machine.accept_membership_change(at(10), order("n2", None)).unwrap_err();
+    let refused = machine.accept_membership_change(at(10), voter_request("n2", None)).unwrap_err();
     assert!(refused.contains("too few of the remaining ones are streaming"), "{refused}");
     let _ = machine.reply(at(11), &"n3".into(), hello(member("n3")));
     assert!(
-        machine.accept_membership_change(at(12), order("n2", None)).is_err(),
+        machine.accept_membership_change(at(12), voter_request("n2", None)).is_err(),
         "its agent answers, and it is cloned"
     );
     drop(machine.observed(at(12), both(&machine)));
-    assert_eq!(machine.accept_membership_change(at(12), order("n2", None)), Ok(()));
+    assert_eq!(machine.accept_membership_change(at(12), voter_request("n2", None)), Ok(()));
 }
 
 /// Commits must stay synchronous while the only standby is reinstalled and readmitted.
@@ -82,7 +82,7 @@ fn a_replacement_comes_first_when_no_synchronous_standby_is_left() {
         let new = Member::new("n2", "b");
         let _ = machine.reply(at(10), &"n2".into(), hello(new.clone()));
         let _ = machine.reply(at(11), &"n3".into(), hello(n3));
-        machine.accept_membership_change(at(12), order("n2", Some(new))).unwrap();
+        machine.accept_membership_change(at(12), voter_request("n2", Some(new))).unwrap();
         let output = machine.observed(at(13), both(&machine));
         let LeaseState::Holding { holder, .. } = machine.tenure() else { panic!("{output:?}") };
         (holder.next_voters().is_some(), holder.sync().sets.len())
@@ -99,7 +99,7 @@ fn a_waiting_change_is_reported_only_while_it_waits() {
         let _ = machine.reply(at(10), &node.into(), hello(member(node)));
     }
     drop(machine.observed(at(11), both(&machine)));
-    machine.accept_membership_change(at(12), order("n2", None)).unwrap();
+    machine.accept_membership_change(at(12), voter_request("n2", None)).unwrap();
     // n3 stops streaming, so commits would block without n2.
     drop(machine.observed(at(13), writable(&machine)));
     assert!(machine.complaint().contains("the change is waiting"), "{}", machine.complaint());
@@ -112,9 +112,9 @@ fn a_change_that_no_standby_can_acknowledge_yields_to_the_next() {
     let mut machine = holding();
     let _ = machine.reply(at(11), &"n3".into(), hello(member("n3")));
     drop(machine.observed(at(12), both(&machine)));
-    machine.accept_membership_change(at(12), order("n2", None)).unwrap();
+    machine.accept_membership_change(at(12), voter_request("n2", None)).unwrap();
     drop(machine.observed(at(13), both(&machine)));
-    let other = || order("n3", Some(Member::new("n3", "b")));
+    let other = || voter_request("n3", Some(Member::new("n3", "b")));
     let busy = machine.accept_membership_change(at(14), other()).unwrap_err();
     assert!(busy.contains("another change is in progress"), "{busy}");
     // n3 is now unreachable.
@@ -127,7 +127,7 @@ fn a_change_that_no_standby_can_acknowledge_yields_to_the_next() {
 fn a_voter_is_not_added_where_the_change_would_never_be_in_force() {
     let mut machine = holding();
     machine.setup.nodes.insert("n4".into());
-    let add = || VoterOrder { remove: None, ..order("n3", Some(member("n4"))) };
+    let add = || VoterRequest { remove: None, ..voter_request("n3", Some(member("n4"))) };
     let refused = machine.accept_membership_change(at(11), add()).unwrap_err();
     assert!(refused.contains("3 of the 4 voters"), "{refused}");
     assert!(refused.contains("only 2 are available"), "{refused}");
@@ -339,7 +339,7 @@ fn an_estimate_needs_this_nodes_own_limits() {
     let mut plan = crate::tests::plan();
     plan.accept_estimated_loss = Some(limits);
     let estimate = Some(quorate_model::estimate::LagEstimate { lag: Span::ZERO, bytes: 2 });
-    plan.loss = quorate_model::loss::LossAccount::Unknown { why: String::new(), estimate };
+    plan.loss = quorate_model::loss::LossAssessment::Unknown { why: String::new(), estimate };
     let stricter = LagLimits { max_lag_bytes: 1, ..limits };
     for (own, standbys, accepts) in [
         (None, 0, false),
@@ -348,12 +348,12 @@ fn an_estimate_needs_this_nodes_own_limits() {
         (Some(LagLimits { max_lag_bytes: 2, ..limits }), 0, true),
     ] {
         (machine.setup.lag_limits, machine.setup.synchronous_standbys) = (own, standbys);
-        let arm = quorate_model::command::Order::Arm {
+        let arm = quorate_model::command::Instruction::Arm {
             plan: plan.clone(),
             approvals: vec![],
             late_transfer: None,
         };
-        let refusal = machine.order(at(5), arm, Ok(())).1.unwrap_err();
+        let refusal = machine.receive_instruction(at(5), arm, Ok(())).1.unwrap_err();
         assert_eq!(!refusal.contains("accept_estimated_loss"), accepts, "{refusal}");
     }
     let written = Some((Position::default(), at(6)));

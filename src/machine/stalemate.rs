@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_lease::{Account, Answer, Testimony};
+use quorate_lease::{Answer, LossCalculation, Testimony};
 use quorate_model::Member;
 
 use crate::Machine;
@@ -25,9 +25,9 @@ pub(super) struct Stalemate {
 
 impl Machine {
     /// Records that this node was granted an epoch and gave it up.
-    pub(super) fn note_refusal(&mut self, assessment: &Account, why: &str) {
+    pub(super) fn note_refusal(&mut self, assessment: &LossCalculation, why: &str) {
         let message =
-            assessment.said().iter().map(|(m, message)| (m.clone(), self.without_own(message)));
+            assessment.reported().iter().map(|(m, message)| (m.clone(), self.without_own(message)));
         let accepted = self.accepted();
         let message = message.collect();
         let known = &self.stalemate;
@@ -40,7 +40,7 @@ impl Machine {
     pub(super) fn refused_often(&self, answers: &BTreeMap<Member, Answer>) -> Option<String> {
         let known = &self.stalemate;
         let news = |(voter, answer): (&Member, &Answer)| {
-            known.testimonies.get(voter) != Some(&self.without_own(&answer.said))
+            known.testimonies.get(voter) != Some(&self.without_own(&answer.reported))
         };
         let grants = answers.iter().filter(|(_, a)| a.refusal.as_ref().is_none_or(crate::fine));
         let same = known.accepted == self.accepted() && !grants.into_iter().any(news);

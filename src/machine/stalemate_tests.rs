@@ -4,7 +4,7 @@
 use quorate_lease::{Answer, EpochSync, Grant, ReleaseNotice, Testimony};
 use quorate_messages::PeerReply;
 use quorate_model::Lsn;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::plan::Plan;
 
 use super::*;
@@ -24,7 +24,7 @@ fn of_n2(position: Option<Position>) -> Testimony {
         sync: sync.into(),
         won: false,
         promoted: false,
-        doubt: quorate_model::loss::Doubt::default(),
+        durability_warning: quorate_model::loss::DurabilityWarning::default(),
     });
     Testimony { position, history, ..Testimony::default() }
 }
@@ -54,14 +54,14 @@ fn play(machine: &mut Machine, from: u64, to: u64, reports: &[(&str, u64, Testim
                     epoch: ask.epoch.min(Epoch(3)),
                     holder: None,
                     refusal: None,
-                    said: reported,
+                    reported,
                 }),
                 PeerMessage::Claim(claim) => {
                     if ms < *claimed.entry(claim.epoch).or_insert(ms) + late {
                         continue;
                     }
                     let (epoch, candidate) = (claim.epoch, claim.candidate);
-                    PeerReply::Grant(Grant { voter, epoch, candidate, said: reported, writes: 0 })
+                    PeerReply::Grant(Grant { voter, epoch, candidate, reported, writes: 0 })
                 }
                 _ => continue,
             };
@@ -79,9 +79,9 @@ fn a_claim_with_unacceptable_data_loss_waits_for_outstanding_grants() {
         let (mut machine, _) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
         let plan = Box::new(Plan::sample(Epoch(2), member("n1"), member("n2")));
         let _ = play(&mut machine, 0, 3_000, &[]);
-        let (_, taken) = machine.order(
+        let (_, taken) = machine.receive_instruction(
             at(3_000),
-            Order::Arm { plan, approvals: vec![], late_transfer: None },
+            Instruction::Arm { plan, approvals: vec![], late_transfer: None },
             Ok(()),
         );
         taken.expect("it fits");
@@ -110,9 +110,9 @@ fn a_timeline_number_that_a_voter_reports_as_taken_is_not_used() {
     let (mut machine, _) = Machine::start(at(0), setup("n2"), record("n2"), &Found::default());
     let plan = Box::new(Plan::sample(Epoch(2), member("n1"), member("n2")));
     let _ = play(&mut machine, 0, 3_000, &[]);
-    let (_, armed) = machine.order(
+    let (_, armed) = machine.receive_instruction(
         at(3_000),
-        Order::Arm { plan, approvals: vec![], late_transfer: None },
+        Instruction::Arm { plan, approvals: vec![], late_transfer: None },
         Ok(()),
     );
     armed.expect("it fits");
@@ -142,16 +142,16 @@ fn repeated_refusals_stop_claims_until_a_voter_has_new_evidence() {
 /// Whether n1 resumes after a crash. The voters have a warning with this flag, and n2's WAL ends here.
 fn resumes_after_warning(late_in_boot: Option<&str>, end_of_n2: u64) -> bool {
     let mut own = record("n1");
-    let warning = quorate_model::loss::Doubt {
+    let warning = quorate_model::loss::DurabilityWarning {
         number: 1,
         why: Some("its settings are unknown".into()),
         own_log: true,
         ..Default::default()
     };
-    own.history[0].doubt = warning;
+    own.history[0].durability_warning = warning;
     // n2 runs an earlier release, which drops the flag.
     let history = own.history.clone();
-    own.history[0].doubt.late_in_boot = late_in_boot.map(Into::into);
+    own.history[0].durability_warning.late_in_boot = late_in_boot.map(Into::into);
     let position = Some(Position { timeline: 2, lsn: Lsn(end_of_n2) });
     let of_n2 = Testimony { position, history, ..Testimony::default() };
     let (mut machine, _) = Machine::start(at(0), setup("n1"), own, &Found::default());
@@ -173,12 +173,16 @@ fn a_crashed_primary_resumes_if_a_late_poll_in_this_boot_is_its_only_warning() {
 fn the_voters_learn_when_a_late_poll_stops_being_the_only_warning() {
     let mut machine = crate::tests::holding();
     machine.note_boot("this".into());
-    let doubt = Some(quorate_model::loss::Suspicion { why: "unknown".into(), own_log: true });
+    let durability_warning =
+        Some(quorate_model::loss::Suspicion { why: "unknown".into(), own_log: true });
     for (ms, is_late, saved) in [(10, true, Some("this")), (20, false, None)] {
         machine.note_late_poll(is_late);
-        let resource = Resource { doubt: doubt.clone(), ..crate::tests::writable(&machine) };
+        let resource = Resource {
+            durability_warning: durability_warning.clone(),
+            ..crate::tests::writable(&machine)
+        };
         drop(machine.observed(at(ms), resource));
         drop(machine.wakeup(at(ms + 1)));
-        assert_eq!(machine.record().history[0].doubt.late_in_boot.as_deref(), saved);
+        assert_eq!(machine.record().history[0].durability_warning.late_in_boot.as_deref(), saved);
     }
 }

@@ -2,7 +2,9 @@
 
 use quorate_lease::{Ack, EpochSync, Holder, Refusal, Renew};
 use quorate_messages::PeerReply;
-use quorate_model::command::{AloneOrder, HistoryOrder, Order, OverrideOrder, VoterOrder};
+use quorate_model::command::{
+    CommitAloneRequest, HistoryDeclaration, Instruction, OverrideRequest, VoterRequest,
+};
 use quorate_model::injected_bugs::{self, Bug};
 use quorate_model::plan::Plan;
 use quorate_model::share::Shares;
@@ -50,7 +52,7 @@ pub(super) fn record(node: &str) -> VoterRecord {
         sync: sync.into(),
         won: true,
         promoted: true,
-        doubt: quorate_model::loss::Doubt::default(),
+        durability_warning: quorate_model::loss::DurabilityWarning::default(),
     };
     VoterRecord {
         voters: Some(voters),
@@ -128,7 +130,7 @@ pub(super) fn stopped(machine: &Machine) -> Resource {
         killed: 3,
         remaining: 0,
         final_position: None,
-        looked: String::new(),
+        checked: String::new(),
     };
     Resource {
         settled: machine.goal_id,
@@ -170,7 +172,7 @@ fn a_claim_that_arrives_while_the_database_stops_does_not_stop_the_stopping() {
     assert_eq!(machine.goal(), &Goal::Stopped(Manner::Kill));
     let request = quorate_lease::ClaimRequest {
         system: None,
-        doubt: Default::default(),
+        durability_warning: Default::default(),
         voters: record("n2").voters.unwrap(),
         epoch: Epoch(3),
         candidate: member("n2"),
@@ -444,7 +446,7 @@ fn a_standby_follows_the_recorded_primary_and_detaches_when_it_steps_down() {
         ended: false,
         system: None,
         process: 0,
-        doubt: quorate_model::loss::Doubt::default(),
+        durability_warning: quorate_model::loss::DurabilityWarning::default(),
         trail: None,
     };
     let (output, reply) = machine.message(at(2), PeerMessage::Renew(renew), Ok(()));
@@ -485,7 +487,13 @@ fn a_repeated_demotion_succeeds_after_the_plans_candidate_has_won() {
         record.history[0].epoch = Epoch(3);
         record.history[0].holder = member(winner);
         let (mut machine, _) = Machine::start(at(0), setup("n1"), record, &Found::default());
-        machine.order(at(1), Order::Demote { plan: plan(), approvals: vec![] }, Ok(())).1
+        machine
+            .receive_instruction(
+                at(1),
+                Instruction::Demote { plan: plan(), approvals: vec![] },
+                Ok(()),
+            )
+            .1
     };
     assert_eq!(outcome("n2"), Ok(()));
     assert!(outcome("n3").is_err());
@@ -508,8 +516,11 @@ fn an_unfinished_switchover_is_undone_by_the_next_process() {
         assert!(released(&machine.observed(at(200), cut)).is_some());
         machine.next_wakeup()
     };
-    let (output, outcome) =
-        holding().order(at(4), Order::Demote { plan: plan(), approvals: vec![] }, Ok(()));
+    let (output, outcome) = holding().receive_instruction(
+        at(4),
+        Instruction::Demote { plan: plan(), approvals: vec![] },
+        Ok(()),
+    );
     outcome.expect("it fits");
     let saved = output.persist.expect("on record before the database is stopped");
     assert_eq!(saved.handing, Some(Epoch(2)));
@@ -527,7 +538,7 @@ fn an_unfinished_switchover_is_undone_by_the_next_process() {
 #[test]
 fn every_command_is_answered_in_every_state() {
     let voters = record("n1").voters.unwrap();
-    let change = VoterOrder {
+    let change = VoterRequest {
         cluster: "c".into(),
         from_version: 1,
         remove: Some(member("n3")),
@@ -538,14 +549,14 @@ fn every_command_is_answered_in_every_state() {
         version: voters.override_version(Epoch(1)),
         members: voters.members.iter().take(2).cloned().collect(),
     };
-    let gone = OverrideOrder {
+    let gone = OverrideRequest {
         cluster: "c".into(),
         left,
         remove: vec![member("n3")],
         accept_unknown_loss: false,
         reason: String::new(),
     };
-    let history = HistoryOrder {
+    let history = HistoryDeclaration {
         cluster: "c".into(),
         member: member("n2"),
         system: 7,
@@ -555,22 +566,22 @@ fn every_command_is_answered_in_every_state() {
     };
     let orders = || {
         vec![
-            Order::Arm { plan: plan(), approvals: vec![], late_transfer: None },
-            Order::Demote { plan: plan(), approvals: vec![] },
-            Order::Shift { plan: plan(), approvals: vec![] },
-            Order::Disarm { plan: plan().digest() },
-            Order::Pause { plan: plan(), approvals: vec![] },
-            Order::Unpause { plan: plan().digest() },
-            Order::PauseForPeer { plan: plan().digest() },
-            Order::Prove,
-            Order::Checkpoint,
-            Order::Restart,
-            Order::EndLease { epoch: Epoch(2) },
-            Order::Voters { order: change.clone(), approvals: vec![] },
-            Order::Override { order: gone.clone(), approvals: vec![] },
-            Order::History { order: history.clone(), approvals: vec![] },
-            Order::CommitAlone {
-                order: AloneOrder {
+            Instruction::Arm { plan: plan(), approvals: vec![], late_transfer: None },
+            Instruction::Demote { plan: plan(), approvals: vec![] },
+            Instruction::Shift { plan: plan(), approvals: vec![] },
+            Instruction::Disarm { plan: plan().digest() },
+            Instruction::Pause { plan: plan(), approvals: vec![] },
+            Instruction::Unpause { plan: plan().digest() },
+            Instruction::PauseForPeer { plan: plan().digest() },
+            Instruction::Prove,
+            Instruction::Checkpoint,
+            Instruction::Restart,
+            Instruction::EndLease { epoch: Epoch(2) },
+            Instruction::Voters { instruction: change.clone(), approvals: vec![] },
+            Instruction::Override { instruction: gone.clone(), approvals: vec![] },
+            Instruction::History { instruction: history.clone(), approvals: vec![] },
+            Instruction::CommitAlone {
+                instruction: CommitAloneRequest {
                     cluster: "c".into(),
                     epoch: Epoch(2),
                     stage: 0,
@@ -580,33 +591,35 @@ fn every_command_is_answered_in_every_state() {
             },
         ]
     };
-    for order in orders() {
+    for instruction in orders() {
         // This match fails to compile when a command is added. Add it to the list above too.
-        match order {
-            Order::Arm { .. }
-            | Order::Demote { .. }
-            | Order::Shift { .. }
-            | Order::Disarm { .. }
-            | Order::Pause { .. }
-            | Order::Unpause { .. }
-            | Order::PauseForPeer { .. }
-            | Order::Prove
-            | Order::Checkpoint
-            | Order::Restart
-            | Order::EndLease { .. }
-            | Order::Voters { .. }
-            | Order::Override { .. }
-            | Order::CommitAlone { .. }
-            | Order::History { .. } => {}
+        match instruction {
+            Instruction::Arm { .. }
+            | Instruction::Demote { .. }
+            | Instruction::Shift { .. }
+            | Instruction::Disarm { .. }
+            | Instruction::Pause { .. }
+            | Instruction::Unpause { .. }
+            | Instruction::PauseForPeer { .. }
+            | Instruction::Prove
+            | Instruction::Checkpoint
+            | Instruction::Restart
+            | Instruction::EndLease { .. }
+            | Instruction::Voters { .. }
+            | Instruction::Override { .. }
+            | Instruction::CommitAlone { .. }
+            | Instruction::History { .. } => {}
             // The runtime handles these.
-            Order::Backup { .. }
-            | Order::Drain { .. }
-            | Order::Copy { .. }
-            | Order::Restore { .. }
-            | Order::BeginUpgrade { .. }
-            | Order::Upgrade { .. }
-            | Order::CancelRestore { .. } => {}
-            Order::BeginMaintenance { .. } | Order::Maintain { .. } | Order::Divert { .. } => {}
+            Instruction::Backup { .. }
+            | Instruction::Drain { .. }
+            | Instruction::Copy { .. }
+            | Instruction::Restore { .. }
+            | Instruction::BeginUpgrade { .. }
+            | Instruction::Upgrade { .. }
+            | Instruction::CancelRestore { .. } => {}
+            Instruction::BeginMaintenance { .. }
+            | Instruction::Maintain { .. }
+            | Instruction::Divert { .. } => {}
         }
     }
     let start = |node: &str, record: VoterRecord, guarded| {
@@ -629,9 +642,9 @@ fn every_command_is_answered_in_every_state() {
                 ..Resource::default()
             },
         ));
-        drop(machine.order(
+        drop(machine.receive_instruction(
             at(2),
-            Order::Arm { plan: plan(), approvals: vec![], late_transfer: None },
+            Instruction::Arm { plan: plan(), approvals: vec![], late_transfer: None },
             Ok(()),
         ));
         machine
@@ -655,7 +668,11 @@ fn every_command_is_answered_in_every_state() {
         ("holding", holding()),
         ("handing over", {
             let mut machine = holding();
-            drop(machine.order(at(4), Order::Demote { plan: plan(), approvals: vec![] }, Ok(())));
+            drop(machine.receive_instruction(
+                at(4),
+                Instruction::Demote { plan: plan(), approvals: vec![] },
+                Ok(()),
+            ));
             machine
         }),
         ("ending", {
@@ -665,14 +682,15 @@ fn every_command_is_answered_in_every_state() {
         }),
     ];
     for (name, machine) in states {
-        for order in orders() {
+        for instruction in orders() {
             let mut machine = machine.clone();
             let now = Timestamp(machine.now.0 + 1_000_000);
-            let text = format!("{order:?}");
-            let (_output, outcome) = machine.order(now, order.clone(), Ok(()));
+            let text = format!("{instruction:?}");
+            let (_output, outcome) = machine.receive_instruction(now, instruction.clone(), Ok(()));
             assert!(outcome.as_ref().err().is_none_or(|why| !why.is_empty()), "{name}: {text}");
             // Repeating a command does no harm.
-            let (_output, again) = machine.order(Timestamp(now.0 + 1_000_000), order, Ok(()));
+            let (_output, again) =
+                machine.receive_instruction(Timestamp(now.0 + 1_000_000), instruction, Ok(()));
             assert!(
                 outcome.is_err() || again.is_ok(),
                 "{name}: {text}: {outcome:?} then {again:?}"
@@ -700,7 +718,7 @@ fn a_primary_that_learns_of_a_newer_winner_stops_immediately() {
             ended: false,
             system: None,
             process: 7,
-            doubt: quorate_model::loss::Doubt::default(),
+            durability_warning: quorate_model::loss::DurabilityWarning::default(),
             trail: None,
         };
         let (_, reply) = machine.message(at(10), PeerMessage::Renew(renew), Ok(()));
@@ -808,9 +826,14 @@ fn standbys_detach_while_the_stop_is_verified_and_keep_their_lease_grant() {
 fn the_lease_is_ended_only_for_a_frozen_volume_in_its_epoch_and_without_a_warning() {
     let is_killed = |epoch, probe: Result<(), String>, has_warning: bool| {
         let mut machine = holding();
-        let doubt = has_warning.then(|| Suspicion { why: "a poll is late".into(), own_log: true });
-        drop(machine.observed(at(4), Resource { doubt, ..writable(&machine) }));
-        let (_, outcome) = machine.order(at(5), Order::EndLease { epoch: Epoch(epoch) }, probe);
+        let durability_warning =
+            has_warning.then(|| Suspicion { why: "a poll is late".into(), own_log: true });
+        drop(machine.observed(at(4), Resource { durability_warning, ..writable(&machine) }));
+        let (_, outcome) = machine.receive_instruction(
+            at(5),
+            Instruction::EndLease { epoch: Epoch(epoch) },
+            probe,
+        );
         assert_eq!(outcome.is_ok(), machine.goal() == &Goal::Stopped(Manner::Kill));
         outcome.is_ok()
     };

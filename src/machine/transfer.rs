@@ -98,7 +98,7 @@ impl Machine {
             is_required: terms.is_required,
             until: now + terms.limit,
         });
-        output.effects.extend([Effect::Note(attempt.words()), Effect::Report]);
+        output.effects.extend([Effect::Note(attempt.describe()), Effect::Report]);
         true
     }
 

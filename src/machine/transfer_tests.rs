@@ -2,7 +2,7 @@
 
 use quorate_lease::ReleaseNotice;
 use quorate_messages::PeerMessage;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::observation::ArmedStage;
 use quorate_model::plan::Plan;
 use quorate_model::unlogged::Transfer;
@@ -18,8 +18,8 @@ fn plan(is_required: bool) -> Plan {
     Plan { unlogged: Some(transfer), ..Plan::sample(Epoch(2), member("n1"), member("n2")) }
 }
 
-fn command(machine: &mut Machine, ms: u64, order: Order) {
-    machine.order(at(ms), order, Ok(())).1.unwrap();
+fn command(machine: &mut Machine, ms: u64, instruction: Instruction) {
+    machine.receive_instruction(at(ms), instruction, Ok(())).1.unwrap();
 }
 
 fn armed(plan: &Plan) -> Machine {
@@ -28,7 +28,7 @@ fn armed(plan: &Plan) -> Machine {
     command(
         &mut machine,
         2,
-        Order::Arm { plan: plan.clone().into(), approvals: vec![], late_transfer: None },
+        Instruction::Arm { plan: plan.clone().into(), approvals: vec![], late_transfer: None },
     );
     machine
 }
@@ -104,9 +104,13 @@ fn the_former_primary_waits_while_it_sends_and_resumes_once_the_plan_is_given_up
     let plan = plan(true);
     for is_given_up_early in [false, true] {
         let mut machine = holding();
-        command(&mut machine, 10, Order::Demote { plan: plan.clone().into(), approvals: vec![] });
+        command(
+            &mut machine,
+            10,
+            Instruction::Demote { plan: plan.clone().into(), approvals: vec![] },
+        );
         if is_given_up_early {
-            command(&mut machine, 15, Order::Disarm { plan: plan.digest() });
+            command(&mut machine, 15, Instruction::Disarm { plan: plan.digest() });
         }
         drop(machine.observed(at(20), stopped(&machine)));
         assert_eq!(machine.attempt.is_some(), is_given_up_early);
@@ -114,7 +118,7 @@ fn the_former_primary_waits_while_it_sends_and_resumes_once_the_plan_is_given_up
             machine.note_sending(at(9_000));
             drop(machine.wakeup(at(12_000)));
             assert!(machine.attempt.is_none(), "reclaim_after counts from the last bytes");
-            command(&mut machine, 12_001, Order::Disarm { plan: plan.digest() });
+            command(&mut machine, 12_001, Instruction::Disarm { plan: plan.digest() });
             assert!(machine.attempt.is_some());
         }
     }

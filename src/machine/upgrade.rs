@@ -11,7 +11,7 @@ use quorate_lease::{ClaimRequest, Cut, Refusal};
 use quorate_messages::PeerMessage;
 use quorate_model::plan::{Plan, PlanKind};
 use quorate_model::upgrade::{Choice, Stage, UpgradeState, UpgradeStep};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{DataMark, Digest, Epoch, Member, NodeId, Span, Timestamp};
 
 use crate::lease_state::PLANNED_STOP_MAX;
@@ -355,9 +355,9 @@ impl Machine {
             Choice::Commit { system } => {
                 let record = self.voter.record();
                 let mark = if record.epoch > own.epoch {
-                    let line = record.data.line.clone();
+                    let line = record.data.history.clone();
                     let line = line.filter(|line| u64::from(line.timeline) > own.epoch.0);
-                    DataMark { system: record.data.system, line, ..DataMark::default() }
+                    DataMark { system: record.data.system, history: line, ..DataMark::default() }
                 } else {
                     DataMark { system: Some(*system), ..DataMark::default() }
                 };

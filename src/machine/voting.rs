@@ -39,7 +39,7 @@ impl Machine {
         let me = self.setup.me.clone();
         if self.setup.declared_shares.is_some() {
             // With several writers there are no votes or leases; peers only exchange hellos.
-            let why = Refusal::Stranger {
+            let why = Refusal::UnknownIdentity {
                 why: "several nodes accept writes in this cluster: there is no voting".into(),
             };
             return if matches!(message, PeerMessage::Hello) {
@@ -100,7 +100,7 @@ impl Machine {
                             self.cut(output);
                         }
                         output.effects.push(Effect::Report);
-                        self.testifier()(&mut grant.said);
+                        self.testifier()(&mut grant.reported);
                         PeerReply::Grant(grant)
                     }
                     Err(Refusal::Cutting) => {
@@ -165,7 +165,7 @@ impl Machine {
             voters_version: version,
             voters,
             won,
-            line: self.voter.record().won_line().cloned(),
+            history: self.voter.record().won_timeline().cloned(),
             resource_runs,
             releases,
             shares: self.shares().cloned(),
@@ -281,10 +281,10 @@ impl Machine {
                     LeaseState::Holding { .. } | LeaseState::Resuming { .. }
                 ) || machine.contests;
                 if let Some(set) = hello.voters.as_ref().filter(|_| !firm) {
-                    let message = machine.voter.hear_set(set);
+                    let message = machine.voter.receive_set(set);
                     Self::persist(output, message.persist);
                 }
-                if let Some(line) = hello.line.as_ref().filter(|_| !firm)
+                if let Some(line) = hello.history.as_ref().filter(|_| !firm)
                     && !machine.is_across_upgrade(line.timeline)
                 {
                     let message = machine.voter.learn_line(line);
@@ -349,7 +349,7 @@ impl Machine {
     /// The state directories were then lost, and with them the record of who may have acknowledged
     /// commits.
     fn data_without_an_epoch(&self) -> Option<String> {
-        let written = self.resource.data.line.as_ref().map(|l| l.timeline).filter(|t| *t > 1)?;
+        let written = self.resource.data.history.as_ref().map(|l| l.timeline).filter(|t| *t > 1)?;
         (self.never_had_primary() && self.resource.has_data && !self.adopted).then(|| {
             format!(
                 "cannot bootstrap: this node's data was written in epoch {written}, but no voter \

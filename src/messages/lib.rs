@@ -25,13 +25,13 @@ use quorate_model::record::{ChainVerdict, ChainedRecord};
 use quorate_model::region::RegionHealth;
 use quorate_model::reload::{AppliedChange, Change, ReloadRequest};
 use quorate_model::remedy::{Intervened, Intervention};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::revision::{Revision, RevisionQuery};
 use quorate_model::runbook::{RunbookRequest, RunbookRun};
 use quorate_model::seal::{ExportPage, ExportRequest, Head, Seal, Statement};
 use quorate_model::share::Shares;
 use quorate_model::view::{ClusterView, Explanation};
-use quorate_model::words::Part;
+use quorate_model::wording::Part;
 use quorate_model::{
     Digest, Epoch, Member, NodeId, NotDone, Span, TimelineHistory, VoterSet, WallTime,
 };
@@ -102,8 +102,8 @@ pub struct Hello {
     #[serde(default)]
     pub won: Option<EpochSync>,
     /// The newest timeline that an epoch's winner reported having opened.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub line: Option<TimelineHistory>,
+    #[serde(rename = "line", default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<TimelineHistory>,
     /// Whether its database is running.
     pub resource_runs: bool,
     /// The lease releases that it knows of.
@@ -142,7 +142,7 @@ impl Hello {
         self.voters_version = record.voters.as_ref().map_or(0, |set| set.version);
         self.voters.clone_from(&record.voters);
         self.won = record.last_won().cloned();
-        self.line = record.won_line().cloned();
+        self.history = record.won_timeline().cloned();
         self.releases.clone_from(&record.released);
         self.shares.clone_from(&record.shares);
         self.taken = record.taken;
@@ -193,7 +193,8 @@ pub enum CallRequest {
     /// Fetches the cluster view once.
     View,
     /// Requests an action, such as creating, executing or dismissing a plan.
-    Order(PersonOrder),
+    #[serde(rename = "order")]
+    Operate(OperatorRequest),
     /// Explains the cluster's state and recent decisions.
     Why {
         /// How far to look back.
@@ -355,7 +356,7 @@ impl CallRequest {
             Self::Revision(_) | Self::NodeSettings { .. } => Operation::ReadRevision,
             Self::Inspect(_) => Operation::ReadActivity,
             Self::DryRun { .. } | Self::Simulation => Operation::Simulate,
-            Self::Order(order) => order.operation(),
+            Self::Operate(instruction) => instruction.operation(),
             Self::CheckSettings(_) | Self::CheckUpgrade { .. } => Operation::Plan,
             Self::Approval(_) => Operation::Approve,
             Self::Relay { .. } => Operation::Relay,
@@ -376,7 +377,7 @@ impl CallRequest {
     /// Whether it asks for a change; the others only read.
     pub fn is_change(&self) -> bool {
         match self {
-            Self::Order(_)
+            Self::Operate(_)
             | Self::Approval(_)
             | Self::Runbook(_)
             | Self::AcceptAuditLoss { .. }
@@ -420,22 +421,22 @@ impl CallRequest {
     }
 
     /// Describes the request, for audit records.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             CallRequest::View => "the cluster status".into(),
-            CallRequest::Order(order) => order.words(),
+            CallRequest::Operate(instruction) => instruction.describe(),
             CallRequest::Why { .. } => "an explanation".into(),
             CallRequest::DryRun { .. } => "a dry run".into(),
             CallRequest::Verify => "the verification result".into(),
             CallRequest::Audit { .. } => "the audit log".into(),
             CallRequest::Approvals => "the list of approvals".into(),
-            CallRequest::Approval(request) => request.words(),
-            CallRequest::Runbook(request) => request.words(),
+            CallRequest::Approval(request) => request.describe(),
+            CallRequest::Runbook(request) => request.describe(),
             CallRequest::RunbookSource { .. } => "the text of a runbook".into(),
             CallRequest::Export(_) => "an export of the audit log".into(),
             CallRequest::AuditHeads { .. } => "the signed heads of the audit log".into(),
             CallRequest::AcceptAuditLoss { .. } => "the acceptance of lost audit records".into(),
-            CallRequest::Incident(request) => request.words(),
+            CallRequest::Incident(request) => request.describe(),
             CallRequest::Drill(_) => "a drill".into(),
             CallRequest::History(_) => "the history".into(),
             CallRequest::Configuration => "the configuration".into(),
@@ -448,7 +449,7 @@ impl CallRequest {
             CallRequest::Backups => "the list of backups".into(),
             CallRequest::RunJob { job } => format!("a run of job {job:.64}"),
             CallRequest::Inspect(_) => "the activity of a node".into(),
-            CallRequest::Intervene(asked) => asked.words(),
+            CallRequest::Intervene(asked) => asked.describe(),
             CallRequest::CheckUpgrade { .. } => "the check of an upgrade".into(),
             CallRequest::Link(_) => "a link".into(),
             CallRequest::Revision(_) => "a revision".into(),

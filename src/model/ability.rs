@@ -3,7 +3,7 @@
 use crate::NodeId;
 use crate::finding::Code;
 use crate::message::{Message, message};
-use crate::words::joined;
+use crate::wording::joined;
 
 /// The start of a signed plan's first impact, if that is so.
 pub const NO_RETURN: &str = "writes will not return";

@@ -47,7 +47,7 @@ pub enum ApprovalRequest {
 
 impl ApprovalRequest {
     /// A description for the audit log.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Approve(approval) => format!("the approval of plan {}", approval.plan.short()),
             Self::Reject { plan, .. } => format!("the rejection of plan {}", plan.short()),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::NodeId;
 use crate::message::{Message, display_message, message};
 use crate::unlogged::Obstacle;
-use crate::words::joined;
+use crate::wording::joined;
 
 /// What `--accept-loss` names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]

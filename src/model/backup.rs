@@ -108,7 +108,7 @@ impl BackupTask {
     }
 
     /// A noun phrase for messages.
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             Self::Full => "a full backup",
             Self::Diff => "a differential backup",

@@ -11,13 +11,14 @@ pub struct Command {
     /// Identifies the command across resends: `cluster/epoch/plan/step/attempt`.
     pub id: String,
     /// What the agent is to do.
-    pub order: Order,
+    #[serde(rename = "order")]
+    pub instruction: Instruction,
 }
 
 /// The operations that an agent can be asked to perform.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Order {
+pub enum Instruction {
     /// Act as this plan's candidate: claim an epoch once the voters would grant it, then promote.
     Arm {
         /// The full plan, which names this node as the candidate.
@@ -102,21 +103,24 @@ pub enum Order {
     /// Change the voter set and the synchronous set. Sent to the lease holder.
     Voters {
         /// The membership change.
-        order: VoterOrder,
+        #[serde(rename = "order")]
+        instruction: VoterRequest,
         /// Signatures over its digest.
         approvals: Vec<Approval>,
     },
     /// Commit without a standby until one has caught up. Sent to the lease holder.
     CommitAlone {
         /// The state that the request was made for.
-        order: AloneOrder,
+        #[serde(rename = "order")]
+        instruction: CommitAloneRequest,
         /// Two operators' signatures over its digest.
         approvals: Vec<Approval>,
     },
     /// Remove voters whose hosts are attested to be powered off. Needs no lease holder.
     Override {
         /// The voters to remove and the resulting set.
-        order: OverrideOrder,
+        #[serde(rename = "order")]
+        instruction: OverrideRequest,
         /// Two operators' signatures over its digest.
         approvals: Vec<Approval>,
     },
@@ -124,7 +128,8 @@ pub enum Order {
     /// Needs no lease holder.
     History {
         /// The node and the identity of its data.
-        order: HistoryOrder,
+        #[serde(rename = "order")]
+        instruction: HistoryDeclaration,
         /// Two operators' signatures over its digest.
         approvals: Vec<Approval>,
     },
@@ -175,7 +180,7 @@ pub enum Order {
 
 /// Adds, removes or replaces one voter. A reinstalled node replaces its previous incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VoterOrder {
+pub struct VoterRequest {
     /// The cluster that it applies to.
     pub cluster: ClusterId,
     /// The version of the voter set it was made for.
@@ -188,13 +193,13 @@ pub struct VoterOrder {
     pub reason: String,
 }
 
-impl VoterOrder {
+impl VoterRequest {
     /// The digest that operators sign.
     pub fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match (&self.remove, &self.add) {
             (Some(old), Some(new)) if old.node == new.node => format!("readmit {}", new.node),
             (Some(old), Some(new)) => format!("replace {} with {}", old.node, new.node),
@@ -207,7 +212,7 @@ impl VoterOrder {
 
 /// Lets a primary whose commits are waiting go on without a standby. It applies once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AloneOrder {
+pub struct CommitAloneRequest {
     /// The cluster that it applies to.
     pub cluster: ClusterId,
     /// The primary's epoch.
@@ -218,19 +223,19 @@ pub struct AloneOrder {
     pub reason: String,
 }
 
-impl AloneOrder {
+impl CommitAloneRequest {
     pub fn digest(&self) -> Digest {
         digest_of(self)
     }
 
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         format!("commits without a standby in epoch {}", self.epoch)
     }
 }
 
 /// Removes voters whose hosts are powered off, as attested by two operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OverrideOrder {
+pub struct OverrideRequest {
     /// The cluster that it applies to.
     pub cluster: ClusterId,
     /// The resulting voter set.
@@ -246,13 +251,13 @@ pub struct OverrideOrder {
     pub reason: String,
 }
 
-impl OverrideOrder {
+impl OverrideRequest {
     /// The digest that operators sign.
     pub fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let names: Vec<&str> = self.remove.iter().map(|m| m.node.as_str()).collect();
         let accepts = if self.accept_unknown_loss { "; unknown data loss accepted" } else { "" };
         format!("{} removed as powered off (attested){accepts}: {}", names.join(", "), self.reason)
@@ -263,7 +268,7 @@ impl OverrideOrder {
 /// voters' high-water marks disagree. Needed after every node was restored from a backup or
 /// upgraded to a new system identifier.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HistoryOrder {
+pub struct HistoryDeclaration {
     /// The cluster that it applies to.
     pub cluster: ClusterId,
     /// The node whose data is accepted.
@@ -280,13 +285,13 @@ pub struct HistoryOrder {
     pub reason: String,
 }
 
-impl HistoryOrder {
+impl HistoryDeclaration {
     /// The digest that operators sign.
     pub fn digest(&self) -> Digest {
         digest_of(self)
     }
     /// A description for messages and the audit log.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         format!(
             "the data on {} (system {}, timeline {}) is the history of {}: {}",
             self.member.node, self.system, self.timeline, self.cluster, self.reason

@@ -221,7 +221,7 @@ impl Window {
         }
     }
     /// The window as text, with days and times spelled as in `policy.yaml`.
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
         let days: Vec<&str> =
             self.days.iter().filter_map(|d| DAYS.get(usize::from(*d)).copied()).collect();
@@ -289,7 +289,7 @@ pub enum TransferBasis {
 
 impl TransferBasis {
     /// The words for screens.
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             TransferBasis::ExplicitConsent => "explicit consent",
             TransferBasis::StandardContractualClauses => "standard contractual clauses",

@@ -13,7 +13,7 @@ use crate::{Epoch, Lsn, Position, TimelineHistory};
 
 /// A fingerprint of the WAL just before a position. It distinguishes WAL of equal length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct LogPrint {
+pub struct WalFingerprint {
     /// A record boundary.
     pub at: Position,
     /// Hash of the preceding WAL. The database adapter chooses how much to include.
@@ -27,14 +27,14 @@ pub struct DataMark {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<u64>,
     /// The history of the newest timeline that a winner is known to have written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub line: Option<TimelineHistory>,
+    #[serde(rename = "line", default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<TimelineHistory>,
     /// The high-water mark: local WAL was flushed up to this record boundary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub high: Option<Position>,
     /// A fingerprint of the local WAL at or before the high-water mark.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub print: Option<LogPrint>,
+    pub print: Option<WalFingerprint>,
     /// Two operators declared this data to be the history, and no later epoch has had writes. The
     /// data counts even if it was made writable without a lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -51,17 +51,17 @@ pub struct DataFound {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<u64>,
     /// The history of the newest timeline for which it has a WAL segment.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub line: Option<TimelineHistory>,
+    #[serde(rename = "line", default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<TimelineHistory>,
     /// It was found writable without a lease, and has not been rewound or cloned since.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub stray: bool,
+    #[serde(rename = "stray", default, skip_serializing_if = "std::ops::Not::not")]
+    pub rogue: bool,
     /// A record boundary up to which the WAL is flushed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flushed: Option<Position>,
     /// A fingerprint of the WAL at or before `flushed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub print: Option<LogPrint>,
+    pub print: Option<WalFingerprint>,
     /// Clones and rewinds completed by this process. Each one replaces the data.
     #[serde(default)]
     pub rebuilt: u64,
@@ -79,12 +79,14 @@ pub enum DataFault {
         expected: u64,
     },
     /// It was writable without a lease.
-    Stray {
+    #[serde(rename = "stray")]
+    RoguePrimary {
         /// The timeline that it wrote.
         timeline: u32,
     },
     /// No epoch's winner created its timeline.
-    ForeignLine {
+    #[serde(rename = "foreign_line")]
+    ForeignTimeline {
         /// The timeline of the local data.
         found: u32,
         /// The timeline of the newest epoch that is known to have had writes.
@@ -107,14 +109,14 @@ impl DataFault {
             Self::AnotherSystem { found, expected } => message!("another cluster's data")
                 .because(format!("system identifier {found}, expected {expected}"))
                 .and("it is left untouched: move it away and the node will be cloned"),
-            Self::Stray { timeline } => message!("WAL on timeline {timeline} has diverged")
+            Self::RoguePrimary { timeline } => message!("WAL on timeline {timeline} has diverged")
                 .because(
                     "this server, or the one it was copied from, accepted writes without a lease",
                 )
                 .and(
                     "the agent will save that WAL and rewind or clone the server as soon as it can",
                 ),
-            Self::ForeignLine { found, accepted } => {
+            Self::ForeignTimeline { found, accepted } => {
                 message!("WAL is on timeline {found}, which no elected primary wrote")
                     .and(format!("the cluster's timeline is {accepted}"))
             }
@@ -152,23 +154,23 @@ impl DataMark {
         {
             return Some(DataFault::AnotherSystem { found, expected });
         }
-        if found.stray && !self.pardoned && !planted(Bug::AnyLine) {
-            let timeline = found.line.as_ref().map_or(0, |l| l.timeline);
-            return Some(DataFault::Stray { timeline });
+        if found.rogue && !self.pardoned && !planted(Bug::AnyTimeline) {
+            let timeline = found.history.as_ref().map_or(0, |l| l.timeline);
+            return Some(DataFault::RoguePrimary { timeline });
         }
-        if let (Some(line), Some(accepted)) = (&found.line, &self.line)
+        if let (Some(line), Some(accepted)) = (&found.history, &self.history)
             && !accepts(accepted, line)
             && !may_be_won(Epoch(u64::from(line.timeline)))
-            && !planted(Bug::AnyLine)
+            && !planted(Bug::AnyTimeline)
         {
-            return Some(DataFault::ForeignLine {
+            return Some(DataFault::ForeignTimeline {
                 found: line.timeline,
                 accepted: accepted.timeline,
             });
         }
         // If the timeline continues from the mark, a higher timeline does not make up for a lower
         // LSN.
-        let goes_on = |mark| found.line.as_ref().is_some_and(|l| l.continues(mark));
+        let goes_on = |mark| found.history.as_ref().is_some_and(|l| l.continues(mark));
         if let (Some(position), Some(mark)) = (position, self.high)
             && let (end, least) = (skip_page_header(position), skip_page_header(mark))
             && (end < least || goes_on(mark) && end.lsn < least.lsn)
@@ -181,7 +183,7 @@ impl DataMark {
 
     /// Whether `found` is the timeline of the newest epoch with writes, or one of its ancestors.
     pub fn accepts(&self, found: &TimelineHistory) -> bool {
-        self.line.as_ref().is_none_or(|accepted| accepts(accepted, found))
+        self.history.as_ref().is_none_or(|accepted| accepts(accepted, found))
     }
 }
 
@@ -204,7 +206,7 @@ mod tests {
     fn mark() -> DataMark {
         DataMark {
             system: Some(7),
-            line: Some(line(4, &[(1, 100), (2, 200)])),
+            history: Some(line(4, &[(1, 100), (2, 200)])),
             high: Some(at(4, 30_000)),
             print: None,
             own: None,
@@ -212,7 +214,7 @@ mod tests {
         }
     }
     fn found(history: TimelineHistory) -> DataFound {
-        DataFound { system: Some(7), line: Some(history), ..DataFound::default() }
+        DataFound { system: Some(7), history: Some(history), ..DataFound::default() }
     }
     fn never(_: Epoch) -> bool {
         false
@@ -237,11 +239,14 @@ mod tests {
             let timeline = other.timeline;
             assert_eq!(
                 mark().fault(&found(other), None, never),
-                Some(DataFault::ForeignLine { found: timeline, accepted: 4 })
+                Some(DataFault::ForeignTimeline { found: timeline, accepted: 4 })
             );
         }
-        let rogue = DataFound { stray: true, ..found(line(4, &[(1, 100), (2, 200)])) };
-        assert_eq!(mark().fault(&rogue, None, never), Some(DataFault::Stray { timeline: 4 }));
+        let rogue = DataFound { rogue: true, ..found(line(4, &[(1, 100), (2, 200)])) };
+        assert_eq!(
+            mark().fault(&rogue, None, never),
+            Some(DataFault::RoguePrimary { timeline: 4 })
+        );
     }
 
     #[test]

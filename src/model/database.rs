@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::observation::{ResourceFacts, ResourceState};
 use crate::{Position, TimelineHistory};
 
@@ -172,7 +172,7 @@ impl Companion {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedisPromotion {
     /// The writes that it loses.
-    pub loss: LossAccount,
+    pub loss: LossAssessment,
     /// Why it stays read-only; `None` if it is promoted.
     pub withheld: Option<String>,
 }
@@ -181,16 +181,16 @@ pub struct RedisPromotion {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Losses {
     /// PostgreSQL's.
-    pub postgres: LossAccount,
+    pub postgres: LossAssessment,
     /// Redis's.
-    pub redis: LossAccount,
+    pub redis: LossAssessment,
 }
 
 impl Losses {
     /// The worse of the two, with the grounds of both.
-    pub fn overall(&self) -> LossAccount {
-        use LossAccount::{AtMost, None, Unknown};
-        let of = |loss: &LossAccount| match loss {
+    pub fn overall(&self) -> LossAssessment {
+        use LossAssessment::{AtMost, None, Unknown};
+        let of = |loss: &LossAssessment| match loss {
             None { .. } => "none".to_owned(),
             AtMost { .. } | Unknown { .. } => loss.short(),
         };
@@ -203,9 +203,10 @@ impl Losses {
             postgres.reason(),
             redis.reason()
         );
-        let bytes = |loss: &LossAccount| if let AtMost { bytes, .. } = loss { *bytes } else { 0 };
+        let bytes =
+            |loss: &LossAssessment| if let AtMost { bytes, .. } = loss { *bytes } else { 0 };
         match (&self.postgres, &self.redis) {
-            (Unknown { .. }, _) | (_, Unknown { .. }) => LossAccount::unknown(proof),
+            (Unknown { .. }, _) | (_, Unknown { .. }) => LossAssessment::unknown(proof),
             (None { by, excluded, .. }, None { .. }) => {
                 None { proof, by: by.clone(), excluded: excluded.clone() }
             }

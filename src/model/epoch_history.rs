@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::loss::Doubt;
+use crate::loss::DurabilityWarning;
 use crate::{Epoch, Member, Position, SyncStage};
 
 /// The synchronous set of an epoch that was, or may have been, won.
@@ -20,8 +20,8 @@ pub struct EpochSync {
     /// Whether the winner is known to have written in it, which closes all earlier epochs.
     pub promoted: bool,
     /// The holder's durability warning.
-    #[serde(default)]
-    pub doubt: Doubt,
+    #[serde(rename = "doubt", default)]
+    pub durability_warning: DurabilityWarning,
 }
 
 impl EpochSync {
@@ -33,11 +33,13 @@ impl EpochSync {
         if other.sync.number > self.sync.number {
             self.sync = other.sync.clone();
         }
-        if other.doubt.number > self.doubt.number {
-            self.doubt = other.doubt.clone();
-        } else if other.doubt.number == self.doubt.number && self.doubt.late_in_boot.is_none() {
+        if other.durability_warning.number > self.durability_warning.number {
+            self.durability_warning = other.durability_warning.clone();
+        } else if other.durability_warning.number == self.durability_warning.number
+            && self.durability_warning.late_in_boot.is_none()
+        {
             // A voter of an earlier release saves the warning without this key.
-            self.doubt.late_in_boot.clone_from(&other.doubt.late_in_boot);
+            self.durability_warning.late_in_boot.clone_from(&other.durability_warning.late_in_boot);
         }
     }
 }
@@ -82,8 +84,8 @@ pub struct Testimony {
     pub released: Vec<ReleaseNotice>,
     /// Its WAL is on the timeline of an epoch that may have been won, but nothing proves that the
     /// winner wrote it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unproved_line: bool,
+    #[serde(rename = "unproved_line", default, skip_serializing_if = "std::ops::Not::not")]
+    pub unproved_timeline: bool,
     /// Two operators declared a node's data to be the history, and no later epoch has had writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub history_signed: bool,

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::{Epoch, Lsn, Position, Span};
 
 /// How much older than its renewal the newest sample may be.
@@ -27,7 +27,7 @@ impl LagLimits {
     pub const DEFAULT: Self = Self { max_lag: Span::secs(5), max_lag_bytes: 16 << 20 };
 
     /// Whether the loss has an estimate within both limits.
-    pub fn accept(self, loss: &LossAccount) -> bool {
+    pub fn accept(self, loss: &LossAssessment) -> bool {
         loss.estimate()
             .is_some_and(|own| own.lag <= self.max_lag && own.bytes <= self.max_lag_bytes)
     }

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::plan::{Approval, Proposal};
-use crate::request::PersonOrder;
+use crate::request::OperatorRequest;
 use crate::view::{Outcome, RunView};
 use crate::{ClusterId, Digest, NodeId, Span, WallTime};
 
@@ -21,7 +21,7 @@ pub enum FleetKind {
 
 impl FleetKind {
     /// The label to display.
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             FleetKind::RegionEvacuation => "region evacuation",
             FleetKind::WarmStandby => "warm standby",
@@ -114,7 +114,7 @@ impl Standing {
         let (confidence, rto) = (run.confidence, run.rto);
         Some(match run.outcome? {
             Outcome::Verified if confidence >= least_confidence => {
-                let loss = run.rpo.as_ref().map_or("unknown".into(), LossAccount::short);
+                let loss = run.rpo.as_ref().map_or("unknown".into(), LossAssessment::short);
                 Self::Moved { confidence, rto, loss }
             }
             Outcome::Verified => Self::Failed {
@@ -202,10 +202,10 @@ pub enum EvacuationRequest {
 
 impl Move {
     /// The request to send to the cluster's control plane.
-    pub fn order(&self, reason: &str) -> PersonOrder {
+    pub fn request(&self, reason: &str) -> OperatorRequest {
         let away =
             if self.to.is_some() || self.peer.is_some() { vec![] } else { self.from.clone() };
-        PersonOrder::Propose(Proposal {
+        OperatorRequest::Propose(Proposal {
             away,
             to: self.to.clone(),
             divert: self.peer.as_ref().map(|_| Default::default()),

@@ -26,7 +26,7 @@ pub fn won(epoch: u64, holder: &str) -> EpochSync {
         sync: sync_of(holder).into(),
         won: true,
         promoted: true,
-        doubt: crate::loss::Doubt::default(),
+        durability_warning: crate::loss::DurabilityWarning::default(),
     }
 }
 
@@ -68,7 +68,7 @@ pub fn report(node: &str) -> NodeReport {
             lapses: false,
             promised_by: ["n1", "n2", "n3"].map(NodeId::from).to_vec(),
             sync: sync_of("n1"),
-            doubt: crate::loss::Doubt::default(),
+            durability_warning: crate::loss::DurabilityWarning::default(),
         }),
         resource: ResourceFacts {
             state: if primary { ResourceState::Primary } else { ResourceState::Standby },
@@ -86,7 +86,7 @@ pub fn report(node: &str) -> NodeReport {
         peers: vec![],
         armed: None,
         shares: None,
-        rooms: vec![],
+        disks: vec![],
         certificates: vec![],
         beside: String::new(),
         other_manager: None,
@@ -134,7 +134,7 @@ pub fn stepped_down(node: &str) -> NodeReport {
             killed: 0,
             remaining: 0,
             final_position: None,
-            looked: String::new(),
+            checked: String::new(),
         };
         r.resource.state = ResourceState::Stopped(evidence);
     }

@@ -225,7 +225,7 @@ impl Survey<'_> {
             Some(Resides::Allowed) => {}
             Some(Resides::Refused(allowed)) => flow.violates(class, allowed, None),
             Some(Resides::Under(exception)) => {
-                let basis = format!("{} {}", exception.basis.words(), exception.version);
+                let basis = format!("{} {}", exception.basis.describe(), exception.version);
                 flow.basis.push(format!(
                     "{class} under {}, until {}",
                     basis.trim_end(),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::approval::Authority;
-use crate::loss::{FenceRung, LossAccount};
+use crate::loss::{FenceRung, LossAssessment};
 use crate::plan::PlanKind;
 use crate::view::{ClusterState, Outcome, Times};
 use crate::{ClusterId, Digest, NodeId, Span, WallTime};
@@ -40,7 +40,7 @@ pub enum IncidentRequest {
 
 impl IncidentRequest {
     /// A description for the audit log.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Declare { .. } => "a new incident".into(),
             Self::Note { id, .. } => format!("a note on {id:.32}"),
@@ -214,7 +214,7 @@ pub struct Incident {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub saved_wal: Vec<(String, String)>,
     /// The data loss of its role changes; `None` if there was no role change to assess.
-    pub loss: Option<LossAccount>,
+    pub loss: Option<LossAssessment>,
     /// The plans that were executed, oldest first.
     pub plans: Vec<ExecutedPlan>,
     /// The numbers of the runbook runs that were active.

@@ -25,21 +25,21 @@ pub enum Bug {
     /// After a failed flush, data that can be read back is assumed to be durable.
     TrustsTheCache,
     /// A rogue primary is not stopped.
-    LeavesStrays,
+    LeavesRoguePrimaries,
     /// Positions count regardless of which data they belong to.
     NoMark,
     /// A timeline counts regardless of who created it.
-    AnyLine,
+    AnyTimeline,
     /// WAL on the same timeline counts regardless of its contents.
-    AnyLog,
+    AnyWal,
     /// The guard's deadline can only move later.
     GuardOnlyRises,
     /// A lease is renewed indefinitely without a guard.
     UnguardedForEver,
     /// The primary sends no durability warning when its commits are not replicated as configured.
-    DoubtForgotten,
+    WarningForgotten,
     /// A claimant sends no durability warning with its claim.
-    ClaimsWithoutDoubt,
+    ClaimsWithoutWarning,
     /// A primary that learns of a newer winner keeps running and claims a higher epoch.
     HoldsOnOvertaken,
     /// A test write counts regardless of which command requested it, and when.
@@ -55,7 +55,7 @@ pub enum Bug {
     /// A voter whose store was restored from an older copy counts.
     RestoredCounts,
     /// A timeline is attributed to its epoch's winner without proof.
-    UnprovedLine,
+    UnprovedTimeline,
     /// A winner fetches WAL from its source without checking that the source still has the same
     /// data.
     FetchesAnything,
@@ -65,7 +65,7 @@ pub enum Bug {
     /// wrongly.
     FollowsAhead,
     /// Once applied, the synchronous set is never compared with the server's actual setting again.
-    TrustsItsOrder,
+    TrustsItsSetting,
 }
 
 #[cfg(any(test, feature = "testing"))]
@@ -82,14 +82,14 @@ impl Bug {
         Bug::OldGuard,
         Bug::StoppedByPath,
         Bug::TrustsTheCache,
-        Bug::LeavesStrays,
+        Bug::LeavesRoguePrimaries,
         Bug::NoMark,
-        Bug::AnyLine,
-        Bug::AnyLog,
+        Bug::AnyTimeline,
+        Bug::AnyWal,
         Bug::GuardOnlyRises,
         Bug::UnguardedForEver,
-        Bug::DoubtForgotten,
-        Bug::ClaimsWithoutDoubt,
+        Bug::WarningForgotten,
+        Bug::ClaimsWithoutWarning,
         Bug::HoldsOnOvertaken,
         Bug::AnyProof,
         Bug::ArchiveWhileCut,
@@ -97,11 +97,11 @@ impl Bug {
         Bug::NothingInherited,
         Bug::TwoSpeak,
         Bug::RestoredCounts,
-        Bug::UnprovedLine,
+        Bug::UnprovedTimeline,
         Bug::FetchesAnything,
         Bug::VotesUnsaved,
         Bug::FollowsAhead,
-        Bug::TrustsItsOrder,
+        Bug::TrustsItsSetting,
     ];
 }
 

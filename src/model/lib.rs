@@ -101,11 +101,11 @@ pub mod upgrade;
 pub mod view;
 pub mod vitals;
 pub mod warming;
-pub mod words;
+pub mod wording;
 pub mod writes;
 
 pub use data::{DataFault, DataFound};
-pub use data::{DataMark, LogPrint};
+pub use data::{DataMark, WalFingerprint};
 pub use database::Capabilities;
 pub use database::DatabaseKind;
 pub use id::{ClusterId, Digest, Epoch, Member, NodeId, SyncSet, SyncStage, VoterSet};

@@ -30,7 +30,7 @@ pub enum FenceRung {
 
 impl FenceRung {
     /// The words for screens.
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             FenceRung::Stopped => "stopped",
             FenceRung::Demoted => "demoted to a replica",
@@ -55,7 +55,7 @@ pub struct Suspicion {
 /// The primary's warning that acknowledged commits may be missing from its synchronous standbys.
 /// Voters persist it so that a later failover does not claim zero loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Doubt {
+pub struct DurabilityWarning {
     /// Increases with every change; the highest number wins.
     #[serde(default)]
     pub number: u64,
@@ -85,7 +85,7 @@ pub struct Doubt {
     pub loose: Vec<(Member, FenceRung)>,
 }
 
-impl Doubt {
+impl DurabilityWarning {
     /// The initial warning of an epoch, from what the claimant knows in advance.
     pub fn foreseen(found: Option<&Suspicion>, excluded: &[String]) -> Self {
         Self {
@@ -111,7 +111,7 @@ fn yes() -> bool {
 /// A data-loss assessment: how much acknowledged data is lost.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "account")]
-pub enum LossAccount {
+pub enum LossAssessment {
     /// Provably nothing is lost.
     None {
         /// The proof as text, naming the nodes that it relies on.
@@ -140,7 +140,7 @@ pub enum LossAccount {
     },
 }
 
-impl LossAccount {
+impl LossAssessment {
     pub fn unknown(why: impl Into<String>) -> Self {
         Self::Unknown { why: why.into(), estimate: None }
     }
@@ -152,40 +152,40 @@ impl LossAccount {
     /// The writes that a proof of zero loss does not cover.
     pub fn excluded(&self) -> &[String] {
         match self {
-            LossAccount::None { excluded, .. } => excluded,
-            LossAccount::AtMost { .. } | LossAccount::Unknown { .. } => &[],
+            LossAssessment::None { excluded, .. } => excluded,
+            LossAssessment::AtMost { .. } | LossAssessment::Unknown { .. } => &[],
         }
     }
 
     /// Whether the loss is at most `bytes`. An unknown loss exceeds every limit.
     pub fn within(&self, bytes: u64) -> bool {
         match self {
-            LossAccount::None { .. } => true,
-            LossAccount::AtMost { bytes: n, .. } => *n <= bytes,
-            LossAccount::Unknown { .. } => false,
+            LossAssessment::None { .. } => true,
+            LossAssessment::AtMost { bytes: n, .. } => *n <= bytes,
+            LossAssessment::Unknown { .. } => false,
         }
     }
     /// A short form: `none (proved)`, `at most 128 B` or `unknown`.
     pub fn short(&self) -> String {
         match self {
-            LossAccount::None { .. } => "none (proved)".into(),
-            LossAccount::AtMost { bytes, span, .. } => match span {
+            LossAssessment::None { .. } => "none (proved)".into(),
+            LossAssessment::AtMost { bytes, span, .. } => match span {
                 Some(span) => format!("at most {bytes} B, {span}"),
                 None => format!("at most {bytes} B"),
             },
-            LossAccount::Unknown { .. } => "unknown".into(),
+            LossAssessment::Unknown { .. } => "unknown".into(),
         }
     }
     /// The proof, or why the loss is unknown.
     pub fn reason(&self) -> &str {
         match self {
-            LossAccount::None { proof, .. } | LossAccount::AtMost { proof, .. } => proof,
-            LossAccount::Unknown { why, .. } => why,
+            LossAssessment::None { proof, .. } | LossAssessment::AtMost { proof, .. } => proof,
+            LossAssessment::Unknown { why, .. } => why,
         }
     }
 }
 
-impl fmt::Display for LossAccount {
+impl fmt::Display for LossAssessment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.short(), self.reason())
     }

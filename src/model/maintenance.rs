@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::Message;
 use crate::plan::{Plan, Proposal};
-use crate::words::joined;
+use crate::wording::joined;
 use crate::{Digest, NodeId, WallTime, conf};
 
 /// New values by name; `None` resets a setting.

@@ -65,7 +65,7 @@ pub struct Parts {
 
 /// Joins the pieces that are not empty.
 fn join(pieces: &[&str], between: &str) -> String {
-    crate::words::joined(pieces.iter().filter(|piece| !piece.is_empty()), between)
+    crate::wording::joined(pieces.iter().filter(|piece| !piece.is_empty()), between)
 }
 
 impl Parts {

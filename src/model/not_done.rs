@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::NodeId;
 use crate::message::Message;
 use crate::plan::Check;
-use crate::words::{Refusal, if_known};
+use crate::wording::{Refusal, if_known};
 
 /// A refusal: nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use crate::database::{Companion, ReplicationId};
 use crate::epoch_history::{EpochSync, ReleaseNotice};
 use crate::error::ServerError;
 use crate::event::ServerEvent;
-use crate::loss::Doubt;
+use crate::loss::DurabilityWarning;
 use crate::message::{Message, Parts, display_message, message};
 use crate::readiness::Serving;
 use crate::share::Shares;
@@ -42,8 +42,8 @@ pub struct NodeReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shares: Option<Shares>,
     /// Disk space in each directory that the node depends on.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub rooms: Vec<Room>,
+    #[serde(rename = "rooms", default, skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<DiskSpace>,
     /// The remaining validity of its certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<Certificate>,
@@ -175,7 +175,7 @@ impl NodeReport {
 
 /// Disk space in one directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Room {
+pub struct DiskSpace {
     /// The directory's purpose: `state`, `data`, `wal` or `tablespace`.
     pub what: String,
     /// The directory's path.
@@ -189,7 +189,7 @@ pub struct Room {
     pub tablespaces: Vec<String>,
 }
 
-impl Room {
+impl DiskSpace {
     pub fn new(what: &str, path: impl ToString, (free, total): (u64, u64)) -> Self {
         Self { what: what.into(), path: path.to_string(), free, total, tablespaces: vec![] }
     }
@@ -259,8 +259,8 @@ pub struct VoteFacts {
     pub history: Vec<EpochSync>,
     /// Its WAL is on the timeline of an epoch that may have been won, but nothing proves who wrote
     /// it.
-    #[serde(default)]
-    pub unproved_line: bool,
+    #[serde(rename = "unproved_line", default)]
+    pub unproved_timeline: bool,
     /// Two operators declared a node's data to be the history, and no later epoch has had writes.
     #[serde(default)]
     pub history_signed: bool,
@@ -314,8 +314,8 @@ pub struct HoldingFacts {
     /// The synchronous set in force.
     pub sync: SyncSet,
     /// The holder's durability warning.
-    #[serde(default)]
-    pub doubt: Doubt,
+    #[serde(rename = "doubt", default)]
+    pub durability_warning: DurabilityWarning,
 }
 
 /// What a resource is doing.
@@ -452,8 +452,8 @@ pub struct StopEvidence {
     /// The end of its WAL; known only after a clean stop.
     pub final_position: Option<Position>,
     /// What was checked: processes, directories, port and socket.
-    #[serde(default)]
-    pub looked: String,
+    #[serde(rename = "looked", default)]
+    pub checked: String,
 }
 
 /// A resource as the agent sees it.
@@ -862,7 +862,7 @@ pub struct ArmedFacts {
     pub fence: Option<crate::loss::FenceRung>,
     /// The data-loss assessment that the candidate computed from the grants. If it gave up, the
     /// assessment that it refused.
-    pub loss: Option<crate::loss::LossAccount>,
+    pub loss: Option<crate::loss::LossAssessment>,
     /// The voters that granted the claim, if the candidate won but refused to promote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub granted: Vec<NodeId>,

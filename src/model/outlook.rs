@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::plan::{Candidate, Check, StepKind};
 use crate::share::Pattern;
 use crate::view::{Phase, Verdict};
@@ -85,7 +85,8 @@ pub enum Next {
         left: Span,
     },
     /// An operator has to decide.
-    Person {
+    #[serde(rename = "person")]
+    Operator {
         /// Time until the plane makes a new plan anyway; `None` if it does not.
         retry: Option<Span>,
     },
@@ -112,7 +113,7 @@ pub enum Next {
     },
     /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
-    Words(String),
+    Text(String),
 }
 
 /// Reachable voters, compared with the total and the quorum.
@@ -133,10 +134,10 @@ pub enum IfDied {
     /// The predicted outcome.
     Judged(Box<Death>),
     /// Free text, in a view that an earlier release saved.
-    Words(String),
+    Text(String),
     /// The view contains no prediction.
     #[default]
-    NotSaid,
+    NotReported,
 }
 
 /// The predicted outcome of a primary's failure.
@@ -191,7 +192,7 @@ pub enum Then {
     /// The data loss would exceed the policy's limit.
     TooMuch {
         /// The data-loss assessment.
-        loss: LossAccount,
+        loss: LossAssessment,
         /// The policy's limit, in bytes.
         limit: u64,
     },
@@ -210,7 +211,7 @@ pub enum Then {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         waits_for: String,
         /// What would be lost.
-        loss: LossAccount,
+        loss: LossAssessment,
         /// Replication slots that the standby lacks. Their consumers would have to start over.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         slots: Vec<String>,
@@ -240,7 +241,8 @@ pub struct Gain {
 pub enum Answer {
     /// The view contains no explanation.
     #[default]
-    NotSaid,
+    #[serde(rename = "not_said")]
+    NotReported,
     /// The cluster has never had a primary.
     NeverHeld,
     /// A plan is running.
@@ -289,7 +291,8 @@ pub enum Answer {
         why: String,
     },
     /// The primary has not reported yet.
-    NotHeard {
+    #[serde(rename = "not_heard")]
+    NotSeen {
         /// The expected primary.
         primary: NodeId,
     },
@@ -327,7 +330,7 @@ pub enum Answer {
     },
     /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
-    Words(String),
+    Text(String),
 }
 
 /// The results of many simulated runs of a plan, each starting at its confirmation.

@@ -7,14 +7,14 @@ use sha2::{Digest as _, Sha256};
 
 use crate::avoidable_loss::LossKind;
 use crate::link::{Diversion, Divert};
-use crate::loss::{FenceRung, LossAccount};
+use crate::loss::{FenceRung, LossAssessment};
 use crate::maintenance::Maintenance;
 use crate::operation::Operation;
 use crate::restore::{Restore, RestoreRequest};
 use crate::rollout::Schedule;
 use crate::share::{Conflicts, ShareChange, Shares};
 use crate::upgrade::Upgrade;
-use crate::words::{CheckName, Finding, Moved, if_known};
+use crate::wording::{CheckName, Finding, Moved, if_known};
 use crate::{ClusterId, Digest, Epoch, Member, NodeId, Span, WallTime};
 
 /// The kind of role change.
@@ -146,7 +146,7 @@ impl Proposal {
     }
 
     /// A description for the audit log.
-    pub(crate) fn words(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         if let Some(upgrade) = &self.upgrade {
             return format!("an upgrade to PostgreSQL {}", upgrade.to);
         }
@@ -239,7 +239,7 @@ pub struct Plan {
     /// The weakest fence that it accepts.
     pub least_fence: FenceRung,
     /// The expected data loss, as assessed when the plan was created.
-    pub loss: LossAccount,
+    pub loss: LossAssessment,
     /// The data loss that it tolerates, in bytes. The candidate reassesses the loss and refuses if
     /// it is higher.
     pub max_loss_bytes: u64,
@@ -277,7 +277,7 @@ pub struct Plan {
     pub conflicts: Option<Conflicts>,
     /// What Redis is expected to lose, where it runs beside PostgreSQL. `loss` is PostgreSQL's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub redis_loss: Option<LossAccount>,
+    pub redis_loss: Option<LossAssessment>,
     /// In a cluster that another tool runs, what must still hold when that tool is asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supervised: Option<crate::supervised::Preconditions>,
@@ -327,7 +327,7 @@ impl Plan {
             requested_by: "policy p".into(),
             reason: String::new(),
             least_fence: FenceRung::SyncFenced,
-            loss: LossAccount::unknown(String::new()),
+            loss: LossAssessment::unknown(String::new()),
             max_loss_bytes: 0,
             accept_unknown_loss: false,
             budget: Span::secs(60),
@@ -357,7 +357,7 @@ impl Plan {
 
 impl Plan {
     /// Whether a loss is within its limit in bytes, or its limits for an estimate.
-    pub fn tolerates(&self, loss: &LossAccount) -> bool {
+    pub fn tolerates(&self, loss: &LossAssessment) -> bool {
         loss.within(self.max_loss_bytes)
             || self.accept_estimated_loss.is_some_and(|limits| limits.accept(loss))
     }
@@ -370,7 +370,7 @@ impl Plan {
 
     /// Whether its data loss is unknown, or may turn out to be. That selects the emergency workflow.
     pub fn risks_unknown_loss(&self) -> bool {
-        self.accept_unknown_loss || matches!(self.loss, LossAccount::Unknown { .. })
+        self.accept_unknown_loss || matches!(self.loss, LossAssessment::Unknown { .. })
     }
 
     /// Whether it can run for hours, so that the target for a failover's time does not apply.
@@ -397,12 +397,12 @@ impl Plan {
         match self.supervised {
             Some(_) => "left to the tool that runs the cluster".into(),
             None if !self.shares.is_empty() || self.kind.keeps_primary() => "none".into(),
-            None => format!("at least \"{}\"", self.least_fence.words()),
+            None => format!("at least \"{}\"", self.least_fence.describe()),
         }
     }
 
     /// The expected data loss over all of the cluster's databases.
-    pub fn overall_loss(&self) -> LossAccount {
+    pub fn overall_loss(&self) -> LossAssessment {
         let both = |redis| crate::database::Losses { postgres: self.loss.clone(), redis }.overall();
         self.redis_loss.clone().map_or_else(|| self.loss.clone(), both)
     }
@@ -669,8 +669,8 @@ impl Candidate {
     /// The failed checks, except those that are only a consequence of another failure.
     pub fn failing(&self) -> impl Iterator<Item = &Check> {
         let all = || self.checks.iter().filter(|c| !c.passed);
-        use CheckName::{Database, Followed, Health, Heard, Lag};
-        let runs = !all().any(|c| matches!(c.name, Heard | Database));
+        use crate::wording::CheckName::{Database, Followed, Health, Lag, LastSeen};
+        let runs = !all().any(|c| matches!(c.name, LastSeen | Database));
         // These cannot be measured if the node is unreachable or its database is not running.
         all().filter(move |c| runs || !matches!(c.name, Lag | Health | Followed))
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::link::sql::identifier;
 use crate::message::Message;
 use crate::text::visible;
-use crate::words::joined;
+use crate::wording::joined;
 
 /// The methods that admit whoever has the role's password.
 pub const BY_PASSWORD: [&str; 4] = ["scram-sha-256", "md5", "password", "trust"];

@@ -74,8 +74,8 @@ pub struct Serving {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owed: Option<Owed>,
     /// Diverged WAL saved on this host, in bytes.
-    #[serde(default)]
-    pub forks: u64,
+    #[serde(rename = "forks", default)]
+    pub diverged: u64,
     /// The newest copy of unlogged tables that is saved on this host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_unlogged: Option<crate::unlogged::KeptUnlogged>,
@@ -156,8 +156,8 @@ pub struct ArchiveFails {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends: bool,
     /// The command's or the server's error message; empty if the server log has none.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub said: String,
+    #[serde(rename = "said", default, skip_serializing_if = "String::is_empty")]
+    pub reported: String,
 }
 
 impl ArchiveFails {
@@ -175,7 +175,8 @@ pub struct Owed {
     /// The path of the oldest.
     pub first: String,
     /// Why the last attempt failed; empty if none has failed.
-    pub said: String,
+    #[serde(rename = "said")]
+    pub reported: String,
 }
 
 /// A replication slot.

@@ -173,7 +173,7 @@ pub enum ChainVerdict {
     },
     /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
-    Words(String),
+    Text(String),
 }
 
 impl ChainVerdict {
@@ -182,7 +182,7 @@ impl ChainVerdict {
         match self {
             Self::Verified { .. } => true,
             // An older plane reports the result only as text.
-            Self::Words(words) => words.contains("verif") && !words.contains("not verified"),
+            Self::Text(words) => words.contains("verif") && !words.contains("not verified"),
             Self::NotChecked | Self::Elsewhere | Self::Broken { .. } | Self::Unreadable { .. } => {
                 false
             }
@@ -192,7 +192,7 @@ impl ChainVerdict {
     pub fn is_broken(&self) -> bool {
         match self {
             Self::Broken { .. } => true,
-            Self::Words(words) => words.contains("breaks"),
+            Self::Text(words) => words.contains("breaks"),
             _ => false,
         }
     }
@@ -204,7 +204,7 @@ impl std::fmt::Display for ChainVerdict {
             Self::NotChecked => f.write_str("not verified yet"),
             Self::Elsewhere => f.write_str("the plane has the audit log"),
             Self::Verified { to } => write!(f, "verified to record {to}"),
-            Self::Broken { how } | Self::Words(how) => f.write_str(how),
+            Self::Broken { how } | Self::Text(how) => f.write_str(how),
             Self::Unreadable { why } => write!(f, "not verified: {why}"),
         }
     }

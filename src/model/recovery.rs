@@ -3,13 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::plan::{Check, PlanKind, Proposal};
 use crate::{Digest, Member, NodeId, Span};
 
 /// A recovery option.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct WayOut {
+pub struct RecoveryOption {
     /// The action to take.
     pub act: Act,
     /// The reason for the action, or the caveat.
@@ -17,7 +17,7 @@ pub struct WayOut {
     pub ground: Ground,
     /// The acknowledged data that it would lose; `None` unless it is a role change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub loss: Option<LossAccount>,
+    pub loss: Option<LossAssessment>,
     /// Whether acknowledged data survives; set if there is no primary and the option is not a role
     /// change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -30,7 +30,7 @@ pub struct WayOut {
     pub needs_first: Option<String>,
 }
 
-impl WayOut {
+impl RecoveryOption {
     /// An option without a data-loss assessment: it cannot lose data, or has not been assessed.
     pub fn new(act: Act, ground: Ground) -> Self {
         Self { act, ground, loss: None, keeps: None, takes: None, needs_first: None }
@@ -44,7 +44,8 @@ pub enum Keeps {
     /// All of it survives if that node's disk is intact, because it was the last primary.
     All,
     /// The last primary is reachable and has the data.
-    Heard,
+    #[serde(rename = "heard")]
+    LastSeen,
     /// Unknown until more evidence arrives.
     Judged,
 }
@@ -130,7 +131,8 @@ pub enum Ground {
         node: NodeId,
     },
     /// None of these nodes has ever reported.
-    NeverHeard,
+    #[serde(rename = "never_heard")]
+    NeverSeen,
     /// The bootstrap node is waiting until it has reached every node.
     NotMet,
     /// These nodes are unreachable.
@@ -170,7 +172,8 @@ pub enum Ground {
         failing: Vec<Check>,
     },
     /// The node has a problem.
-    Amiss {
+    #[serde(rename = "amiss")]
+    HasProblem {
         /// The problem, as reported.
         what: String,
     },
@@ -208,7 +211,7 @@ pub enum Ground {
     },
     /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
-    Words(String),
+    Text(String),
 }
 
 /// The benefit of bringing an unreachable node back.

@@ -51,7 +51,7 @@ pub enum Remedy {
 }
 
 impl Intervention {
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         self.remedy.wording(&self.node).record
     }
 }
@@ -151,7 +151,7 @@ impl Remedy {
 }
 
 fn termination(all: &Selection, noun: &str, node: &NodeId) -> Wording {
-    let whom = all.words(all.ids.len(), noun);
+    let whom = all.describe(all.ids.len(), noun);
     Wording {
         label: format!("Terminate {whom} on {node}"),
         confirmation: match all.doing {

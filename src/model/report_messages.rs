@@ -24,7 +24,7 @@ impl NodeReport {
     fn messages(&mut self) -> Vec<&mut Message> {
         let mut all = Vec::from_iter(&mut self.secret_problems);
         of_server(&mut self.resource, &mut all);
-        all.extend(self.holding.iter_mut().flat_map(|holding| &mut holding.doubt.why));
+        all.extend(self.holding.iter_mut().flat_map(|holding| &mut holding.durability_warning.why));
         all.extend(self.maintenance.iter_mut().flat_map(|settings| &mut settings.problem));
         if let Some(Encryption::Blocked(why)) = &mut self.encryption {
             all.push(why);

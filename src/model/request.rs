@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{HistoryOrder, OverrideOrder, VoterOrder};
+use crate::command::{HistoryDeclaration, OverrideRequest, VoterRequest};
 use crate::operation::Operation;
 use crate::plan::{Approval, Proposal};
 use crate::{Digest, NodeId, Span};
 
-impl PersonOrder {
+impl OperatorRequest {
     pub fn operation(&self) -> Operation {
         match self {
             Self::Propose(proposal) => proposal.operation(),
@@ -30,28 +30,32 @@ impl PersonOrder {
     }
 
     /// Describes the request as a noun phrase, for audit records.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
-            PersonOrder::Propose(what) => what.words(),
-            PersonOrder::Execute { plan, .. } => format!("the execution of plan {}", plan.short()),
-            PersonOrder::Verify { .. } => "a verification".into(),
-            PersonOrder::Voters { order, .. } => order.words(),
-            PersonOrder::Override { order, .. } => order.words(),
-            PersonOrder::History { order, .. } => order.words(),
-            PersonOrder::CommitAlone { order, .. } => order.words(),
-            PersonOrder::Acknowledge { .. } => "an acknowledgement".into(),
-            PersonOrder::Hold { lasts: Some(lasts), .. } => format!("a hold for {lasts}"),
-            PersonOrder::Hold { lasts: None, .. } => "the release of a hold".into(),
-            PersonOrder::Drain { node, reason: Some(_) } => format!("a drain of {node}"),
-            PersonOrder::Drain { node, reason: None } => format!("an undrain of {node}"),
-            PersonOrder::Restart { node, .. } => format!("a restart of {node}'s server"),
-            PersonOrder::Copy { to_time: Some(time), .. } => {
+            OperatorRequest::Propose(what) => what.describe(),
+            OperatorRequest::Execute { plan, .. } => {
+                format!("the execution of plan {}", plan.short())
+            }
+            OperatorRequest::Verify { .. } => "a verification".into(),
+            OperatorRequest::Voters { instruction, .. } => instruction.describe(),
+            OperatorRequest::Override { instruction, .. } => instruction.describe(),
+            OperatorRequest::History { instruction, .. } => instruction.describe(),
+            OperatorRequest::CommitAlone { instruction, .. } => instruction.describe(),
+            OperatorRequest::Acknowledge { .. } => "an acknowledgement".into(),
+            OperatorRequest::Hold { lasts: Some(lasts), .. } => format!("a hold for {lasts}"),
+            OperatorRequest::Hold { lasts: None, .. } => "the release of a hold".into(),
+            OperatorRequest::Drain { node, reason: Some(_) } => format!("a drain of {node}"),
+            OperatorRequest::Drain { node, reason: None } => format!("an undrain of {node}"),
+            OperatorRequest::Restart { node, .. } => format!("a restart of {node}'s server"),
+            OperatorRequest::Copy { to_time: Some(time), .. } => {
                 format!("a read-only copy as of {}", time.seconds())
             }
-            PersonOrder::Copy { to_time: None, .. } => "the removal of the copy".into(),
-            PersonOrder::Backup { task, .. } => task.words().into(),
-            PersonOrder::AbortRollout { .. } => "the abort of a rollout".into(),
-            PersonOrder::Dismiss { plan, .. } => format!("the dismissal of plan {}", plan.short()),
+            OperatorRequest::Copy { to_time: None, .. } => "the removal of the copy".into(),
+            OperatorRequest::Backup { task, .. } => task.describe().into(),
+            OperatorRequest::AbortRollout { .. } => "the abort of a rollout".into(),
+            OperatorRequest::Dismiss { plan, .. } => {
+                format!("the dismissal of plan {}", plan.short())
+            }
         }
     }
 }
@@ -59,7 +63,7 @@ impl PersonOrder {
 /// A request from an operator.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum PersonOrder {
+pub enum OperatorRequest {
     /// Make a plan.
     Propose(Proposal),
     /// Execute a plan that was shown.
@@ -79,28 +83,32 @@ pub enum PersonOrder {
     /// Add, remove or readmit one voter.
     Voters {
         /// The membership change.
-        order: VoterOrder,
+        #[serde(rename = "order")]
+        instruction: VoterRequest,
         /// The operator's signature over the change.
         approval: Approval,
     },
     /// Let the primary commit without a standby until one has caught up.
     CommitAlone {
         /// The state that the request was made for.
-        order: crate::command::AloneOrder,
+        #[serde(rename = "order")]
+        instruction: crate::command::CommitAloneRequest,
         /// The signatures of two operators.
         approvals: Vec<Approval>,
     },
     /// Remove voters that are attested to be powered off.
     Override {
         /// The voters to remove, and the voter set that remains.
-        order: OverrideOrder,
+        #[serde(rename = "order")]
+        instruction: OverrideRequest,
         /// The signatures of two operators.
         approvals: Vec<Approval>,
     },
     /// Accept one node's data as the cluster's history, regardless of the voters' high-water marks.
     History {
         /// The node and the data to accept.
-        order: HistoryOrder,
+        #[serde(rename = "order")]
+        instruction: HistoryDeclaration,
         /// The signatures of two operators.
         approvals: Vec<Approval>,
     },

@@ -102,7 +102,7 @@ impl std::fmt::Display for Transfer {
         write!(f, "{} replicates from {} to {}", self.node, self.from, self.to)?;
         self.forbidden.iter().try_for_each(|class| write!(f, "; {class} is NOT ALLOWED there"))?;
         for TransferException { class, basis, version, until, .. } in &self.exceptions {
-            let basis = format!("{} {version}", basis.words());
+            let basis = format!("{} {version}", basis.describe());
             write!(f, "; {class} under {}, until {}", basis.trim_end(), until.rfc3339())?;
         }
         self.allowed.iter().try_for_each(|class| write!(f, "; {class} is allowed there"))

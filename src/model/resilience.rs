@@ -70,7 +70,7 @@ macro_rules! hints {
         }
 
         impl Hint {
-            pub fn words(self) -> &'static str {
+            pub fn describe(self) -> &'static str {
                 match self {
                     $(Self::$name => concat!($cause $(, "; ", $remedy)?),)*
                     Self::Other => self.cause(),
@@ -234,7 +234,7 @@ impl DomainLoss {
     /// The hint, or else what has no known location.
     pub fn advice(&self) -> Option<String> {
         if self.is_survived().is_some() {
-            return self.hint.map(|hint| hint.words().to_owned());
+            return self.hint.map(|hint| hint.describe().to_owned());
         }
         let key = if self.kind == Domain::Region {
             "; set its region to one in cluster.yaml"

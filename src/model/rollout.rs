@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::probe::{ProbeState, ProbeStatus};
-use crate::words::joined;
+use crate::wording::joined;
 use crate::{NodeId, Span, WallTime};
 
 /// The most stages, and the most gates, of a rollout.

@@ -20,7 +20,7 @@ rules! {
                        resumed automatically, or another plane promoted it.";
     SUSPECTING = 201, "The primary is unreachable or reports conflict, but no quorum has declared \
                        it failed.";
-    HEARD_AGAIN = 202, "The primary recovered before a failover started. No role change is needed.";
+    PRIMARY_RECOVERED = 202, "The primary recovered before a failover started. No role change is needed.";
     GAVE_BACK = 301, "The primary stopped its server and stepped down. Target selection starts \
                       immediately.";
     FAILED = 302, "A quorum of observers declared the primary failed. Target selection starts.";

@@ -43,7 +43,7 @@ pub enum RunbookRequest {
 
 impl RunbookRequest {
     /// A description for the audit log.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Start { runbook, .. } => format!("the start of runbook {runbook:.64}"),
             Self::Step { at, input } => {

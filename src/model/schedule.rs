@@ -164,7 +164,7 @@ impl JobRun {
     /// The measurements and the details, as one line.
     pub fn summary(&self) -> String {
         let parts = self.recoveries.iter().map(ToString::to_string);
-        crate::words::joined([self.details.clone()].into_iter().chain(parts), "; ")
+        crate::wording::joined([self.details.clone()].into_iter().chain(parts), "; ")
     }
 }
 

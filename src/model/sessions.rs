@@ -38,7 +38,7 @@ pub enum Doing {
 }
 
 impl Doing {
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             Self::Running => "running",
             Self::LockWait => "waiting for a lock",
@@ -133,15 +133,15 @@ impl Selection {
     /// Whether `member`, as it was read at `now`, was shown and still matches. An idle one must not have
     /// worked since.
     pub fn includes(&self, member: &impl Member, now: WallTime) -> bool {
-        let has_rested = member.unchanged_ms() >= self.at.until(now).as_millis();
+        let has_idled = member.unchanged_ms() >= self.at.until(now).as_millis();
         self.ids.contains(&member.member_id())
             && self.doing.is_none_or(|doing| member.doing() == doing)
-            && (has_rested || !self.doing.is_some_and(Doing::is_idle))
+            && (has_idled || !self.doing.is_some_and(Doing::is_idle))
             && public_labels(self.by, member.labels(self.by)) == self.labels
     }
 
     /// For example `88 idle sessions of billing`.
-    pub fn words(&self, count: usize, noun: &str) -> String {
+    pub fn describe(&self, count: usize, noun: &str) -> String {
         let [first, second] = &self.labels;
         let counted = match self.doing {
             Some(Doing::Idle) => counted(count, &format!("idle {noun}")),
@@ -159,7 +159,7 @@ impl Selection {
 
     /// What happened, after `ended` of them were ended.
     pub fn outcome(&self, ended: usize, noun: &str) -> String {
-        let done = format!("terminated {}", self.words(ended, noun));
+        let done = format!("terminated {}", self.describe(ended, noun));
         match self.ids.len().saturating_sub(ended) {
             0 => done,
             left => format!("{done}; skipped {left} that had ended, changed or must stay"),
@@ -242,7 +242,7 @@ mod tests {
         ];
         let groups = group(&all, Grouping::Application);
         let idle = groups[0].select(Grouping::Application, Some(Doing::Idle), WallTime(0));
-        assert_eq!(idle.words(idle.ids.len(), "session"), "1 idle session of billing");
+        assert_eq!(idle.describe(idle.ids.len(), "session"), "1 idle session of billing");
         let later = WallTime(5_000);
         assert!(idle.includes(&all[1], later));
         for changed in [

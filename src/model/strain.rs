@@ -23,7 +23,10 @@ pub struct Strain {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_volumes: Vec<VolumeFault>,
     /// A later release's state of a pass must not make the report unreadable.
-    #[serde(deserialize_with = "crate::words::if_known", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        deserialize_with = "crate::wording::if_known",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub warmth: Option<crate::warming::Warmth>,
 }
 

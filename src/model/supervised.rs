@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::view::{ClusterView, Maker, Verdict};
 use crate::{Digest, NodeId, Position, Span};
 
@@ -82,7 +82,7 @@ impl ClusterView {
 
     /// Whether `quorate attach` made it.
     pub fn is_attached(&self) -> bool {
-        self.supervisor.is_some() && matches!(self.source, Maker::Words(_))
+        self.supervisor.is_some() && matches!(self.source, Maker::Text(_))
     }
 
     /// Whether that command has a login to the servers, without which it would not know their slots.
@@ -268,7 +268,7 @@ pub enum Attempt {
         /// How long clients were affected, at most.
         took: Span,
         /// The data loss, if anything shows it.
-        loss: Option<LossAccount>,
+        loss: Option<LossAssessment>,
     },
     /// It may or may not be under way.
     Unknown(String),

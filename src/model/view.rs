@@ -9,7 +9,7 @@ use crate::approval::{ApprovalsView, Authority};
 use crate::constraints::AutomationOff;
 use crate::drill::ActiveDrill;
 use crate::incident::IncidentsView;
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::message::Message;
 use crate::notification::ChannelStatus;
 use crate::observation::NodeReport;
@@ -17,7 +17,7 @@ use crate::outlook::{Answer, Outlook};
 use crate::plan::{Candidate, Plan, StepKind};
 use crate::reason::{NodeReason, StateReason};
 use crate::record::{ChainVerdict, ChainedRecord};
-use crate::recovery::WayOut;
+use crate::recovery::RecoveryOption;
 use crate::runbook::RunbooksView;
 use crate::topology::{Role, Strategy};
 use crate::{ClusterId, Digest, Epoch, NodeId, Span, WallTime};
@@ -114,7 +114,8 @@ pub enum Phase {
     /// Undone: the former primary is primary again.
     RolledBack,
     /// Stopped until an operator decides.
-    NeedsPerson,
+    #[serde(rename = "needs_person")]
+    NeedsOperator,
 }
 
 impl Phase {
@@ -146,7 +147,7 @@ impl Phase {
             Phase::Stabilising => "stabilising",
             Phase::Aborted => "aborted",
             Phase::RolledBack => "rolled back",
-            Phase::NeedsPerson => "needs operator",
+            Phase::NeedsOperator => "needs operator",
         }
     }
 }
@@ -169,7 +170,8 @@ pub struct PhaseView {
     #[serde(default)]
     pub at_deadline: String,
     /// Recovery options, best first.
-    pub ways_out: Vec<WayOut>,
+    #[serde(rename = "ways_out")]
+    pub recovery_options: Vec<RecoveryOption>,
     /// The finding without whose remedy no role change brings the writes back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<crate::finding::FindingId>,
@@ -193,7 +195,7 @@ pub enum AtDeadline {
 
 impl AtDeadline {
     /// What happens at the deadline, as a clause for display.
-    pub fn words(self) -> &'static str {
+    pub fn describe(self) -> &'static str {
         match self {
             AtDeadline::Stops => "the plan stops and an operator decides",
             AtDeadline::Drops => "the plan is dropped",
@@ -214,7 +216,8 @@ pub enum Owner {
     /// The plane would have to act, but it is unreachable.
     NoPlane,
     /// An operator has to decide or intervene.
-    Person,
+    #[serde(rename = "person")]
+    Operator,
     /// The agents, which monitor each other.
     Observers,
     /// The control plane, which acts automatically.
@@ -223,7 +226,7 @@ pub enum Owner {
     Node(NodeId),
     /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
-    Words(String),
+    Text(String),
 }
 
 impl std::fmt::Display for Owner {
@@ -231,11 +234,11 @@ impl std::fmt::Display for Owner {
         f.write_str(match self {
             Owner::Nobody => "none",
             Owner::NoPlane => "none: no plane",
-            Owner::Person => "an operator",
+            Owner::Operator => "an operator",
             Owner::Observers => "the agents",
             Owner::Plane => "plane",
             Owner::Node(node) => node.as_str(),
-            Owner::Words(words) => words,
+            Owner::Text(words) => words,
         })
     }
 }
@@ -262,7 +265,7 @@ pub struct NodeView {
     /// The reason for the verdict, as text.
     pub why: Message,
     /// The same reason in machine-readable form.
-    #[serde(default, deserialize_with = "crate::words::or_default")]
+    #[serde(default, deserialize_with = "crate::wording::or_default")]
     pub reason: NodeReason,
     /// φ × 1000 of the plane's own detector.
     pub phi_milli: u64,
@@ -475,7 +478,7 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub times: Option<Times>,
     /// The data-loss assessment.
-    pub rpo: Option<LossAccount>,
+    pub rpo: Option<LossAssessment>,
     /// The same for each database, where Redis runs beside PostgreSQL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub losses: Option<crate::database::Losses>,
@@ -488,7 +491,7 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub late_transfer: Option<crate::unlogged::Transfer>,
     /// The parts of the verification: name, whether it passed, and the finding.
-    pub verification: Vec<crate::words::Part>,
+    pub verification: Vec<crate::wording::Part>,
     /// Verification confidence, 0 to 100.
     #[serde(default)]
     pub confidence: u64,
@@ -578,7 +581,7 @@ pub enum Maker {
     Agent(NodeId),
     /// Free text, in a view that an earlier release saved.
     #[serde(untagged)]
-    Words(String),
+    Text(String),
 }
 
 impl std::fmt::Display for Maker {
@@ -586,7 +589,7 @@ impl std::fmt::Display for Maker {
         match self {
             Maker::Plane => f.write_str("plane"),
             Maker::Agent(node) => write!(f, "agent {node} (no plane)"),
-            Maker::Words(words) => f.write_str(words),
+            Maker::Text(words) => f.write_str(words),
         }
     }
 }
@@ -617,7 +620,7 @@ pub struct ClusterView {
     /// The reason for the state, as text.
     pub why: Message,
     /// The same reason in machine-readable form.
-    #[serde(default, deserialize_with = "crate::words::or_default")]
+    #[serde(default, deserialize_with = "crate::wording::or_default")]
     pub reason: StateReason,
     /// What is wrong or unknown, worst first. `state` is that of the first.
     #[serde(default)]
@@ -818,7 +821,7 @@ pub struct Explanation {
     /// The reason for the state, as text.
     pub why: String,
     /// The same reason in machine-readable form.
-    #[serde(default, deserialize_with = "crate::words::or_default")]
+    #[serde(default, deserialize_with = "crate::wording::or_default")]
     pub reason: StateReason,
     /// The current phase of the role change, if any.
     pub phase: PhaseView,
@@ -831,7 +834,7 @@ pub struct Explanation {
     /// The node that fails the fewest checks, when none is eligible.
     pub nearest: Option<NodeId>,
     /// The data that a failover would lose now.
-    pub loss: Option<LossAccount>,
+    pub loss: Option<LossAssessment>,
     /// Recent decisions, including refusals.
     pub recent: Vec<ChainedRecord>,
 }

@@ -15,7 +15,7 @@ pub struct Stillness {
 impl Stillness {
     /// How long `pids` together have read and written fewer than `least` bytes; zero if `pids` is
     /// empty.
-    pub fn look(&mut self, pids: &[u32], least: u64, now: Timestamp) -> Span {
+    pub fn observe(&mut self, pids: &[u32], least: u64, now: Timestamp) -> Span {
         let each: Vec<Option<u64>> = pids.iter().map(|pid| work(*pid)).collect();
         let work = each.iter().flatten().sum();
         let busy = pids.iter().any(|pid| stat(*pid).is_some_and(|s| s.waits_for_disk()));
@@ -83,6 +83,6 @@ mod tests {
         assert_eq!(work(cat.id()).unwrap() - before, 2_000);
         drop(to);
         cat.wait().unwrap();
-        assert_eq!(Stillness::default().look(&[], 1, Timestamp(5)), Span::ZERO);
+        assert_eq!(Stillness::default().observe(&[], 1, Timestamp(5)), Span::ZERO);
     }
 }

@@ -15,7 +15,7 @@ use quorate_model::text::shortened;
 
 use crate::remedies::{allow_writes, clear_corruption, reload, resume_replay};
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 use crate::{prepared, role_limits};
 
 /// `pg_stat_activity` with each session's start, and why it may not be terminated. Any client can call itself
@@ -93,16 +93,16 @@ const TERMINATE_ALL: &str = with_sessions!(
 pub(super) const UNCONVERTED: &str =
     "SELECT set_config('client_encoding', current_setting('server_encoding'), $1)";
 
-async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
+async fn connect(config: &PostgresConfig) -> Result<Session, QueryError> {
     let session = Session::connect_on_request(config, None).await?;
     session.execute("SET statement_timeout = '2s'; SET jit = off").await?;
     session.query(UNCONVERTED, &[&false]).await?;
     Ok(session)
 }
 
-pub fn failure(error: LookError) -> String {
+pub fn failure(error: QueryError) -> String {
     let hint = match &error {
-        LookError::Answered { code, .. } if code == "53300" => {
+        QueryError::Answered { code, .. } if code == "53300" => {
             ". Hint: superusers have taken the reserved connections too; disconnect one of their clients"
         }
         _ => "",
@@ -122,7 +122,7 @@ pub(super) fn number(row: &Row, column: &str) -> Option<u64> {
 pub async fn sessions(
     config: &PostgresConfig,
     sought: Option<&Sought>,
-) -> Result<Activity, LookError> {
+) -> Result<Activity, QueryError> {
     let session = connect(config).await?;
     session.execute("BEGIN").await?;
     let found = match sought {
@@ -137,10 +137,10 @@ pub async fn sessions(
 pub(super) async fn rows_if_allowed(
     session: &Session,
     sql: &'static str,
-) -> Result<Vec<Row>, LookError> {
+) -> Result<Vec<Row>, QueryError> {
     session.execute("SAVEPOINT optional").await?;
     match session.query(sql, &[]).await {
-        Err(LookError::Answered { code, .. }) if code == "42501" => {
+        Err(QueryError::Answered { code, .. }) if code == "42501" => {
             session.execute("ROLLBACK TO optional").await.map(|()| vec![])
         }
         rows => rows,
@@ -148,11 +148,11 @@ pub(super) async fn rows_if_allowed(
 }
 
 /// Needs a transaction, so that the queries share one copy of the statistics.
-pub(super) async fn sessions_of(session: &Session) -> Result<Activity, LookError> {
+pub(super) async fn sessions_of(session: &Session) -> Result<Activity, QueryError> {
     Ok(read(session, ROWS_MAX as i64).await?.shortened())
 }
 
-async fn read(session: &Session, sessions_max: i64) -> Result<Activity, LookError> {
+async fn read(session: &Session, sessions_max: i64) -> Result<Activity, QueryError> {
     let rows = session.query(SESSIONS, &[&sessions_max]).await?;
     let totals = session.query_one(TOTALS, &[]).await?;
     let progress = rows_if_allowed(session, PROGRESS).await?;
@@ -199,11 +199,11 @@ async fn read(session: &Session, sessions_max: i64) -> Result<Activity, LookErro
     })
 }
 
-pub async fn replication(config: &PostgresConfig) -> Result<Replication, LookError> {
+pub async fn replication(config: &PostgresConfig) -> Result<Replication, QueryError> {
     replication_of(&connect(config).await?).await
 }
 
-pub(super) async fn replication_of(session: &Session) -> Result<Replication, LookError> {
+pub(super) async fn replication_of(session: &Session) -> Result<Replication, QueryError> {
     let slot = |row: &Row| Slot {
         name: text(row, "slot_name"),
         kind: text(row, "slot_type"),
@@ -261,7 +261,7 @@ pub async fn intervene(
 async fn terminate(
     session: &Session,
     SessionId { pid, started_us }: SessionId,
-) -> Result<Intervened, LookError> {
+) -> Result<Intervened, QueryError> {
     let find = async |signals: bool| session.query(TERMINATE, &[&pid, &started_us, &signals]).await;
     let Some(row) = find(true).await?.pop() else {
         return Ok(Intervened::Refused("that session has already ended".into()));
@@ -285,7 +285,7 @@ async fn terminate_all(
     session: &Session,
     shown: &Selection,
     own_roles: &[&str],
-) -> Result<Intervened, LookError> {
+) -> Result<Intervened, QueryError> {
     const LEFT: &str = "SELECT count(*) FROM pg_stat_activity WHERE pid = ANY($1)";
     session.execute("BEGIN").await?;
     let mut now = read(session, i64::MAX).await?;
@@ -310,6 +310,6 @@ async fn terminate_all(
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let signalled = shown.words(signalled.len(), "session");
+    let signalled = shown.describe(signalled.len(), "session");
     Ok(Intervened::Unknown(format!("signalled {signalled}, but some have not ended yet")))
 }

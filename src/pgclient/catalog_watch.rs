@@ -14,12 +14,12 @@ use quorate_os as os;
 
 use crate::activity::{number, text};
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 /// The rests are about 200 times the server's work. A measured time would let a busy host delay the news of what
 /// made it busy.
-const REST_PER_CONNECTION: Span = Span::secs(2);
-const REST_PER_OBJECT: Span = Span::millis(2);
+const PAUSE_PER_CONNECTION: Span = Span::secs(2);
+const PAUSE_PER_OBJECT: Span = Span::millis(2);
 const LISTING_INTERVAL_MIN: Span = Span::secs(9);
 const LISTING_INTERVAL_MAX: Span = Span::secs(3_600);
 /// A session that has become idle reports its statistics up to 10 s late.
@@ -111,7 +111,7 @@ impl Database {
         self.listed.is_none_or(|at| now.since(at) >= interval)
     }
 
-    async fn read_sequences(&mut self, session: &Session) -> Result<(), LookError> {
+    async fn read_sequences(&mut self, session: &Session) -> Result<(), QueryError> {
         let fullest = Vec::from_iter(self.sequences.iter().map(|one| one.oid));
         let rows = session.query(SEQUENCES, &[&fullest, &self.cursor]).await?;
         let of = |row: &Row| Sequence {
@@ -152,7 +152,7 @@ fn object(row: &Row) -> (ObjectName, Object) {
 #[derive(Default)]
 pub struct CatalogWatch {
     databases: BTreeMap<Option<String>, Database>,
-    rests_until: Timestamp,
+    idle_until: Timestamp,
     /// Oldest first.
     pub events: Vec<ServerEvent>,
 }
@@ -168,7 +168,7 @@ impl CatalogWatch {
         &mut self,
         own: &Session,
         config: Option<&PostgresConfig>,
-    ) -> Result<(), LookError> {
+    ) -> Result<(), QueryError> {
         let (now, wall) = (os::now(), os::wall());
         let mut before = std::mem::take(&mut self.databases);
         let rows = own.query(DATABASES, &[]).await;
@@ -188,16 +188,16 @@ impl CatalogWatch {
             self.databases.insert(name, known);
         }
         due.sort();
-        self.rests_until = self.rests_until.max(now - INTERVAL - INTERVAL);
+        self.idle_until = self.idle_until.max(now - INTERVAL - INTERVAL);
         for (_, name, is_own, changes) in due {
             let began = os::now();
-            if began < self.rests_until {
+            if began < self.idle_until {
                 break;
             }
             self.databases.entry(name.clone()).or_default().listed = Some(began);
             let listed = match (config, &name) {
                 (Some(config), Some(other)) if !is_own => {
-                    self.rests_until = self.rests_until + REST_PER_CONNECTION;
+                    self.idle_until = self.idle_until + PAUSE_PER_CONNECTION;
                     match Session::connect_to(config, other).await {
                         Ok(session) => self.list(&session, name, changes, true).await,
                         Err(error) => Err(error),
@@ -216,14 +216,14 @@ impl CatalogWatch {
         name: Option<String>,
         changes: i64,
         is_superuser: bool,
-    ) -> Result<(), LookError> {
+    ) -> Result<(), QueryError> {
         let asked = os::wall();
         let rows = match (&name, is_superuser) {
             (Some(_), _) => session.query(RELATIONS, &[&(RELATIONS_MAX as i64 + 1)]).await?,
             (None, true) => session.query(shared!("pg_authid"), &[]).await?,
             (None, false) => session.query(shared!("pg_roles"), &[]).await?,
         };
-        self.rests_until = self.rests_until + Span(REST_PER_OBJECT.0 * rows.len() as u64);
+        self.idle_until = self.idle_until + Span(PAUSE_PER_OBJECT.0 * rows.len() as u64);
         let known = self.databases.entry(name.clone()).or_default();
         let new =
             (rows.len() <= RELATIONS_MAX).then(|| Objects::from_iter(rows.iter().map(object)));

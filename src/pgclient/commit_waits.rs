@@ -6,7 +6,7 @@ use quorate_model::observation::{Blocked, StandbyFacts};
 use quorate_model::position::nth;
 use quorate_model::{Lsn, NodeId, Span, SyncSet, Timestamp};
 
-use crate::sql::PrimaryLook;
+use crate::sql::PrimaryPoll;
 
 /// A commit that has waited this long for its standbys counts as blocked.
 pub const WAIT_MAX: Span = Span::secs(2);
@@ -25,7 +25,7 @@ pub struct CommitWaits {
 
 impl CommitWaits {
     /// Processes one poll of a primary that uses `sync`.
-    pub fn see(&mut self, now: Timestamp, poll: &PrimaryLook, sync: &SyncSet) {
+    pub fn see(&mut self, now: Timestamp, poll: &PrimaryPoll, sync: &SyncSet) {
         let before = std::mem::take(&mut self.waiting);
         for commit in poll.waiters.iter().copied().zip(poll.waiting_transactions.iter().copied()) {
             let first = before.get(&commit).copied();
@@ -47,7 +47,7 @@ impl CommitWaits {
     pub fn blocked_writes(
         &self,
         now: Timestamp,
-        poll: &PrimaryLook,
+        poll: &PrimaryPoll,
         read_only: &[String],
     ) -> Option<Blocked> {
         let for_all = read_only.iter().any(String::is_empty).then(|| Blocked::FOR_ALL_ROLES.into());
@@ -98,7 +98,7 @@ mod tests {
             replay_lag: None,
         };
         let mut poll =
-            PrimaryLook { flushed: Lsn(end), standbys: vec![standby], ..PrimaryLook::default() };
+            PrimaryPoll { flushed: Lsn(end), standbys: vec![standby], ..PrimaryPoll::default() };
         (poll.waiters, poll.waiting_transactions) = waiting.into_iter().map(|id| (1, id)).unzip();
         let (now, members) =
             (Timestamp(0) + Span::secs(second), [Member::new("b", "")].into_iter());

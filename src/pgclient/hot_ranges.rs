@@ -8,7 +8,7 @@ use quorate_wire::warming::LISTING_MAX;
 
 use crate::activity::failure;
 use crate::session::Session;
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 /// The function is never committed, so nothing is installed, and no standby is waited for. The replica role
 /// keeps the owner's event triggers from firing for it.
@@ -23,7 +23,7 @@ const VERSIONS: &str = "SELECT current_setting('server_version_num')::int / 1000
 
 pub async fn list(config: &PostgresConfig) -> Result<HotRanges, String> {
     query(config).await.map_err(|error| match error {
-        LookError::Answered { code, .. } if code == "58P01" => {
+        QueryError::Answered { code, .. } if code == "58P01" => {
             "the primary lacks the library pg_buffercache, which is in PostgreSQL's contrib package"
                 .into()
         }
@@ -31,11 +31,11 @@ pub async fn list(config: &PostgresConfig) -> Result<HotRanges, String> {
     })
 }
 
-async fn query(config: &PostgresConfig) -> Result<HotRanges, LookError> {
+async fn query(config: &PostgresConfig) -> Result<HotRanges, QueryError> {
     let session = Session::connect_spare(config).await?;
     let server = session.query_one(VERSIONS, &[]).await?;
     if server.get(4) {
-        return Err(LookError::Said("it is not a primary".into()));
+        return Err(QueryError::Failed("it is not a primary".into()));
     }
     let [major, catalog_version, block] =
         [0, 1, 2].map(|at| server.get::<_, i32>(at).unsigned_abs());

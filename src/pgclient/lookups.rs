@@ -7,10 +7,10 @@ use quorate_config::agent::PostgresConfig;
 use quorate_config::hba::{POOLER_USER, ROUTE_USER, looked_up_databases, on_server};
 use quorate_model::link::sql::{identifier, literal};
 use quorate_model::topology::Cluster;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::session::Session;
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 /// PgBouncer's `auth_query`.
 pub const LOOKUP: &str = "SELECT * FROM pg_quorate.login($1)";
@@ -74,7 +74,7 @@ impl Needs {
         &self,
         postgres: &PostgresConfig,
         database: &str,
-    ) -> Result<bool, LookError> {
+    ) -> Result<bool, QueryError> {
         let calls = self.calls.iter().map(|(function, role)| {
             let role = format!("to_regrole({})::oid", literal(&identifier(role)));
             format!(
@@ -90,7 +90,7 @@ impl Needs {
         Ok(Session::connect_to(postgres, database).await?.values(&sql).await? == ["t"])
     }
 
-    pub async fn meet(&self, postgres: &PostgresConfig, database: &str) -> Result<(), LookError> {
+    pub async fn meet(&self, postgres: &PostgresConfig, database: &str) -> Result<(), QueryError> {
         let session = Session::connect_to(postgres, database).await?;
         let (database, roles) = (identifier(database), joined(&self.connecting, ", "));
         session

@@ -6,7 +6,7 @@ use quorate_model::message::{Message, message};
 use quorate_model::topology::Unsynchronised;
 
 use crate::session::{Row, Session};
-use crate::sql::{LookError, canonical};
+use crate::sql::{QueryError, canonical};
 
 /// Reads the overrides from the shared catalogs, which cover all databases.
 const OWN: &str = "\
@@ -90,8 +90,8 @@ impl OwnSetting {
 /// Reads the `synchronous_commit` overrides of roles, databases and enabled subscriptions.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn own_settings(client: &Session) -> Result<Vec<OwnSetting>, LookError> {
+/// [`QueryError`].
+pub async fn own_settings(client: &Session) -> Result<Vec<OwnSetting>, QueryError> {
     let rows = client.query(OWN, &[]).await?;
     Ok(rows
         .iter()
@@ -113,11 +113,11 @@ fn oid(row: &Row, column: &str) -> u32 {
 /// on the server's clock, and a description.
 ///
 /// # Errors
-/// [`LookError`].
+/// [`QueryError`].
 pub async fn oldest_of(
     client: &Session,
     whose: &[RoleAndDatabase],
-) -> Result<Option<(i64, Message)>, LookError> {
+) -> Result<Option<(i64, Message)>, QueryError> {
     let sql = "SELECT (extract(epoch FROM backend_start) * 1000000)::bigint AS since, pid, \
         coalesce(usename::text, backend_type) AS who, datname::text AS database \
         FROM pg_stat_activity WHERE datid IS NOT NULL \

@@ -8,7 +8,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::activity::{failure, number, rows_if_allowed, text};
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 /// How long a finished transaction may wait for a standby. The step of the plan has a little longer.
 const FINISH_MAX: std::time::Duration = std::time::Duration::from_secs(25);
@@ -35,7 +35,7 @@ const WITHOUT_LOCKS: &str = "SELECT gid, transaction::text::bigint AS xid, owner
     FROM pg_prepared_xacts ORDER BY prepared";
 
 /// Needs a transaction.
-pub(super) async fn list(session: &Session) -> Result<Vec<Prepared>, LookError> {
+pub(super) async fn list(session: &Session) -> Result<Vec<Prepared>, QueryError> {
     let prepared = |row: &Row| Prepared {
         gid: text(row, "gid"),
         xid: number(row, "xid").unwrap_or(0),
@@ -46,7 +46,7 @@ pub(super) async fn list(session: &Session) -> Result<Vec<Prepared>, LookError> 
     };
     session.execute("SAVEPOINT locks; SET LOCAL statement_timeout = '1200ms'").await?;
     let rows = rows_if_allowed(session, LIST).await;
-    let is_late = matches!(&rows, Err(LookError::Answered { code, .. }) if code == SqlState::QUERY_CANCELED.code());
+    let is_late = matches!(&rows, Err(QueryError::Answered { code, .. }) if code == SqlState::QUERY_CANCELED.code());
     let rows = if is_late { None } else { Some(rows?) };
     session.execute("ROLLBACK TO locks").await?;
     let rows = match rows {

@@ -11,14 +11,14 @@ use quorate_model::remedy::Intervened;
 
 use crate::corruption;
 use crate::session::Session;
-use crate::sql::{self, LookError};
+use crate::sql::{self, QueryError};
 
 const SETTING: &str = "default_transaction_read_only";
 /// A reload takes effect asynchronously.
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) async fn resume_replay(session: &Session) -> Result<Intervened, LookError> {
+pub(super) async fn resume_replay(session: &Session) -> Result<Intervened, QueryError> {
     // At a recovery target, resuming would promote the server.
     const OBSTACLE: &str = "SELECT CASE WHEN NOT pg_is_in_recovery() THEN 'it is not a standby' \
         WHEN NOT pg_is_wal_replay_paused() THEN 'replay is not paused' \
@@ -31,13 +31,13 @@ pub(super) async fn resume_replay(session: &Session) -> Result<Intervened, LookE
     Ok(Intervened::Done("resumed replay".into()))
 }
 
-pub async fn reload(session: &Session) -> Result<Intervened, LookError> {
+pub async fn reload(session: &Session) -> Result<Intervened, QueryError> {
     if let Some(error) = sql::unreadable(session).await?.or(sql::unreadable_rule(session).await?) {
         return Ok(Intervened::Refused(format!("a configuration file has an error: {error}")));
     }
     let loaded = async || {
         let row = session.query_one("SELECT pg_conf_load_time()::text", &[]).await?;
-        Ok::<String, LookError>(row.get(0))
+        Ok::<String, QueryError>(row.get(0))
     };
     let before = loaded().await?;
     session.execute("SELECT pg_reload_conf()").await?;
@@ -54,7 +54,7 @@ pub async fn reload(session: &Session) -> Result<Intervened, LookError> {
 pub(super) async fn allow_writes(
     session: &Session,
     database: Option<&str>,
-) -> Result<Intervened, LookError> {
+) -> Result<Intervened, QueryError> {
     const BY_SYSTEM: &str = "SELECT FROM pg_file_settings WHERE lower(name) = \
         'default_transaction_read_only' AND sourcefile LIKE '%/postgresql.auto.conf'";
     // An empty name stands for all databases.
@@ -101,8 +101,8 @@ pub async fn drop_slot(config: &PostgresConfig, name: &str) -> Result<(), Repair
 }
 
 /// Only an error from the server shows that a command had no effect. Class 57 is a cancel or a shutdown.
-pub(super) fn repair_error(error: LookError) -> RepairError {
-    let is_refused = matches!(&error, LookError::Answered { code, .. } if !code.starts_with("57"));
+pub(super) fn repair_error(error: QueryError) -> RepairError {
+    let is_refused = matches!(&error, QueryError::Answered { code, .. } if !code.starts_with("57"));
     let why = crate::activity::failure(error);
     if is_refused { RepairError::NotDone(why) } else { RepairError::Unknown(why) }
 }

@@ -17,7 +17,7 @@ use crate::commit_waits::CommitWaits;
 use crate::lock_queue::LockQueue;
 use crate::session::{Row, Session};
 use crate::sql::replay::{CONFLICT_MIN, held_by_sessions, manual_pause};
-use crate::sql::{self, LookError, PrimaryLook, StandbyLook, millis};
+use crate::sql::{self, PrimaryPoll, QueryError, StandbyPoll, millis};
 use crate::transactions::{Purpose, Transactions};
 use crate::{activity, running_settings as running, vitals};
 
@@ -128,13 +128,13 @@ pub struct Remote {
 }
 
 impl Remote {
-    pub fn new(session: Session) -> Result<Self, LookError> {
+    pub fn new(session: Session) -> Result<Self, QueryError> {
         let version = &session.version;
         let major = version.split(|c: char| !c.is_ascii_digit()).next();
         let major = major.and_then(|major| major.parse().ok()).unwrap_or(0);
         if major < OLDEST_VERSION {
             let why = format!("it is version {version}, and {OLDEST_VERSION} or later is needed");
-            return Err(LookError::Said(why));
+            return Err(QueryError::Failed(why));
         }
         Ok(Self {
             server: Transactions::new(session),
@@ -154,7 +154,7 @@ impl Remote {
         self.server.session.is_closed()
     }
 
-    pub async fn activity(&mut self) -> Result<Activity, LookError> {
+    pub async fn activity(&mut self) -> Result<Activity, QueryError> {
         let session = &self.server.session;
         let read = async {
             session.query(activity::UNCONVERTED, &[&true]).await?;
@@ -163,23 +163,23 @@ impl Remote {
         self.server.several(read).await
     }
 
-    pub async fn statements(&mut self) -> Result<Statements, LookError> {
+    pub async fn statements(&mut self) -> Result<Statements, QueryError> {
         let shared = &self.vitals.sampler.shared;
         self.server.several(shared.describe(&self.server.session)).await?;
-        shared.lock().ledger.report(os::now(), os::wall()).map_err(LookError::Said)
+        shared.lock().ledger.report(os::now(), os::wall()).map_err(QueryError::Failed)
     }
 
-    pub async fn replication(&mut self) -> Result<Replication, LookError> {
+    pub async fn replication(&mut self) -> Result<Replication, QueryError> {
         self.server.several(activity::replication_of(&self.server.session)).await
     }
 
-    pub async fn settings(&mut self) -> Result<Settings, LookError> {
+    pub async fn settings(&mut self) -> Result<Settings, QueryError> {
         let found = self.server.several(running::values(&self.server.session)).await?;
         Ok(Settings { sections: [("postgresql".into(), found)].into(), ..Settings::default() })
     }
 
     /// `node` names the server in hints.
-    pub async fn poll(&mut self, node: &NodeId) -> Result<Polled, LookError> {
+    pub async fn poll(&mut self, node: &NodeId) -> Result<Polled, QueryError> {
         let (role, mut polled) = self.identify().await?;
         let is_standby = role.get("recovery");
         // Without `pg_monitor`, the statistics would be silently null.
@@ -222,7 +222,7 @@ impl Remote {
         part: SurveyPart,
         archives: bool,
         is_standby: bool,
-    ) -> Result<(), LookError> {
+    ) -> Result<(), QueryError> {
         match part {
             SurveyPart::Server => self.next_survey = Some(self.survey(archives).await?),
             SurveyPart::Statements => {
@@ -240,7 +240,7 @@ impl Remote {
         Ok(())
     }
 
-    async fn identify(&self) -> Result<(Row, Polled), LookError> {
+    async fn identify(&self) -> Result<(Row, Polled), QueryError> {
         let server = &self.server;
         let asked = os::now();
         let (role, system, started) = tokio::try_join!(
@@ -272,12 +272,12 @@ impl Remote {
         &mut self,
         monitors: bool,
         polled: &mut Polled,
-    ) -> Result<Option<PrimaryLook>, LookError> {
+    ) -> Result<Option<PrimaryPoll>, QueryError> {
         let server = &self.server;
         let consumers = server.single(sql::logical_senders(&server.session));
         // On version 13, only a superuser may read the subscriptions' settings.
         let no_overrides = std::future::ready(Ok(vec![]));
-        let look = server.several(sql::look_primary(
+        let observe = server.several(sql::poll_primary(
             &server.session,
             sql::PRIMARY_WITHOUT_WAL,
             no_overrides,
@@ -286,7 +286,7 @@ impl Remote {
             biased;
             server.row(POSITION, WRITTEN),
             only_if(monitors, server.optional(("the slots' consumers", Need::Detail), consumers)),
-            only_if(monitors, server.optional(("the sessions and standbys", Need::Writes), look)),
+            only_if(monitors, server.optional(("the sessions and standbys", Need::Writes), observe)),
         )?;
         let Queried { facts, lacks_standbys, has_waits, is_partial, .. } = &mut polled.queried;
         place(facts, position.as_ref(), position.as_ref().map(|row| row.get("timeline")));
@@ -313,16 +313,16 @@ impl Remote {
         node: &NodeId,
         monitors: bool,
         polled: &mut Polled,
-    ) -> Result<(), LookError> {
+    ) -> Result<(), QueryError> {
         const NEED: Need = Need::Part(Part::Replication);
         let server = &self.server;
-        let look = server.single(sql::look_standby(&server.session));
+        let observe = server.single(sql::poll_standby(&server.session));
         let (position, checkpoint, receiver, poll) = tokio::try_join!(
             biased;
             server.row(POSITION, REPLAYED),
             server.row(("the last checkpoint", Need::Detail), TIMELINE),
             only_if(monitors, server.rows(("the WAL receiver", NEED), RECEIVER)),
-            only_if(monitors, server.optional(("the state of replay", NEED), look)),
+            only_if(monitors, server.optional(("the state of replay", NEED), observe)),
         )?;
         let row = receiver.as_ref().and_then(|rows| rows.first());
         let timeline = row.and_then(|row| row.get("timeline")).or(checkpoint.map(|row| row.get(0)));
@@ -356,7 +356,7 @@ impl Remote {
         Ok(())
     }
 
-    async fn survey(&mut self, archives: bool) -> Result<Survey, LookError> {
+    async fn survey(&mut self, archives: bool) -> Result<Survey, QueryError> {
         const VITALS: Need = Need::Part(Part::Vitals);
         const ARCHIVE: Need = Need::Part(Part::Archive);
         let server = &self.server;
@@ -401,7 +401,7 @@ impl Remote {
         })
     }
 
-    fn add_survey(&self, primary: Option<&PrimaryLook>, polled: &mut Polled) {
+    fn add_survey(&self, primary: Option<&PrimaryPoll>, polled: &mut Polled) {
         let survey = &self.survey;
         let Queried { facts, vitals, gap, .. } = &mut polled.queried;
         let held = facts.serving.take().and_then(|serving| serving.held);
@@ -423,8 +423,8 @@ impl Remote {
 
 async fn only_if<T>(
     is_wanted: bool,
-    query: impl Future<Output = Result<Option<T>, LookError>>,
-) -> Result<Option<T>, LookError> {
+    query: impl Future<Output = Result<Option<T>, QueryError>>,
+) -> Result<Option<T>, QueryError> {
     if is_wanted { query.await } else { Ok(None) }
 }
 
@@ -437,7 +437,7 @@ fn place(facts: &mut ResourceFacts, position: Option<&Row>, timeline: Option<i32
 }
 
 /// `logical` are the pids of the logical consumers.
-fn senders(poll: &PrimaryLook, logical: &[u32]) -> Vec<(Stream, StandbyFacts)> {
+fn senders(poll: &PrimaryPoll, logical: &[u32]) -> Vec<(Stream, StandbyFacts)> {
     let all = poll.guarded.receivers.iter().zip(&poll.standbys);
     let of_standbys = all.filter(|(connection, standby)| {
         matches!(&*standby.state, STREAMING | "catchup")
@@ -455,7 +455,7 @@ fn senders(poll: &PrimaryLook, logical: &[u32]) -> Vec<(Stream, StandbyFacts)> {
 }
 
 /// `poll.streaming` is not used, because it expects the keepalives that an agent configures.
-fn add_receiver(receiver: Option<&Row>, poll: &StandbyLook, polled: &mut Polled) {
+fn add_receiver(receiver: Option<&Row>, poll: &StandbyPoll, polled: &mut Polled) {
     let text = |row: &Row, column| row.get::<_, Option<String>>(column).unwrap_or_default();
     let facts = &mut polled.queried.facts;
     match receiver.filter(|row| text(row, "status") == STREAMING) {

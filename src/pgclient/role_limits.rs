@@ -7,7 +7,7 @@ use quorate_model::remedy::Intervened;
 
 use crate::activity::{rows_if_allowed, text};
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 const FORMER: &str = "quorate.former_connection_limit";
 /// The limit that quorate set. Once someone else has changed that, there is nothing to undo.
@@ -38,7 +38,7 @@ fn limit_in(row: &Row) -> RoleLimit {
 }
 
 /// Those that quorate has set come first, and then those of the roles that have sessions.
-pub(super) async fn list(session: &Session) -> Result<Vec<RoleLimit>, LookError> {
+pub(super) async fn list(session: &Session) -> Result<Vec<RoleLimit>, QueryError> {
     const LIST: &str = roles!(
         "rolconnlimit >= 0 ORDER BY former, \
         oid NOT IN (SELECT coalesce(pg_stat_get_backend_userid(id), 0) FROM pg_stat_get_backend_idset() id), 1"
@@ -46,7 +46,7 @@ pub(super) async fn list(session: &Session) -> Result<Vec<RoleLimit>, LookError>
     Ok(rows_if_allowed(session, LIST).await?.iter().map(limit_in).collect())
 }
 
-fn words(limit: i64) -> String {
+fn describe(limit: i64) -> String {
     if limit < 0 { "none".into() } else { limit.to_string() }
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn set(
     role: &str,
     wanted: Option<u32>,
     shown: i32,
-) -> Result<Intervened, LookError> {
+) -> Result<Intervened, QueryError> {
     let refused = |why: String| Ok(Intervened::Refused(why));
     let Some(row) = session.query(roles!("rolname::text = $1"), &[&role]).await?.pop() else {
         return refused(format!("there is no role {role}"));
@@ -66,7 +66,7 @@ pub(super) async fn set(
     }
     let RoleLimit { limit: old, former, .. } = limit_in(&row);
     if old != shown {
-        return refused(format!("its limit has meanwhile become {}", words(old.into())));
+        return refused(format!("its limit has meanwhile become {}", describe(old.into())));
     }
     let alter = format!("ALTER ROLE {}", identifier(role));
     let (new, note) = match (wanted, former) {
@@ -81,6 +81,6 @@ pub(super) async fn set(
     let change =
         format!("BEGIN READ WRITE; {alter} CONNECTION LIMIT {new}; {alter} {note}; COMMIT");
     session.execute(&change).await?;
-    let (old, new) = (words(old.into()), words(new));
+    let (old, new) = (describe(old.into()), describe(new));
     Ok(Intervened::Done(format!("changed the connection limit of {role} from {old} to {new}")))
 }

@@ -11,7 +11,7 @@ use quorate_pgdata::settings::Kind;
 
 use crate::secrets::without_secrets;
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 const READ_MAX: Duration = Duration::from_secs(3);
 /// `reset_val` is a value before this session's own options changed it.
@@ -60,7 +60,7 @@ pub async fn add(postgres: &PostgresConfig, found: &mut Settings) {
 }
 
 /// The settings that can be compared between servers.
-pub(crate) async fn values(session: &Session) -> Result<BTreeMap<String, Setting>, LookError> {
+pub(crate) async fn values(session: &Session) -> Result<BTreeMap<String, Setting>, QueryError> {
     let mut section = BTreeMap::new();
     for row in session.query(QUERY, &[]).await? {
         let [name, value, kind, source] =

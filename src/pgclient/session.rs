@@ -16,7 +16,7 @@ use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Connection, Error, NoTls, Socket, Statement};
 
-use crate::sql::{LookError, bounded};
+use crate::sql::{QueryError, bounded};
 
 /// The fallback database, which every server has.
 pub const FALLBACK_DATABASE: &str = "template1";
@@ -187,10 +187,10 @@ impl Session {
     /// there blocks CREATE DATABASE.
     ///
     /// # Errors
-    /// [`LookError`].
-    pub async fn connect(config: &PostgresConfig) -> Result<Self, LookError> {
+    /// [`QueryError`].
+    pub async fn connect(config: &PostgresConfig) -> Result<Self, QueryError> {
         match Self::connect_to(config, &config.database).await {
-            Err(LookError::Answered { code, .. })
+            Err(QueryError::Answered { code, .. })
                 if code == SqlState::UNDEFINED_DATABASE.code()
                     && config.database != FALLBACK_DATABASE =>
             {
@@ -211,7 +211,7 @@ impl Session {
     pub(super) async fn connect_on_request(
         config: &PostgresConfig,
         database: Option<&str>,
-    ) -> Result<Self, LookError> {
+    ) -> Result<Self, QueryError> {
         let deadline = Instant::now() + FULL_SERVER_WAIT;
         loop {
             let session = match database {
@@ -219,7 +219,7 @@ impl Session {
                 None => Self::connect(config).await,
             };
             match session {
-                Err(LookError::Answered { code, .. })
+                Err(QueryError::Answered { code, .. })
                     if code == SqlState::TOO_MANY_CONNECTIONS.code()
                         && Instant::now() < deadline =>
                 {
@@ -231,13 +231,13 @@ impl Session {
     }
 
     /// Like [`Self::connect`], for a session that the lease does not need.
-    pub async fn connect_spare(config: &PostgresConfig) -> Result<Self, LookError> {
+    pub async fn connect_spare(config: &PostgresConfig) -> Result<Self, QueryError> {
         Self::connect(config).await?.unless_reserved().await
     }
 
     /// Ends this session if it has a reserved connection. The health checks take two of those, and an
     /// administrator needs the last.
-    pub async fn unless_reserved(self) -> Result<Self, LookError> {
+    pub async fn unless_reserved(self) -> Result<Self, QueryError> {
         const IS_RESERVED: &str = concat!(
             "SELECT count(*) > current_setting('max_connections')::int \
             - current_setting('superuser_reserved_connections')::int \
@@ -246,7 +246,7 @@ impl Session {
             " WHERE backend_type = 'client backend'"
         );
         match self.query_one(IS_RESERVED, &[]).await?.get(0) {
-            true => Err(LookError::Said("only reserved connections are free".into())),
+            true => Err(QueryError::Failed("only reserved connections are free".into())),
             false => Ok(self),
         }
     }
@@ -254,8 +254,8 @@ impl Session {
     /// The names of the databases that allow connections and are not templates, sorted.
     ///
     /// # Errors
-    /// [`LookError`].
-    pub async fn databases(&self) -> Result<Vec<String>, LookError> {
+    /// [`QueryError`].
+    pub async fn databases(&self) -> Result<Vec<String>, QueryError> {
         let asked = "SELECT datname::text FROM pg_database WHERE datallowconn AND NOT \
                      datistemplate ORDER BY 1";
         Ok(self.query(asked, &[]).await?.iter().map(|row| row.get(0)).collect())
@@ -264,8 +264,8 @@ impl Session {
     /// Connects to `database` over the Unix socket.
     ///
     /// # Errors
-    /// [`LookError`].
-    pub async fn connect_to(config: &PostgresConfig, database: &str) -> Result<Self, LookError> {
+    /// [`QueryError`].
+    pub async fn connect_to(config: &PostgresConfig, database: &str) -> Result<Self, QueryError> {
         let major = directory::data_major(&config.data_dir).unwrap_or_default();
         let idle = if major >= 14 { " -c idle_session_timeout=0" } else { "" };
         let mut settings = tokio_postgres::Config::new();
@@ -288,7 +288,7 @@ impl Session {
     pub async fn over(
         client: Client,
         mut connection: Connection<Socket, impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
-    ) -> Result<Self, LookError> {
+    ) -> Result<Self, QueryError> {
         let version = connection.parameter("server_version").unwrap_or_default();
         let version = version.split(' ').next().unwrap_or_default().to_owned();
         let unchecked = connection.parameter("server_encoding") == Some("SQL_ASCII");
@@ -355,7 +355,7 @@ impl Session {
         &self,
         sql: &'static str,
         parameters: &[&(dyn ToSql + Sync)],
-    ) -> Result<Vec<Row>, LookError> {
+    ) -> Result<Vec<Row>, QueryError> {
         let asked = async {
             match parameters {
                 [] if self.may_be_pooled => self.client.query_typed(sql, &[]).await,
@@ -366,7 +366,7 @@ impl Session {
     }
 
     /// Runs a query that is not worth preparing.
-    pub(super) async fn query_once(&self, sql: &str) -> Result<Vec<Row>, LookError> {
+    pub(super) async fn query_once(&self, sql: &str) -> Result<Vec<Row>, QueryError> {
         Ok(bounded(self.client.query_typed(sql, &[])).await?.into_iter().map(Row).collect())
     }
 
@@ -378,7 +378,7 @@ impl Session {
         &self,
         sql: &'static str,
         parameters: &[&(dyn ToSql + Sync)],
-    ) -> Result<Row, LookError> {
+    ) -> Result<Row, QueryError> {
         let asked = async {
             match parameters {
                 [] if self.may_be_pooled => self.client.query_typed_one(sql, &[]).await,
@@ -392,12 +392,12 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error or does not answer in time.
-    pub async fn execute(&self, sql: &str) -> Result<(), LookError> {
+    pub async fn execute(&self, sql: &str) -> Result<(), QueryError> {
         bounded(self.client.batch_execute(sql)).await
     }
 
     /// Runs statements without a timeout, and returns the first column of their rows.
-    pub async fn values(&self, sql: &str) -> Result<Vec<String>, LookError> {
+    pub async fn values(&self, sql: &str) -> Result<Vec<String>, QueryError> {
         let mut values = vec![];
         for message in self.client.simple_query(sql).await? {
             if let tokio_postgres::SimpleQueryMessage::Row(row) = message {
@@ -411,7 +411,7 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error.
-    pub async fn execute_unbounded(&self, sql: &str) -> Result<(), LookError> {
+    pub async fn execute_unbounded(&self, sql: &str) -> Result<(), QueryError> {
         Ok(self.client.batch_execute(sql).await?)
     }
 }

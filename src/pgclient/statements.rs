@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_config::agent::PostgresConfig;
 use quorate_model::link::sql::identifier;
 use quorate_model::statements::{Counters, Errors, Ledger, Sighting, Source, Text, Work};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 
 use crate::activity::{number, text};
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 /// The other databases are searched for the extension this often.
 const SEARCH_INTERVAL: Span = Span::secs(300);
@@ -67,7 +67,7 @@ struct Extension {
 
 impl Extension {
     /// Also returns whether the library is loaded.
-    async fn find(session: &Session) -> Result<(bool, Option<Self>), LookError> {
+    async fn find(session: &Session) -> Result<(bool, Option<Self>), QueryError> {
         let row = session.query_one(EXTENSION, &[]).await?;
         let is_loaded = row.get("is_loaded");
         let schema = row.get::<_, Option<String>>("schema").filter(|_| is_loaded);
@@ -84,7 +84,7 @@ impl Extension {
         &self,
         session: &Session,
         omits_own_role: bool,
-    ) -> Result<Counters, LookError> {
+    ) -> Result<Counters, QueryError> {
         let time = if self.has_plans { "total_exec_time" } else { "total_time" };
         let level = if self.has_levels { "toplevel" } else { "true" };
         let sql = format!(
@@ -126,7 +126,7 @@ impl Shared {
     }
 
     /// The agent fetches the texts only for an operator.
-    pub async fn fetch_texts(&self, config: &PostgresConfig) -> Result<(), LookError> {
+    pub async fn fetch_texts(&self, config: &PostgresConfig) -> Result<(), QueryError> {
         if self.lock().ledger.undescribed().is_empty() {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl Shared {
         self.describe(&Session::connect_on_request(config, database.as_deref()).await?).await
     }
 
-    pub(super) async fn describe(&self, session: &Session) -> Result<(), LookError> {
+    pub(super) async fn describe(&self, session: &Session) -> Result<(), QueryError> {
         let ids = self.lock().ledger.undescribed();
         if ids.is_empty() {
             return Ok(());
@@ -187,7 +187,7 @@ impl Sampler {
         &mut self,
         session: &Session,
         now: Circumstances<'_>,
-    ) -> Result<(), LookError> {
+    ) -> Result<(), QueryError> {
         let counters = match (Extension::find(session).await?, now.config) {
             ((_, Some(extension)), config) => {
                 self.shared.lock().database = None;
@@ -227,7 +227,7 @@ impl Sampler {
         &mut self,
         own: &Session,
         config: &PostgresConfig,
-    ) -> Result<Option<Counters>, LookError> {
+    ) -> Result<Option<Counters>, QueryError> {
         let known = self.shared.lock().database.clone();
         let is_due = self.searched_at.is_none_or(|at| os::now().since(at) >= SEARCH_INTERVAL);
         if known.is_none() && self.unsearched.is_empty() && is_due {
@@ -236,7 +236,7 @@ impl Sampler {
         let Some(database) = known.or_else(|| self.unsearched.pop()) else { return Ok(None) };
         let found = match Session::connect_to(config, &database).await {
             Ok(session) => Extension::find(&session).await?.1.map(|it| (session, it)),
-            Err(LookError::Answered { .. }) => None,
+            Err(QueryError::Answered { .. }) => None,
             Err(error) => return Err(error),
         };
         self.shared.lock().database = found.as_ref().map(|_| database);

@@ -14,7 +14,7 @@ use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 /// The server gives up before the client does, so that no query outlives its connection.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; \
@@ -31,7 +31,7 @@ const WANTED_WITHIN: Span = Span::secs(12);
 pub(super) type Purpose = (&'static str, Need);
 
 /// It begins when it is first polled.
-type Transaction<'a, T> = BoxFuture<'a, Result<T, LookError>>;
+type Transaction<'a, T> = BoxFuture<'a, Result<T, QueryError>>;
 
 struct Failed {
     unread: Unread,
@@ -67,7 +67,7 @@ impl Transactions {
     /// Runs one statement without parameters, which is sent with its `BEGIN` and its `COMMIT`.
     pub(super) fn single<'a, T: Send + 'a>(
         &'a self,
-        query: impl Future<Output = Result<T, LookError>> + Send + 'a,
+        query: impl Future<Output = Result<T, QueryError>> + Send + 'a,
     ) -> Transaction<'a, T> {
         let session = &self.session;
         Box::pin(async move {
@@ -80,12 +80,12 @@ impl Transactions {
     /// Runs any statements. No other transaction may be joined after it.
     pub(super) fn several<'a, T: Send + 'a>(
         &'a self,
-        queries: impl Future<Output = Result<T, LookError>> + Send + 'a,
+        queries: impl Future<Output = Result<T, QueryError>> + Send + 'a,
     ) -> Transaction<'a, T> {
         Box::pin(async move {
             let (begun, result) = tokio::join!(biased; self.session.execute(BEGIN), queries);
             let ended = match result {
-                Err(LookError::Silent) => Err(LookError::Silent),
+                Err(QueryError::Silent) => Err(QueryError::Silent),
                 _ => self.session.execute("COMMIT").await,
             };
             self.settle(begun.and(ended), result)
@@ -95,9 +95,9 @@ impl Transactions {
     /// Ends the connection unless the transaction has ended.
     fn settle<T>(
         &self,
-        ended: Result<(), LookError>,
-        result: Result<T, LookError>,
-    ) -> Result<T, LookError> {
+        ended: Result<(), QueryError>,
+        result: Result<T, QueryError>,
+    ) -> Result<T, QueryError> {
         self.committed.fetch_add(result.is_ok().into(), Ordering::Relaxed);
         match ended {
             Ok(()) => result,
@@ -105,7 +105,7 @@ impl Transactions {
                 self.session.abort();
                 // The error of a query would be taken for that query's own.
                 Err(match error {
-                    LookError::Answered { message, .. } => LookError::Said(message),
+                    QueryError::Answered { message, .. } => QueryError::Failed(message),
                     other => other,
                 })
             }
@@ -117,7 +117,7 @@ impl Transactions {
         &self,
         (what, need): Purpose,
         transaction: Transaction<'_, T>,
-    ) -> Result<Option<T>, LookError> {
+    ) -> Result<Option<T>, QueryError> {
         let now = os::now();
         if let Some(known) = self.failed().get_mut(what).filter(|known| now < known.retry_at) {
             known.wanted = now;
@@ -128,7 +128,7 @@ impl Transactions {
                 self.failed().remove(what);
                 Ok(Some(found))
             }
-            Err(LookError::Answered { code, message }) => {
+            Err(QueryError::Answered { code, message }) => {
                 let pause = if WITHHELD.contains(&&*code) { RETRY_AFTER } else { Span::ZERO };
                 let unread =
                     Unread { what, need, error: ServerError::of_sqlstate(&code, &message) };
@@ -144,7 +144,7 @@ impl Transactions {
         &self,
         purpose: Purpose,
         sql: &'static str,
-    ) -> Result<Option<Vec<Row>>, LookError> {
+    ) -> Result<Option<Vec<Row>>, QueryError> {
         self.optional(purpose, self.single(self.session.query(sql, &[]))).await
     }
 
@@ -153,7 +153,7 @@ impl Transactions {
         &self,
         purpose: Purpose,
         sql: &'static str,
-    ) -> Result<Option<Row>, LookError> {
+    ) -> Result<Option<Row>, QueryError> {
         Ok(self.rows(purpose, sql).await?.and_then(|rows| rows.into_iter().next()))
     }
 }

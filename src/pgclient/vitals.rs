@@ -11,7 +11,7 @@ use quorate_os as os;
 use crate::catalog_watch::CatalogWatch;
 use crate::corruption::Damage;
 use crate::session::{Column, Row, Session};
-use crate::sql::{self, LookError};
+use crate::sql::{self, QueryError};
 use crate::statements::{Circumstances, Sampler};
 use crate::transactions::Transactions;
 
@@ -208,7 +208,7 @@ impl Reader {
         &mut self,
         server: &Transactions,
         is_primary: bool,
-    ) -> Result<(), LookError> {
+    ) -> Result<(), QueryError> {
         let now = Circumstances {
             config: None,
             has_free_connection: false,
@@ -225,7 +225,7 @@ impl Reader {
         &mut self,
         server: &Transactions,
         is_primary: bool,
-    ) -> Result<(), LookError> {
+    ) -> Result<(), QueryError> {
         if is_primary {
             let run = server.several(self.catalog.run(&server.session, None));
             server.optional(("the tables and sequences", Need::Detail), run).await?;
@@ -322,7 +322,7 @@ impl Reader {
     }
 }
 
-async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
+async fn connect(config: &PostgresConfig) -> Result<Session, QueryError> {
     let session = Session::connect_spare(config).await?;
     session.execute("SET statement_timeout = '2s'; SET jit = off").await?;
     Ok(session)

@@ -5,7 +5,7 @@ use quorate_model::Span;
 use quorate_model::cost::{LONG_WORK, Work, WorkKind, Workload};
 
 use crate::session::{Row, Session};
-use crate::sql::LookError;
+use crate::sql::QueryError;
 
 /// The most sessions that are listed.
 const LISTED_MAX: usize = 3;
@@ -59,7 +59,7 @@ fn number(row: &Row, column: &str) -> Option<u64> {
 }
 
 /// The sessions and their work, and whether the server is a primary.
-pub async fn sessions(config: &PostgresConfig) -> Result<(Workload, bool), LookError> {
+pub async fn sessions(config: &PostgresConfig) -> Result<(Workload, bool), QueryError> {
     let session = Session::connect(config).await?;
     session.execute(BOUNDED).await?;
     // The two queries then share one copy of the statistics.

@@ -49,8 +49,9 @@ pub fn missing_tablespace(data_dir: &Path, major: u32) -> Option<String> {
     let version = format!("PG_{major}_");
     for link in links.filter(|l| l.file_type().is_ok_and(|t| t.is_symlink())) {
         let mut entries = std::fs::read_dir(link.path()).into_iter().flatten().flatten();
-        let is_ours = |e: std::fs::DirEntry| e.file_name().to_string_lossy().starts_with(&version);
-        if !entries.any(is_ours) {
+        let is_managed =
+            |e: std::fs::DirEntry| e.file_name().to_string_lossy().starts_with(&version);
+        if !entries.any(is_managed) {
             let to = std::fs::read_link(link.path()).unwrap_or_default();
             return Some(format!(
                 "tablespace {} is missing: {to} has no directory {version}… (is the volume \

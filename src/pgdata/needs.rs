@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_config::yaml::quoted;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os::account::Account;
 use quorate_os::mounts::is_left_alone;
 use serde::{Deserialize, Serialize};

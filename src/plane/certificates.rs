@@ -11,7 +11,7 @@ use quorate_config::store::EtcdConfig;
 use quorate_model::NotDone;
 use quorate_model::permission::Privilege;
 use quorate_model::rules::{RECONFIGURED, REQUEST_REFUSED};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os as os;
 use quorate_os::processes;
 use quorate_store::etcd::member;

@@ -367,7 +367,7 @@ impl Console for Service {
         let mut answer = Response::new(Box::pin(self.host.while_leading(stream)) as EventStream);
         answer.metadata_mut().insert(MAY, MetadataValue::from_static(Self::offers(&list, &name)));
         if let Ok(words) =
-            quorate_access::permissions::Permissions::of(&list, &name).words().parse()
+            quorate_access::permissions::Permissions::of(&list, &name).describe().parse()
         {
             answer.metadata_mut().insert(PERMISSIONS, words);
         }

@@ -6,7 +6,7 @@ use quorate_config::agent::PostgresConfig;
 use quorate_model::Timestamp;
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use tokio::sync::watch;
 
 /// When the last successful connection attempt began. The health checks read it.
@@ -26,7 +26,7 @@ impl Connection {
     }
 
     /// The session, reconnected if necessary.
-    pub(crate) async fn session(&mut self) -> Result<&Session, LookError> {
+    pub(crate) async fn session(&mut self) -> Result<&Session, QueryError> {
         if let Some(session) = self.session.take().filter(|session| !session.is_closed()) {
             return Ok(self.session.insert(session));
         }

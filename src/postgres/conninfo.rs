@@ -7,7 +7,7 @@ use quorate_adapter::tls::{AUTHORITY, postgres_file, postgres_requires_tls};
 use quorate_config::AgentConfig;
 use quorate_config::agent::{PostgresConfig, Route};
 use quorate_model::NodeId;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_pgclient::session;
 use quorate_pgclient::sql::QUERY_TIMEOUT;
 use quorate_pgdata::directory;

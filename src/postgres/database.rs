@@ -104,7 +104,7 @@ impl Database for Postgres {
             synchronous_standbys: config.cluster.synchronous_standbys,
             region: config.node.region.clone(),
             keeps_slots: config.cluster.keeps_slots() && !config.node.non_voting,
-            ours: server,
+            managed_server: server,
             write_checks: crate::setup::WriteChecks::for_lease(config.cluster.lease),
             me,
         };
@@ -176,7 +176,7 @@ fn open_server(config: &AgentConfig, postgres: &PostgresConfig) -> Result<Manage
                 postgres.data_dir.display()
             )
         })?;
-        tracing::info!("killed the server: {}", ended.looked);
+        tracing::info!("killed the server: {}", ended.checked);
     }
     Ok(managed)
 }
@@ -192,7 +192,7 @@ fn kill_unguarded(managed: &ManagedServer, postgres: &PostgresConfig) {
     let pid = server.process.pid;
     match managed.kill(os::now() + Span::secs(10)) {
         Ok(ended) => {
-            tracing::warn!(pid, "killed a writable server that had no guard; {}", ended.looked)
+            tracing::warn!(pid, "killed a writable server that had no guard; {}", ended.checked)
         }
         Err(why) => {
             tracing::error!(pid, "could not kill a writable server that has no guard: {why}")

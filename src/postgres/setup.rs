@@ -51,7 +51,7 @@ pub(crate) struct Setup {
     /// How many of them must acknowledge each commit.
     pub(crate) synchronous_standbys: usize,
     /// Identifies the server processes that belong to this node.
-    pub(crate) ours: ManagedServer,
+    pub(crate) managed_server: ManagedServer,
     /// Time between two write-path checks.
     pub(crate) write_checks: WriteChecks,
     /// Whether standbys hold copies of the logical slots, once there is one.
@@ -78,7 +78,8 @@ impl Setup {
             unsynchronised: Unsynchronised::default(),
             default_sync: vec!["b".into(), "c".into()],
             synchronous_standbys: 1,
-            ours: ManagedServer::open(&state_dir, &config.data_dir, root, config.port).unwrap(),
+            managed_server: ManagedServer::open(&state_dir, &config.data_dir, root, config.port)
+                .unwrap(),
             write_checks: WriteChecks::for_lease(Span::secs(5)),
             keeps_slots: false,
             config,

@@ -6,7 +6,7 @@ use quorate_model::inspection::{
 };
 use quorate_model::sessions::{Doing, Group, Grouping, Member};
 use quorate_model::text::counted;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::number;
 
@@ -69,10 +69,10 @@ impl Grouped for RedisClient {
 pub fn group<M: Grouped>(group: &Group<'_, M>, by: Grouping) -> [String; 5] {
     let counts = group.doing();
     let part = |(doing, count): &(Doing, usize)| match doing {
-        _ if counts.len() == 1 => doing.words().into(),
+        _ if counts.len() == 1 => doing.describe().into(),
         Doing::LockWait => counted(*count, "lock wait"),
         Doing::IoWait => counted(*count, "I/O wait"),
-        _ => format!("{count} {}", doing.words()),
+        _ => format!("{count} {}", doing.describe()),
     };
     let work = group.members.iter().find_map(|one| one.work());
     let states = counts.iter().map(part).filter(|_| work.is_none() || group.members.len() > 1);

@@ -6,7 +6,7 @@
 
 use quorate_health::Assessed as _;
 use quorate_model::finding::{Answer, Code, DataEffect, Finding};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::notification::Severity;
 use quorate_model::outlook::{IfDied, Then};
 use quorate_model::plan::Plan;
@@ -18,7 +18,7 @@ use quorate_model::{DatabaseKind, Span};
 
 use crate::headline::{Label, Line, Mark};
 use crate::number;
-use crate::text::{Ink, SPARE, Said};
+use crate::text::{Ink, SPARE, Sentence};
 
 /// How long the data loss of a failover stays in the summary.
 const LOSS_SHOWN_FOR: Span = Span::secs(3_600);
@@ -29,8 +29,8 @@ pub fn lines(view: &ClusterView, since: Span) -> Vec<Line> {
     let label = |word: &str| Label::Word(Mark::None, Ink::Muted, word.into());
     vec![
         Line::badge(mark, ink, "WRITES", writes(view, since)),
-        Line { label: label("CAUSE"), said: cause(view) },
-        Line { label: label("DATA"), said: data(view) },
+        Line { label: label("CAUSE"), reported: cause(view) },
+        Line { label: label("DATA"), reported: data(view) },
     ]
 }
 
@@ -45,10 +45,10 @@ pub fn appearance(writes: Writes) -> (Mark, Ink) {
 }
 
 /// Whether applications can write, and where to or since when not.
-pub fn writes(view: &ClusterView, since: Span) -> Said {
+pub fn writes(view: &ClusterView, since: Span) -> Sentence {
     let view = &*view.assessed();
     let answer = view.writes();
-    let sentence = Said::new().say(Ink::Strong, answer.sentence());
+    let sentence = Sentence::new().say(Ink::Strong, answer.sentence());
     let outage = view.incidents.open().and_then(|open| open.outages_of_applications().last());
     let lasts =
         outage.filter(|outage| outage.until.is_none()).map(|outage| outage.length(view.made));
@@ -72,12 +72,15 @@ pub fn writes(view: &ClusterView, since: Span) -> Said {
                 .flat_map(|node| &node.server)
                 .any(|one| one.is_standby_leader()) =>
         {
-            Said::new().say(Ink::Strong, "This is a standby cluster, so applications can only read")
+            Sentence::new()
+                .say(Ink::Strong, "This is a standby cluster, so applications can only read")
         }
         (Writes::Yes, Some(primary), _) if let Some(words) = despite(view, primary.as_str()) => {
-            Said::new().say(Ink::Strong, format!("{primary} accepts writes")).say(Ink::Warn, words)
+            Sentence::new()
+                .say(Ink::Strong, format!("{primary} accepts writes"))
+                .say(Ink::Warn, words)
         }
-        (Writes::Yes, Some(primary), _) if view.is_only_queried() => Said::new()
+        (Writes::Yes, Some(primary), _) if view.is_only_queried() => Sentence::new()
             .say(Ink::Strong, format!("{primary} is open for writes"))
             .say(Ink::Text, "; no write was tested"),
         (Writes::Yes, Some(primary), _) if view.nodes.iter().all(|node| node.share.is_none()) => {
@@ -91,10 +94,15 @@ pub fn writes(view: &ClusterView, since: Span) -> Said {
                 .finding(Code::DiskFull)
                 .is_some_and(|full| full.subject == primary.as_str()) =>
         {
-            Said::new().say(Ink::Strong, format!("Writes may fail: the disk of {primary} is full"))
+            Sentence::new()
+                .say(Ink::Strong, format!("Writes may fail: the disk of {primary} is full"))
         }
-        (Writes::Unknown, Some(primary), _) if view.database_writes() == Writes::Yes => Said::new()
-            .say(Ink::Strong, format!("{primary} accepts writes, but the routes are not tested")),
+        (Writes::Unknown, Some(primary), _) if view.database_writes() == Writes::Yes => {
+            Sentence::new().say(
+                Ink::Strong,
+                format!("{primary} accepts writes, but the routes are not tested"),
+            )
+        }
         _ => sentence,
     }
 }
@@ -131,14 +139,18 @@ pub fn weight(finding: &Finding) -> (Mark, Ink) {
 }
 
 /// What is wrong: the cause of the worst effect, and the next cause.
-pub fn cause(view: &ClusterView) -> Said {
+pub fn cause(view: &ClusterView) -> Sentence {
     let view = &*view.assessed();
     let mut causes = view.causes().into_iter().map(|cause| cause.finding);
     let Some(first) = causes.next() else {
         let is_silenced = view.findings.iter().any(|finding| finding.silenced.is_some());
-        return Said::text(if is_silenced { "Only silenced problems" } else { "Nothing is wrong" });
+        return Sentence::text(if is_silenced {
+            "Only silenced problems"
+        } else {
+            "Nothing is wrong"
+        });
     };
-    let phrase = Said::text(sentence(view, &first.summary));
+    let phrase = Sentence::text(sentence(view, &first.summary));
     // What keeps a failover from ending an outage is part of its cause.
     let blocks = [Code::NoPlane, Code::EtcdUnwritable, Code::StoreFailing, Code::FailoverHeld];
     let obstacle =
@@ -153,7 +165,7 @@ pub fn cause(view: &ClusterView) -> Said {
 }
 
 /// Whether data is at risk: in the plan at hand, in the last failover, and if the primary failed now.
-pub fn data(view: &ClusterView) -> Said {
+pub fn data(view: &ClusterView) -> Sentence {
     let view = &*view.assessed();
     let running = view.run.as_ref().filter(|run| run.outcome.is_none()).map(|run| &run.body);
     if let Some(plan) = running
@@ -165,10 +177,10 @@ pub fn data(view: &ClusterView) -> Said {
     let is_recent = |ended: quorate_model::WallTime| ended.until(view.made) <= LOSS_SHOWN_FOR;
     let recent = view.run.as_ref().filter(|run| run.ended.is_some_and(is_recent));
     if let Some(run) = recent.filter(|run| {
-        matches!(run.rpo, Some(LossAccount::None { .. })) && risk(view).0 == Ink::Good
-    }) && let Some(problem) = quorate_model::words::slot_problem(&run.verification)
+        matches!(run.rpo, Some(LossAssessment::None { .. })) && risk(view).0 == Ink::Good
+    }) && let Some(problem) = quorate_model::wording::slot_problem(&run.verification)
     {
-        return Said::new()
+        return Sentence::new()
             .say(Ink::Warn, format!("The {} lost no commit; {problem}", run.body.kind.word()));
     }
     let last =
@@ -186,20 +198,22 @@ pub fn data(view: &ClusterView) -> Said {
         Some((&node.node, node.report.as_ref()?.resource.serving.as_ref()?.kept_unlogged.as_ref()?))
     });
     let past = match past.or(last.and_then(|run| run.rpo.as_ref())) {
-        Some(LossAccount::Unknown { .. }) if last.is_some_and(|run| run.body.restore.is_some()) => {
+        Some(LossAssessment::Unknown { .. })
+            if last.is_some_and(|run| run.body.restore.is_some()) =>
+        {
             (Ink::Warn, "The restore discarded later commits".into())
         }
         // It must not be taken for the estimate of the failover that is to be decided.
-        Some(LossAccount::Unknown { estimate: Some(_), .. }) if view.primary.is_none() => {
-            return Said::new()
+        Some(LossAssessment::Unknown { estimate: Some(_), .. }) if view.primary.is_none() => {
+            return Sentence::new()
                 .say(ink, now)
                 .then(SPARE, ". ")
                 .say(Ink::Bad, "An earlier failover may have lost writes");
         }
-        Some(LossAccount::Unknown { estimate: Some(estimate), .. }) => {
+        Some(LossAssessment::Unknown { estimate: Some(estimate), .. }) => {
             (Ink::Bad, estimated(view, estimate.lag))
         }
-        Some(LossAccount::Unknown { .. })
+        Some(LossAssessment::Unknown { .. })
             if view
                 .run
                 .as_ref()
@@ -207,34 +221,34 @@ pub fn data(view: &ClusterView) -> Said {
         {
             (Ink::Bad, "The last writes before the diversion may be missing".into())
         }
-        Some(LossAccount::Unknown { .. }) => {
+        Some(LossAssessment::Unknown { .. }) => {
             (Ink::Bad, "The last writes before the failover may be lost".into())
         }
-        Some(LossAccount::AtMost { bytes, .. }) => {
+        Some(LossAssessment::AtMost { bytes, .. }) => {
             (Ink::Bad, format!("The failover lost up to {}", number::bytes(*bytes)))
         }
         _ if let Some((node, kept)) = kept => {
             let tables = quorate_model::text::visible(&kept.tables);
             (Ink::Warn, format!("Unlogged rows are only on {node}: {tables}"))
         }
-        Some(LossAccount::None { .. }) if let Some((node, commits)) = unreplicated(view) => {
+        Some(LossAssessment::None { .. }) if let Some((node, commits)) = unreplicated(view) => {
             let commits = quorate_model::text::counted(commits as usize, "commit");
             (
                 Ink::Warn,
                 format!("No synchronous commit lost; {node} saved {commits} that no standby had"),
             )
         }
-        Some(LossAccount::None { .. }) if view.primary.is_some() => {
+        Some(LossAssessment::None { .. }) if view.primary.is_some() => {
             let kind = view.run.as_ref().map_or("failover", |run| run.body.kind.word());
             (
                 Ink::Good,
                 if is_urgent { "None was lost".into() } else { format!("None lost in the {kind}") },
             )
         }
-        _ => return Said::new().say(ink, now),
+        _ => return Sentence::new().say(ink, now),
     };
     let rank = if is_urgent { 0 } else { SPARE };
-    Said::new().say(past.0, past.1).then(rank, ". ").say(ink, now)
+    Sentence::new().say(past.0, past.1).then(rank, ". ").say(ink, now)
 }
 
 /// The commits in a former primary's diverged WAL. Each was asynchronous, or was never acknowledged.
@@ -251,7 +265,7 @@ fn estimated(view: &ClusterView, lag: Span) -> String {
         .incidents
         .recent
         .first()
-        .filter(|one| one.loss.as_ref().and_then(LossAccount::estimate).is_some());
+        .filter(|one| one.loss.as_ref().and_then(LossAssessment::estimate).is_some());
     let measured =
         incident.and_then(|incident| incident.diverged.iter().max_by_key(|(_, wal)| wal.commits));
     match measured {
@@ -266,13 +280,13 @@ fn estimated(view: &ClusterView, lag: Span) -> String {
     }
 }
 
-fn of_plan(view: &ClusterView, plan: &Plan) -> Said {
+fn of_plan(view: &ClusterView, plan: &Plan) -> Sentence {
     let kind = plan.kind.word();
     let (ink, text) = match plan.overall_loss() {
         _ if plan.restore.is_some() => {
             (Ink::Bad, "At risk: the restore discards later commits".into())
         }
-        LossAccount::None { .. }
+        LossAssessment::None { .. }
             if view
                 .warnings(&plan.digest())
                 .iter()
@@ -281,21 +295,22 @@ fn of_plan(view: &ClusterView, plan: &Plan) -> Said {
             (Ink::Warn, format!("At risk: the {kind} empties unlogged tables"))
         }
         // The target may lack commits until it has fetched them from the other standbys.
-        LossAccount::None { .. } => (Ink::Good, format!("Safe: the {kind} loses no commit")),
+        LossAssessment::None { .. } => (Ink::Good, format!("Safe: the {kind} loses no commit")),
         loss => {
-            let ink = if matches!(loss, LossAccount::AtMost { .. }) { Ink::Warn } else { Ink::Bad };
+            let ink =
+                if matches!(loss, LossAssessment::AtMost { .. }) { Ink::Warn } else { Ink::Bad };
             (ink, format!("At risk: the {kind} {}", may_lose(view, &loss, true)))
         }
     };
-    Said::new().say(ink, text)
+    Sentence::new().say(ink, text)
 }
 
 /// A loss that is not known to be none, as a predicate.
-fn may_lose(view: &ClusterView, loss: &LossAccount, has_failed: bool) -> String {
+fn may_lose(view: &ClusterView, loss: &LossAssessment, has_failed: bool) -> String {
     // The voters may have later news of a failed primary than the plane.
     let estimate = loss.estimate().filter(|_| has_failed).map(|estimate| estimate.lag);
     match (loss, estimate.or(view.exposure).filter(|time| *time > Span::ZERO).map(number::span)) {
-        (LossAccount::AtMost { bytes, .. }, time) => {
+        (LossAssessment::AtMost { bytes, .. }, time) => {
             let time = time.map(|time| format!(" (about {time})")).unwrap_or_default();
             format!("may lose up to {}{time}", number::bytes(*bytes))
         }
@@ -343,15 +358,15 @@ fn risk(view: &ClusterView) -> (Ink, String) {
         return (Ink::Unknown, "Not assessed yet".into());
     };
     let (node, failed) = (&death.node, death.failed || view.primary.is_none());
-    let kept = || match view.phase.ways_out.iter().find_map(|option| option.keeps) {
+    let kept = || match view.phase.recovery_options.iter().find_map(|option| option.keeps) {
         Some(Keeps::All) => (Ink::Warn, format!("Safe only if the disk of {node} is intact")),
-        Some(Keeps::Heard) => {
+        Some(Keeps::LastSeen) => {
             (Ink::Text, format!("No loss expected: {node} is reachable and has the data"))
         }
         _ => (Ink::Unknown, "Unknown until more nodes report".into()),
     };
-    let can_fail_over_without_loss = (view.phase.ways_out.iter())
-        .any(|option| matches!(option.loss, Some(LossAccount::None { .. })));
+    let can_fail_over_without_loss = (view.phase.recovery_options.iter())
+        .any(|option| matches!(option.loss, Some(LossAssessment::None { .. })));
     let no_spare = || (Ink::Warn, "No node to spare for another failure".into());
     let host = death.host.as_ref();
     match &death.then {
@@ -363,7 +378,7 @@ fn risk(view: &ClusterView) -> (Ink, String) {
             (Ink::Text, "What only one node stores is unavailable if it fails".into())
         }
         Then::Promotes { loss, .. } | Then::TooMuch { loss, .. }
-            if !matches!(loss, LossAccount::None { .. }) =>
+            if !matches!(loss, LossAssessment::None { .. }) =>
         {
             let what = may_lose(view, loss, failed);
             let has_moved = view.primary.is_some() && view.run.iter().any(|run| run.rpo.is_some());

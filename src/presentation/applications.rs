@@ -6,7 +6,7 @@ use quorate_model::probe::{ProbeState, ProbeStatus};
 use quorate_model::rollout::{Gates, Rollout, RolloutState};
 use quorate_model::route::{RouteState, RouteStatus};
 use quorate_model::view::ClusterView;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::{Ink, number};
 

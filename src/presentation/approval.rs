@@ -6,13 +6,13 @@ use quorate_model::maintenance::describe;
 use quorate_model::outlook::Rehearsed;
 use quorate_model::plan::Plan;
 use quorate_model::text::{counted, visible};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 use crate::{number, recovery_options};
 
 /// A label and its text.
-pub type Row = (&'static str, Said);
+pub type Row = (&'static str, Sentence);
 
 /// The plan as shown to an approver. The digest is computed from `plan`, so it covers what is
 /// shown.
@@ -24,9 +24,9 @@ pub fn card(
 ) -> Vec<Row> {
     let digest = plan.digest();
     let what = match plan.directed {
-        true => Said::text(format!("{}; {}", plan.title(), plan.blast_radius.join("; "))),
-        false if plan.maintenance.is_some() => Said::new().say(Ink::Strong, plan.title()),
-        false => Said::text(format!("{} ", plan.kind.word())).say(Ink::Strong, plan.nodes("→")),
+        true => Sentence::text(format!("{}; {}", plan.title(), plan.blast_radius.join("; "))),
+        false if plan.maintenance.is_some() => Sentence::new().say(Ink::Strong, plan.title()),
+        false => Sentence::text(format!("{} ", plan.kind.word())).say(Ink::Strong, plan.nodes("→")),
     };
     let requester = request.requested_by.as_deref().unwrap_or("the policy");
     let expected = plan.overall_loss();
@@ -35,35 +35,35 @@ pub fn card(
         loss = loss.say(Ink::Text, format!(": {}", expected.reason()));
     }
     let simulation = match simulation.filter(|simulation| simulation.plan == digest) {
-        Some(result) if result.read_only > 0 => Said::new().say(Ink::Bad, result.summary()),
-        Some(result) => Said::text(result.summary()),
+        Some(result) if result.read_only > 0 => Sentence::new().say(Ink::Bad, result.summary()),
+        Some(result) => Sentence::text(result.summary()),
         None if !plan.kind.is_role_change() || !plan.shares.is_empty() => {
-            Said::text("none for this kind of plan")
+            Sentence::text("none for this kind of plan")
         }
-        None => Said::new().say(Ink::Unknown, "no result yet"),
+        None => Sentence::new().say(Ink::Unknown, "no result yet"),
     };
     let left = number::left(now.until(request.expires));
     let mut rows = vec![("plan", what.say(Ink::Muted, format!(" in epoch {}", plan.epoch)))];
-    let effects = effects(plan).into_iter().map(|line| Said::text(visible(&line)));
+    let effects = effects(plan).into_iter().map(|line| Sentence::text(visible(&line)));
     rows.extend(std::iter::once("changes").chain(std::iter::repeat("")).zip(effects));
     rows.extend([
-        ("requested", Said::text(format!("by {requester}: {}", request.reason))),
+        ("requested", Sentence::text(format!("by {requester}: {}", request.reason))),
         ("data loss", loss),
         ("tolerated", tolerated(plan)),
         ("simulation", simulation),
-        ("expires", Said::text(format!("in {left}, at {}", request.expires.clock()))),
-        ("digest", Said::new().say(Ink::Muted, digest.as_str())),
+        ("expires", Sentence::text(format!("in {left}, at {}", request.expires.clock()))),
+        ("digest", Sentence::new().say(Ink::Muted, digest.as_str())),
     ]);
     rows
 }
 
 /// The most data that the plan may lose.
-pub fn tolerated(plan: &Plan) -> Said {
+pub fn tolerated(plan: &Plan) -> Sentence {
     match plan.accept_unknown_loss {
-        true => Said::new().say(Ink::Bad, "any amount: the plan accepts unknown data loss"),
-        false if let Some(limits) = plan.accept_estimated_loss => Said::new()
+        true => Sentence::new().say(Ink::Bad, "any amount: the plan accepts unknown data loss"),
+        false if let Some(limits) = plan.accept_estimated_loss => Sentence::new()
             .say(Ink::Bad, format!("an unknown loss, at an estimated lag of up to {limits}")),
-        false => Said::text(format!("at most {}", number::bytes(plan.max_loss_bytes))),
+        false => Sentence::text(format!("at most {}", number::bytes(plan.max_loss_bytes))),
     }
 }
 
@@ -108,32 +108,33 @@ pub fn effects(plan: &Plan) -> Vec<String> {
 }
 
 /// What has changed since the plan was made.
-pub fn changes(request: &RequestView) -> Vec<Said> {
+pub fn changes(request: &RequestView) -> Vec<Sentence> {
     let replaced = request.replaces.iter().map(|old| {
         let (plan, by) = (old.plan.short(), old.approved_by.join(" and "));
         let text = format!("Replaces plan {plan} ({}); the approval by {by} is void", old.summary);
-        Said::new().say(Ink::Warn, text)
+        Sentence::new().say(Ink::Warn, text)
     });
     let blocked = request.blocked.iter();
-    let blocked = blocked.map(|why| Said::new().say(Ink::Bad, format!("Cannot run now: {why}")));
+    let blocked =
+        blocked.map(|why| Sentence::new().say(Ink::Bad, format!("Cannot run now: {why}")));
     let measured = request.changes.iter().map(|change| {
         let ink = if change.passes { Ink::Text } else { Ink::Bad };
-        Said::text(format!("{}: {} → ", change.what, change.then)).say(ink, &change.now)
+        Sentence::text(format!("{}: {} → ", change.what, change.then)).say(ink, &change.now)
     });
-    let mut all: Vec<Said> = replaced.chain(blocked).chain(measured).collect();
+    let mut all: Vec<Sentence> = replaced.chain(blocked).chain(measured).collect();
     if all.is_empty() {
-        all.push(Said::text("No change in the epoch, the primary or the target's checks"));
+        all.push(Sentence::text("No change in the epoch, the primary or the target's checks"));
     }
     all
 }
 
 /// The approval status, in one sentence.
-pub fn progress(request: &RequestView) -> Said {
+pub fn progress(request: &RequestView) -> Sentence {
     let by: Vec<&str> = request.approvals.iter().map(|approval| approval.by.as_str()).collect();
     match request.missing() {
-        _ if request.required == 0 => Said::text("no approval required"),
-        0 => Said::new().say(Ink::Good, format!("approved by {}", by.join(" and "))),
-        _ => Said::new()
+        _ if request.required == 0 => Sentence::text("no approval required"),
+        0 => Sentence::new().say(Ink::Good, format!("approved by {}", by.join(" and "))),
+        _ => Sentence::new()
             .say(Ink::Warn, format!("{} of {}", by.len(), counted(request.required, "approval")))
             .then(1, "; ")
             .say(Ink::Text, format!("waiting for {}", request.eligible.join(" or "))),
@@ -141,23 +142,25 @@ pub fn progress(request: &RequestView) -> Said {
 }
 
 /// An open break-glass review.
-pub fn review(review: &Review) -> Said {
+pub fn review(review: &Review) -> Sentence {
     let Review { plan, summary, executed } = review;
     let (by, at) = (&executed.by, executed.at.seconds());
-    Said::new().say(Ink::Bad, format!("{by} executed plan {} without approvers", plan.short())).say(
-        Ink::Text,
-        format!(" at {at} ({summary}): {}. Another approver has to review it", executed.text),
-    )
+    Sentence::new()
+        .say(Ink::Bad, format!("{by} executed plan {} without approvers", plan.short()))
+        .say(
+            Ink::Text,
+            format!(" at {at} ({summary}): {}. Another approver has to review it", executed.text),
+        )
 }
 
 /// The warning that some agents' approval workflows differ from the control plane's.
-pub fn mismatch(approvals: &ApprovalsView) -> Option<Said> {
+pub fn mismatch(approvals: &ApprovalsView) -> Option<Sentence> {
     let nodes: Vec<&str> = approvals.mismatched.iter().map(|node| node.as_str()).collect();
     (!nodes.is_empty()).then(|| {
         let text =
             format!("Approval workflows or keys on {} differ from the plane's", nodes.join(", "));
         let hint = "Hint: copy rbac.yaml and allowlist.yaml to every host, then restart";
-        Said::new().say(Ink::Warn, text).then(1, ". ").say(Ink::Text, hint)
+        Sentence::new().say(Ink::Warn, text).then(1, ". ").say(Ink::Text, hint)
     })
 }
 

@@ -58,7 +58,7 @@ fn related(view: &ClusterView, finding: &Finding, record: &Record) -> Option<Wal
             files.iter().any(|one| may_concern(one["file"].as_str().unwrap_or_default(), finding))
         }),
         DRAINED | UNDRAINED | RESTARTED => match record.facts() {
-            Some(EventFacts::NodeOrder { node }) => {
+            Some(EventFacts::NodeRequest { node }) => {
                 is_involved(&node) || is_of_cluster(view, finding)
             }
             _ => true,

@@ -7,7 +7,7 @@ use quorate_model::writes::Writes;
 
 use crate::answers::sentence;
 use crate::next_step::{self, Target};
-use crate::{Ink, Said, recovery_options};
+use crate::{Ink, Sentence, recovery_options};
 
 const RUNNING_OUT: [Code; 3] = [Code::SequenceFilling, Code::WraparoundNear, Code::MemoryFilling];
 
@@ -18,9 +18,9 @@ pub struct Choice {
     pub key: String,
     pub label: String,
     /// Its data loss and downtime.
-    pub cost: Said,
+    pub cost: Sentence,
     /// What it involves, with its command if the console cannot carry it out.
-    pub about: Said,
+    pub about: Sentence,
     pub target: Option<Target>,
 }
 
@@ -28,7 +28,7 @@ fn choice(key: &str, label: String, target: Option<Target>) -> Choice {
     Choice { key: key.into(), label, target, ..Choice::default() }
 }
 
-pub fn effect(finding: &Finding) -> Said {
+pub fn effect(finding: &Finding) -> Sentence {
     let effect = finding.effect;
     let writes = match effect.writes {
         Writes::Yes if finding.is_watched() => (Ink::Text, "Too early to tell"),
@@ -57,7 +57,7 @@ pub fn effect(finding: &Finding) -> Said {
         FailoverEffect::Weakened => ". A failover has fewer good choices",
         FailoverEffect::Blocked => ". There is no automatic failover",
     };
-    Said::new().say(writes.0, writes.1).say(Ink::Warn, data).say(Ink::Text, failover)
+    Sentence::new().say(writes.0, writes.1).say(Ink::Warn, data).say(Ink::Text, failover)
 }
 
 /// What follows from a cause, worst first; empty if nothing does.
@@ -77,7 +77,7 @@ pub fn consequences(view: &ClusterView, cause: &Cause<'_>) -> String {
 
 /// The engine's recovery options, best first. The findings have the manual fixes.
 fn recoveries(view: &ClusterView, plane: &str, is_outage: bool) -> Vec<Choice> {
-    let all = view.phase.ways_out.iter().zip(recovery_options::ways(view, plane));
+    let all = view.phase.recovery_options.iter().zip(recovery_options::options(view, plane));
     let all = all.filter(|(option, _)| match option.act {
         Act::Mend { .. } => false,
         Act::Wait | Act::Start { .. } | Act::StartPlane => is_outage,
@@ -95,16 +95,17 @@ fn recoveries(view: &ClusterView, plane: &str, is_outage: bool) -> Vec<Choice> {
         } else {
             recovery_options::target(view, &option.act)
         };
-        let back = if target.is_some() || option.act == Act::Wait { way.back } else { Said::new() };
+        let back =
+            if target.is_some() || option.act == Act::Wait { way.back } else { Sentence::new() };
         let costs =
             [("loss ", way.loss), ("back ", back)].into_iter().filter(|(_, cost)| !cost.is_empty());
-        let cost = costs.fold(Said::new(), |all, (name, cost)| {
-            all.and(0, ", ", Said::new().say(Ink::Muted, name).and(0, "", cost))
+        let cost = costs.fold(Sentence::new(), |all, (name, cost)| {
+            all.and(0, ", ", Sentence::new().say(Ink::Muted, name).and(0, "", cost))
         });
         let command = way
             .command
             .filter(|_| target.is_none())
-            .map(|command| Said::new().say(Ink::Key, command));
+            .map(|command| Sentence::new().say(Ink::Key, command));
         let label = match (&option.act, &view.plan) {
             (Act::Execute { .. }, Some(plan)) => format!(
                 "{} the {}",
@@ -140,7 +141,7 @@ pub fn choices(view: &ClusterView, cause: Option<&Cause<'_>>, plane: &str) -> Ve
             all.push(choice("run", "Wait for the running plan".into(), None))
         }
         Some(finding) => {
-            let (target, look) = match next_step::target_of(view, finding) {
+            let (target, observe) = match next_step::target_of(view, finding) {
                 Some(target) if target.shows().is_some() => (None, Some(target)),
                 Some(Target::Offer(node, offer)) => {
                     (Some(Target::Offer(node.clone(), offer)), Some(Target::Activity(node)))
@@ -150,9 +151,9 @@ pub fn choices(view: &ClusterView, cause: Option<&Cause<'_>>, plane: &str) -> Ve
                 }
                 target => (target, None),
             };
-            let look = look.and_then(|to| Some(choice("look", to.shows()?.into(), Some(to))));
+            let observe = observe.and_then(|to| Some(choice("look", to.shows()?.into(), Some(to))));
             let copy = finding.shell.as_ref().map(|Shell { host, command }| Choice {
-                cost: Said::new().say(Ink::Text, command.clone()),
+                cost: Sentence::new().say(Ink::Text, command.clone()),
                 ..choice("shell", format!("Copy for {host}"), Some(Target::Copy(command.clone())))
             });
             // A look at the evidence comes before any alternative that changes roles.
@@ -161,7 +162,7 @@ pub fn choices(view: &ClusterView, cause: Option<&Cause<'_>>, plane: &str) -> Ve
                 [choice("remedy", sentence(view, &finding.remedy), target)]
                     .into_iter()
                     .chain(copy)
-                    .chain(look),
+                    .chain(observe),
             );
         }
         None => {}

@@ -5,15 +5,15 @@ use quorate_model::Span;
 use quorate_model::plan::{Candidate, Check};
 
 use crate::number;
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 
 /// The age of a value is shown from this age on.
 const OLD: Span = Span::secs(1);
 
 /// The check's result, without its name.
-pub fn found(check: &Check) -> Said {
+pub fn found(check: &Check) -> Sentence {
     let ink = if check.passed { Ink::Text } else { Ink::Bad };
-    let mut sentence = Said::new().say(ink, check.value.as_ref());
+    let mut sentence = Sentence::new().say(ink, check.value.as_ref());
     // A passing check shows its requirement only beside a number that it can be compared with.
     let comparable = |limit: &str| {
         [limit, &check.value].iter().all(|text| text.contains(char::is_numeric))
@@ -35,20 +35,20 @@ pub fn found(check: &Check) -> Said {
 }
 
 /// The check's name and result.
-pub(crate) fn named(check: &Check) -> Said {
+pub(crate) fn named(check: &Check) -> Sentence {
     let ink = if check.passed { Ink::Text } else { Ink::Bad };
-    Said::new().say(ink, format!("{}: ", check.name)).and(0, "", found(check))
+    Sentence::new().say(ink, format!("{}: ", check.name)).and(0, "", found(check))
 }
 
 /// A candidate's rank or its failing checks, without its name.
-pub fn candidate(candidate: &Candidate) -> Said {
+pub fn candidate(candidate: &Candidate) -> Sentence {
     let (passed, all) =
         (candidate.checks.iter().filter(|c| c.passed).count(), candidate.checks.len());
     let sentence = if candidate.eligible {
-        let sentence = Said::new().say(Ink::Good, format!("rank {}", candidate.rank));
+        let sentence = Sentence::new().say(Ink::Good, format!("rank {}", candidate.rank));
         sentence.then(4, " · ").say(Ink::Muted, format!("{passed} of {all} checks pass"))
     } else {
-        Said::new().say(Ink::Muted, format!("{passed} of {all} pass"))
+        Sentence::new().say(Ink::Muted, format!("{passed} of {all} pass"))
     };
     candidate.failing().fold(sentence, |sentence, check| sentence.and(0, "; ", named(check)))
 }

@@ -3,7 +3,7 @@
 use quorate_model::avoidable_loss::Unlogged;
 use quorate_model::cost::{Cost, Gap, Warning, Work, WorkKind};
 use quorate_model::text::{counted, visible};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::number;
 

@@ -8,7 +8,7 @@ use quorate_model::plan::Plan;
 use quorate_model::record::{Record, RecordKind};
 use quorate_model::text::counted;
 use quorate_model::view::{ClusterState, Verdict};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Span, WallTime, rules};
 use serde::Deserialize;
 
@@ -66,7 +66,7 @@ fn mark(record: &Record) -> (Mark, Ink) {
     use quorate_model::rules::*;
     match (record.rule, record.data["to"].as_str()) {
         (VERDICT, Some("healthy"))
-        | (VERIFIED | APPROVED | INCIDENT_RESOLVED | ALERT_CLEARED | HEARD_AGAIN, _) => {
+        | (VERIFIED | APPROVED | INCIDENT_RESOLVED | ALERT_CLEARED | PRIMARY_RECOVERED, _) => {
             (Mark::Holds, Ink::Good)
         }
         (VERDICT, Some("failed"))
@@ -142,7 +142,7 @@ fn of_facts(record: &Record, facts: EventFacts) -> Option<String> {
         EventFacts::BackupDone { node, task: BackupTask::Verify } => {
             format!("{node} verified the last backup")
         }
-        EventFacts::BackupDone { node, task } => format!("{node} completed {}", task.words()),
+        EventFacts::BackupDone { node, task } => format!("{node} completed {}", task.describe()),
         EventFacts::Found { node, gist } => {
             let found = Found::deserialize(&record.data["found"]).ok()?;
             format!("{node}: {gist}; {}", found.done)

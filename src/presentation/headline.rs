@@ -9,7 +9,7 @@ pub use crate::role_change::{cost, moved};
 use quorate_model::Span;
 use quorate_model::view::{ClusterState, ClusterView, NodeView};
 
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 
 /// A status symbol. The client maps it to a character, with an ASCII fallback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,17 +49,17 @@ pub struct Line {
     /// The label in the first twelve cells.
     pub label: Label,
     /// The text after the label, as ranked clauses that are dropped to fit the width.
-    pub said: Said,
+    pub reported: Sentence,
 }
 
 impl Line {
     /// A line with a muted label.
-    pub fn quiet(label: &str, sentence: Said) -> Self {
-        Self { label: Label::Word(Mark::None, Ink::Muted, label.to_owned()), said: sentence }
+    pub fn quiet(label: &str, sentence: Sentence) -> Self {
+        Self { label: Label::Word(Mark::None, Ink::Muted, label.to_owned()), reported: sentence }
     }
     /// A line with a badge.
-    pub fn badge(mark: Mark, ink: Ink, word: &str, sentence: Said) -> Self {
-        Self { label: Label::Badge(mark, ink, word.to_owned()), said: sentence }
+    pub fn badge(mark: Mark, ink: Ink, word: &str, sentence: Sentence) -> Self {
+        Self { label: Label::Badge(mark, ink, word.to_owned()), reported: sentence }
     }
     /// The line for a read-only user, who cannot be asked to act.
     #[must_use]
@@ -70,7 +70,7 @@ impl Line {
             }
             label => label,
         };
-        Self { label, said: self.said.without_offer_of(":execute") }
+        Self { label, reported: self.reported.without_offer_of(":execute") }
     }
 }
 
@@ -85,7 +85,7 @@ pub fn state(state: ClusterState) -> (Mark, Ink) {
 }
 
 /// Whether the cluster accepts writes, and why.
-pub fn verdict(view: &ClusterView) -> Said {
+pub fn verdict(view: &ClusterView) -> Sentence {
     let view = &*view.assessed();
     let rank = u8::from(view.problems().next().is_none());
     answers::writes(view, Span::ZERO).and(rank, ". ", answers::cause(view))
@@ -111,6 +111,6 @@ pub fn of(view: &ClusterView, since: Span) -> Vec<Line> {
 }
 
 /// The text of NEXT.
-pub fn yours(view: &ClusterView) -> Said {
-    next_step::of_cluster(view, User::ANY, Span::ZERO).line().said
+pub fn yours(view: &ClusterView) -> Sentence {
+    next_step::of_cluster(view, User::ANY, Span::ZERO).line().reported
 }

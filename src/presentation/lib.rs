@@ -1,6 +1,6 @@
 //! Turns a cluster view into text, shared by the console and the command line.
 //!
-//! The output is a `Said`: a sentence of ranked clauses, each styled by an `Ink`. On a narrow
+//! The output is a `Sentence`: a sentence of ranked clauses, each styled by an `Ink`. On a narrow
 //! screen the least important clauses are dropped whole and counted; words are never truncated.
 //!
 //! `answers` and `next_step` build the summary. `headline` has the longer sentences, with the
@@ -47,7 +47,7 @@ pub mod votes;
 pub mod write_path;
 
 pub use text::SPARE;
-pub use text::Said;
+pub use text::Sentence;
 pub use text::{Gauge, Ink, line_of, wrap_words};
 
 /// The notice shown wherever databases are simulated, with how to get real ones.

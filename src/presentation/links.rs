@@ -7,7 +7,7 @@ use quorate_model::{ClusterId, Span};
 
 use crate::applications::{Row, details};
 use crate::number;
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 
 fn ink(link: &LinkStatus) -> Ink {
     match link.state {
@@ -32,7 +32,7 @@ pub fn row(view: &ClusterView, link: &LinkStatus) -> Row {
         count(link.apply_errors, "error"),
         count(link.conflicts, "conflict"),
     ];
-    let counts = quorate_model::words::joined(counts.into_iter().flatten(), ", ");
+    let counts = quorate_model::wording::joined(counts.into_iter().flatten(), ", ");
     let name = if link.from == view.cluster {
         format!("{} to {}", link.name, link.to)
     } else if link.to == view.cluster {
@@ -50,7 +50,7 @@ pub fn row(view: &ClusterView, link: &LinkStatus) -> Row {
 }
 
 /// One line for each active-active writer, with the worst link on which it sends to another writer.
-pub fn writers(view: &ClusterView) -> Vec<Said> {
+pub fn writers(view: &ClusterView) -> Vec<Sentence> {
     let mut links = Vec::from_iter(view.links.iter().filter(|link| link.active_active));
     let sent_by = |id| view.links.iter().filter(move |link| link.from == id);
     let is_lost = |id: &ClusterId| sent_by(id.clone()).all(|link| link.writer.is_none());
@@ -70,16 +70,16 @@ pub fn writers(view: &ClusterView) -> Vec<Said> {
             link.third.iter().filter(|id| link.state == LinkState::Streaming && !is_lost(id)),
         );
         to.sort();
-        let to = quorate_model::words::joined(to, ", ");
+        let to = quorate_model::wording::joined(to, ", ");
         let diverted = sent_by(link.from.clone()).find(|link| link.diverted);
         let diverted =
             diverted.map(|link| format!(", diverted to {}", link.to)).unwrap_or_default();
         match &link.writer {
-            Some(node) => Said::text(format!("{}/{node}{place} → {to}: ", link.from))
+            Some(node) => Sentence::text(format!("{}/{node}{place} → {to}: ", link.from))
                 .say(ink(link), link.state.word())
                 .say(Ink::Text, format!(", lag {}", lag(link)))
                 .say(Ink::Warn, diverted),
-            None => Said::text(format!("{}{place}: ", link.from))
+            None => Sentence::text(format!("{}{place}: ", link.from))
                 .say(Ink::Bad, "no writer is seen; what it has not sent is unknown"),
         }
     };

@@ -8,7 +8,7 @@ use quorate_model::finding::{Action, Cause, Code, Finding, FindingId};
 use quorate_model::maintenance::{Repair, Task};
 use quorate_model::operation::Operation;
 use quorate_model::plan::{Plan, PlanKind};
-use quorate_model::recovery::{Act, Ground, WayOut};
+use quorate_model::recovery::{Act, Ground, RecoveryOption};
 use quorate_model::remedy::{Intervention, Offered};
 use quorate_model::runbook::{Awaits, RunbookRun, RunbookStep, StepType};
 use quorate_model::sessions::{Doing, Owner};
@@ -18,7 +18,7 @@ use quorate_model::{NodeId, Span};
 use crate::answers::sentence;
 use crate::headline::{Label, Line, Mark};
 use crate::next_table::{self, Place, Runbooks};
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 use crate::{recovery_options, role_change};
 
 /// The user at the console. The audience of a shared screen has no name.
@@ -139,8 +139,8 @@ impl NextStep {
             true => (Mark::Yours, Ink::Warn, Ink::Strong),
             false => (Mark::None, Ink::Muted, Ink::Text),
         };
-        let sentence = Said::from_words(&self.text, text).with_spare_clauses();
-        Line { label: Label::Word(mark, ink, "NEXT".into()), said: sentence }
+        let sentence = Sentence::from_text(&self.text, text).with_spare_clauses();
+        Line { label: Label::Word(mark, ink, "NEXT".into()), reported: sentence }
     }
 }
 
@@ -171,7 +171,8 @@ pub fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
     }
     if let Some(run) = view.run.as_ref().filter(|run| run.outcome.is_none()) {
         // The checkpoint before a switchover waits for such a volume.
-        let has_not_begun = view.phase.ways_out.iter().any(|it| it.ground == Ground::NotBegun);
+        let has_not_begun =
+            view.phase.recovery_options.iter().any(|it| it.ground == Ground::NotBegun);
         if let Some(volume) = worst.filter(|worst| has_not_begun && worst.is(Code::VolumeFrozen)) {
             return of_finding(view, volume, user);
         }
@@ -244,7 +245,7 @@ pub fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
         (None, Some(option)) if option.act == Act::Acknowledge => of_option(view, option, user),
         (Some(Finding { action: Action::Recover | Action::Wait, .. }), _) | (None, _)
             if !matches!(view.phase.phase, Phase::Steady | Phase::Stabilising)
-                && view.phase.ways_out.iter().all(|option| option.act == Act::Wait) =>
+                && view.phase.recovery_options.iter().all(|option| option.act == Act::Wait) =>
         {
             NextStep::note(sentence(view, &role_change::next(view, since).essence()))
         }
@@ -261,8 +262,8 @@ pub fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
 
 /// The recovery option that leads. The engine puts those first that lose nothing. A finding says more about a
 /// manual fix than its option does, so that is passed over, but never for one that may lose data.
-fn best_option(view: &ClusterView) -> Option<&WayOut> {
-    let all = &view.phase.ways_out;
+fn best_option(view: &ClusterView) -> Option<&RecoveryOption> {
+    let all = &view.phase.recovery_options;
     let option = all.iter().find(|option| !matches!(option.act, Act::Mend { .. }))?;
     let may_lose = matches!(&option.act, Act::Propose(what) if what.accept_unknown_loss)
         || matches!(option.ground, Ground::Alone { .. });
@@ -504,7 +505,7 @@ pub fn of_run(view: &ClusterView, run: &RunbookRun, user: User<'_>) -> NextStep 
 }
 
 /// The next step for the best recovery option.
-fn of_option(view: &ClusterView, recovery_option: &WayOut, user: User<'_>) -> NextStep {
+fn of_option(view: &ClusterView, recovery_option: &RecoveryOption, user: User<'_>) -> NextStep {
     let allowed = user.may.allow(match &recovery_option.act {
         Act::Propose(proposal) => proposal.operation(),
         Act::Dismiss { .. } => Operation::Dismiss,
@@ -513,15 +514,16 @@ fn of_option(view: &ClusterView, recovery_option: &WayOut, user: User<'_>) -> Ne
         Act::Undrain { .. } => Operation::Undrain,
         _ => Operation::Respond,
     });
-    let at = view.phase.ways_out.iter().position(|other| other == recovery_option).unwrap_or(0);
-    let option = recovery_options::ways(view, "").swap_remove(at);
+    let at =
+        view.phase.recovery_options.iter().position(|other| other == recovery_option).unwrap_or(0);
+    let option = recovery_options::options(view, "").swap_remove(at);
     let command = recovery_options::target(view, &recovery_option.act);
     let task = match &recovery_option.ground {
         Ground::Moves { kind: PlanKind::Failover, to, loses, .. } => {
             format!("fail over to {to}{}", if *loses { ", and accept unknown loss" } else { "" })
         }
         Ground::Silent { closed, .. } if !closed.is_empty() => {
-            format!("start the agent on {}", quorate_model::words::joined(closed, " and "))
+            format!("start the agent on {}", quorate_model::wording::joined(closed, " and "))
         }
         _ => option.short,
     };

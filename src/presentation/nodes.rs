@@ -5,11 +5,11 @@ use quorate_model::supervised::{Server, Tool};
 use quorate_model::view::{ClusterView, NodeView, Verdict};
 use quorate_model::{DatabaseKind, Lsn, Position, Span};
 
-use crate::votes::heard;
+use crate::votes::is_fresh;
 
 /// The node's report, unless it is too old to describe the present. `since` is the age of the view.
 pub fn current(node: &NodeView, since: Span) -> Option<&NodeReport> {
-    node.report.as_ref().filter(|_| heard(node, since))
+    node.report.as_ref().filter(|_| is_fresh(node, since))
 }
 
 /// The node's role: `primary`, `standby`, `witness`, `candidate` or `ex-primary`.
@@ -47,7 +47,7 @@ pub fn state(node: &NodeView, since: Span) -> &str {
 /// Whether the node works, and has stopped its server only because it has no quorum.
 pub fn awaits_quorum(view: &ClusterView, node: &NodeView, since: Span) -> bool {
     let stepped_down = view.last_primary.as_ref() == Some(&node.node) && view.primary.is_none();
-    stepped_down && heard(node, since) && crate::votes::lacks_quorum(view)
+    stepped_down && is_fresh(node, since) && crate::votes::lacks_quorum(view)
 }
 
 /// Like [`state`], but a node that only waits for a quorum is not called failed.
@@ -76,7 +76,7 @@ pub fn sync_state<'a>(view: &'a ClusterView, node: &NodeView, since: Span) -> Op
 
 /// What a supervised cluster's tool reports about the node, if that is recent.
 fn served(node: &NodeView, since: Span) -> Option<&Server> {
-    node.server.as_ref().filter(|server| heard(node, since) || !server.has_answered())
+    node.server.as_ref().filter(|server| is_fresh(node, since) || !server.has_answered())
 }
 
 fn is_etcd(view: &ClusterView) -> bool {

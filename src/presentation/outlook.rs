@@ -1,6 +1,6 @@
 //! Formats the outlook: what happens next, and what would happen if the primary failed.
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::outlook::{
     Answer, Count, Death, ForecastView, IfDied, Next, Outlook, Rehearsed, Then,
 };
@@ -9,18 +9,18 @@ use quorate_model::resilience::{Hint, Returns};
 use quorate_model::share::Pattern;
 use quorate_model::{NodeId, Span, WallTime};
 
-use crate::text::{Ink, SPARE, Said};
+use crate::text::{Ink, SPARE, Sentence};
 use crate::{number, recovery_options};
 
 /// What happens next automatically, for phases without a countdown.
-pub(crate) fn next(next: &Next, answer: &Answer) -> Said {
-    Said::text(match next {
+pub(crate) fn next(next: &Next, answer: &Answer) -> Sentence {
+    Sentence::text(match next {
         Next::FirstPrimary => "waiting for the first primary".into(),
         Next::Nothing => "no role change planned".into(),
         Next::Judged { by_itself: false } => "evaluating recovery options".into(),
         Next::Judged { by_itself: true } => "evaluating whether to fail over".into(),
         Next::Stuck { primary, count } => {
-            return Said::text("no automatic action")
+            return Sentence::text("no automatic action")
                 .then(1, ": ")
                 .say(Ink::Text, format!("{}, to declare {primary} failed", in_reach(*count)));
         }
@@ -35,7 +35,7 @@ pub(crate) fn next(next: &Next, answer: &Answer) -> Said {
         Next::Decided => "a plan is made for the best candidate".into(),
         Next::Waits { left: None, .. } => "no automatic action".into(),
         Next::Waits { by_itself: is_automatic, left: Some(left) } => {
-            let sentence = Said::text("waiting for an operator to execute or dismiss the plan");
+            let sentence = Sentence::text("waiting for an operator to execute or dismiss the plan");
             let sentence = if *is_automatic {
                 sentence.then(1, " ").say(Ink::Text, "(if the primary fails, a failover starts)")
             } else {
@@ -44,28 +44,28 @@ pub(crate) fn next(next: &Next, answer: &Answer) -> Said {
             return sentence.then(1, "; ").say(Ink::Text, format!("expires in {left}"));
         }
         Next::Pending { left } => {
-            return Said::text("waiting for an operator to execute or dismiss the plan")
+            return Sentence::text("waiting for an operator to execute or dismiss the plan")
                 .then(1, "; ")
                 .say(Ink::Text, format!("expires in {left}"));
         }
-        Next::Person { retry: None } => {
-            return Said::text("no automatic action; an operator must decide");
+        Next::Operator { retry: None } => {
+            return Sentence::text("no automatic action; an operator must decide");
         }
-        Next::Person { retry: Some(left) } => {
-            return Said::text("an operator must decide")
+        Next::Operator { retry: Some(left) } => {
+            return Sentence::text("an operator must decide")
                 .then(1, "; ")
                 .say(Ink::Text, format!("a new plan is made automatically in {left}"));
         }
         Next::Sought { .. } if let Answer::NobodyMay { count, .. } = answer => {
             let Count { voters, needed, .. } = count;
-            return Said::text(format!(
+            return Sentence::text(format!(
                 "no failover until {needed} of {voters} voters are reachable"
             ))
             .then(1, "; ")
             .say(Ink::Text, "until then the agent stops any server that is started manually");
         }
         Next::Sought { every, left, why } => {
-            let sentence = Said::text(match left {
+            let sentence = Sentence::text(match left {
                 // A countdown of 2 s or less is too short to read.
                 Some(left) if *every > Span::secs(2) => {
                     format!("failover stays blocked; rechecking in {}", number::span(*left))
@@ -79,26 +79,28 @@ pub(crate) fn next(next: &Next, answer: &Answer) -> Said {
                 {
                     sentence
                 }
-                _ => sentence.then(1, ": ").and(1, "", Said::from_words(why, Ink::Text)),
+                _ => sentence.then(1, ": ").and(1, "", Sentence::from_text(why, Ink::Text)),
             };
         }
         Next::Stabilises => "back to steady".into(),
         Next::Afresh => "a new plan, if the primary is still down".into(),
         Next::Runs => "the plan continues automatically, even without this plane".into(),
         Next::NoPlane { held: true } => {
-            return Said::text("the primary keeps its lease while a majority of voters grants it")
-                .then(1, "; ")
-                .say(Ink::Text, "no failover without a plane: start one");
+            return Sentence::text(
+                "the primary keeps its lease while a majority of voters grants it",
+            )
+            .then(1, "; ")
+            .say(Ink::Text, "no failover without a plane: start one");
         }
         Next::NoPlane { held: false } => "no failover without a plane: start one".into(),
-        Next::Words(words) => return Said::from_words(words, Ink::Text),
+        Next::Text(words) => return Sentence::from_text(words, Ink::Text),
     })
 }
 
 /// What is happening, or why nothing is.
-pub fn answer(answer: &Answer) -> Said {
-    Said::text(match answer {
-        Answer::NotSaid => return Said::new(),
+pub fn answer(answer: &Answer) -> Sentence {
+    Sentence::text(match answer {
+        Answer::NotReported => return Sentence::new(),
         Answer::NeverHeld => "this cluster has never had a primary".into(),
         Answer::Runs { plan, step: None } => format!("plan {} is running: verified", plan.short()),
         Answer::Runs { plan, step: Some((kind, node, found)) } => {
@@ -108,40 +110,41 @@ pub fn answer(answer: &Answer) -> Said {
             format!("plan {} is waiting for an operator: {what}", plan.short())
         }
         Answer::NobodyMay { last, count, waits: true } => {
-            return Said::text(format!("{last} is waiting for a quorum: {}", in_reach(*count)))
+            return Sentence::text(format!("{last} is waiting for a quorum: {}", in_reach(*count)))
                 .then(0, "; ")
                 .say(Ink::Text, "it then resumes as primary: do not start its server manually");
         }
         Answer::NobodyMay { last, count, waits: false } => {
-            return Said::text(format!("no quorum for a failover: {}", in_reach(*count)))
+            return Sentence::text(format!("no quorum for a failover: {}", in_reach(*count)))
                 .then(1, "; ")
                 .say(Ink::Text, format!("the last primary was {last}"));
         }
         Answer::Refused { primary, why } => {
-            let sentence = Said::text(format!("{primary} failed, automatic failover is blocked: "));
-            return sentence.and(0, "", Said::from_words(why, Ink::Text));
+            let sentence =
+                Sentence::text(format!("{primary} failed, automatic failover is blocked: "));
+            return sentence.and(0, "", Sentence::from_text(why, Ink::Text));
         }
         Answer::Failed { primary, why } => format!("{primary} failed ({why}): selecting a target"),
         Answer::Suspect { primary, why } => {
             format!("{primary} is suspect but not declared failed: {why}")
         }
-        Answer::NotHeard { primary } => {
+        Answer::NotSeen { primary } => {
             format!("{primary} has not reported yet: its state is unknown, not failed")
         }
         Answer::Shared { pattern, why } => {
-            return Said::text(format!("no role change: {}", pattern_words(*pattern)))
+            return Sentence::text(format!("no role change: {}", pattern_words(*pattern)))
                 .then(1, "; ")
-                .and(1, "", Said::from_words(why, Ink::Text));
+                .and(1, "", Sentence::from_text(why, Ink::Text));
         }
         Answer::NotWell { primary, why, ready } => {
-            return Said::text("no role change, but the cluster is not healthy: ")
-                .and(0, "", Said::from_words(why, Ink::Text))
+            return Sentence::text("no role change, but the cluster is not healthy: ")
+                .and(0, "", Sentence::from_text(why, Ink::Text))
                 .then(2, "; ")
                 .say(Ink::Text, format!("{primary} is primary, and {} take over", could(*ready)));
         }
         Answer::Well { primary, verdict, ready } => {
             let word = verdict.word();
-            return Said::text(format!("no role change: {primary} is primary and {word}"))
+            return Sentence::text(format!("no role change: {primary} is primary and {word}"))
                 .then(1, "; ")
                 .say(Ink::Text, format!("{} take over", could(*ready)));
         }
@@ -149,10 +152,10 @@ pub fn answer(answer: &Answer) -> Said {
             format!("{}: no action needed", phase.word())
         }
         Answer::Passes { phase, why } => {
-            let sentence = Said::text(format!("{}: ", phase.word()));
-            return sentence.and(0, "", Said::from_words(why, Ink::Text));
+            let sentence = Sentence::text(format!("{}: ", phase.word()));
+            return sentence.and(0, "", Sentence::from_text(why, Ink::Text));
         }
-        Answer::Words(words) => return Said::from_words(words, Ink::Text),
+        Answer::Text(words) => return Sentence::from_text(words, Ink::Text),
     })
 }
 
@@ -187,14 +190,14 @@ pub(crate) fn label(outlook: &Outlook) -> &'static str {
 
 /// The forecast in one line: the outcome, its cost, and any failure that the cluster would not
 /// survive. `limit` is the policy's RTO.
-pub(crate) fn in_short(outlook: &Outlook, limit: Span) -> Said {
+pub(crate) fn in_short(outlook: &Outlook, limit: Span) -> Sentence {
     let death = match &outlook.if_primary_died {
         IfDied::Judged(death) => death,
-        IfDied::Words(words) => return Said::from_words(words, Ink::Text),
-        IfDied::NotSaid => return Said::new().say(Ink::Unknown, "unknown"),
+        IfDied::Text(words) => return Sentence::from_text(words, Ink::Text),
+        IfDied::NotReported => return Sentence::new().say(Ink::Unknown, "unknown"),
     };
     let time = match &death.then {
-        Then::Promotes { held_up, .. } if !held_up.is_empty() => Said::new(),
+        Then::Promotes { held_up, .. } if !held_up.is_empty() => Sentence::new(),
         Then::Promotes { waits_for, .. } if !waits_for.is_empty() => commits_wait(waits_for),
         Then::Promotes { asks, measured, bound, .. } => match &outlook.forecast {
             // A warning that no failover is possible takes precedence.
@@ -218,20 +221,20 @@ pub(crate) fn in_short(outlook: &Outlook, limit: Span) -> Said {
                 death.fatal_host.is_none().then_some(*bound),
             ),
         },
-        _ => Said::new(),
+        _ => Sentence::new(),
     };
     follows(death, time, &outlook.candidates)
 }
 
 /// The full forecast as of `made`, with the simulation details.
-pub fn at_length(outlook: &Outlook, made: WallTime) -> Said {
+pub fn at_length(outlook: &Outlook, made: WallTime) -> Sentence {
     let death = match &outlook.if_primary_died {
         IfDied::Judged(death) => death,
-        IfDied::Words(words) => return Said::from_words(words, Ink::Text),
-        IfDied::NotSaid => return Said::new(),
+        IfDied::Text(words) => return Sentence::from_text(words, Ink::Text),
+        IfDied::NotReported => return Sentence::new(),
     };
     let time = match &death.then {
-        Then::Promotes { held_up, .. } if !held_up.is_empty() => Said::new(),
+        Then::Promotes { held_up, .. } if !held_up.is_empty() => Sentence::new(),
         Then::Promotes { waits_for, .. } if !waits_for.is_empty() => commits_wait(waits_for),
         Then::Promotes { asks, measured, bound, .. } => match &outlook.forecast {
             Some(f) if f.read_only == 0 => simulated(f, *measured, made),
@@ -242,16 +245,16 @@ pub fn at_length(outlook: &Outlook, made: WallTime) -> Said {
                 death.fatal_host.is_none().then_some(*bound),
             ),
         },
-        _ => Said::new(),
+        _ => Sentence::new(),
     };
     let node = &death.node;
     let head =
         if death.failed { format!("{node} has failed") } else { format!("if {node} failed now") };
-    Said::text(head + " → ").and(0, "", follows(death, time, &outlook.candidates))
+    Sentence::text(head + " → ").and(0, "", follows(death, time, &outlook.candidates))
 }
 
-fn commits_wait(standbys: &str) -> Said {
-    Said::new().say(Ink::Warn, format!("if its host stays down, commits wait for {standbys}"))
+fn commits_wait(standbys: &str) -> Sentence {
+    Sentence::new().say(Ink::Warn, format!("if its host stays down, commits wait for {standbys}"))
 }
 
 /// The node's first failing check with its value, and the number of other failing checks.
@@ -267,18 +270,18 @@ fn fails(node: &NodeId, names: &[String], table: &[Candidate]) -> String {
 }
 
 /// Why the data loss is unknown: the main clause, then the details as a lower-ranked clause.
-fn because(loss: &LossAccount) -> Said {
-    let LossAccount::Unknown { why, .. } = loss else { return Said::new() };
+fn because(loss: &LossAssessment) -> Sentence {
+    let LossAssessment::Unknown { why, .. } = loss else { return Sentence::new() };
     let ends = [": ", "; ", " ("].iter().filter_map(|end| why.find(end)).min();
     let (what, how) = why.split_at(ends.unwrap_or(why.len()));
-    let sentence = Said::text(what);
+    let sentence = Sentence::text(what);
     if how.is_empty() { sentence } else { sentence.then(2, "").say(Ink::Text, how) }
 }
 
-fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
+fn follows(death: &Death, time: Sentence, table: &[Candidate]) -> Sentence {
     let sentence = match &death.then {
         Then::NoPlane { takes_back } => {
-            let sentence = Said::text("no plane: no failover; writes stop, no data is lost");
+            let sentence = Sentence::text("no plane: no failover; writes stop, no data is lost");
             if *takes_back {
                 sentence
                     .then(1, "; ")
@@ -288,7 +291,7 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
             }
         }
         Then::Shared { gains, shed } => {
-            let mut sentence = Said::new();
+            let mut sentence = Sentence::new();
             for (i, gain) in gains.iter().enumerate() {
                 let promoted = if gain.promoted { " (promoted)" } else { "" };
                 let words = format!("{} {} → {}{promoted}", gain.node, gain.before, gain.after);
@@ -304,11 +307,11 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
             sentence.then(1, " · ").say(Ink::Text, "anything stored only there is unavailable")
         }
         Then::NoQuorum { count } => {
-            Said::text(format!("no quorum for a failover: {}", in_reach(*count)))
+            Sentence::text(format!("no quorum for a failover: {}", in_reach(*count)))
         }
         Then::NobodyEligible { failing } => {
             let mut sentence =
-                Said::text(format!("no standby could take over from {}", death.node));
+                Sentence::text(format!("no standby could take over from {}", death.node));
             for (i, (node, names)) in failing.iter().enumerate() {
                 let join = if i == 0 { ": " } else { "; " };
                 let words = format!("{node} ({})", fails(node, names, table));
@@ -318,14 +321,14 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
         }
         Then::HeldBack { check } => {
             // A hold has a line of its own.
-            let held = check.name == quorate_model::words::CheckName::Automation;
-            Said::text(format!("no automatic failover from {}", death.node))
+            let held = check.name == quorate_model::wording::CheckName::Automation;
+            Sentence::text(format!("no automatic failover from {}", death.node))
                 .then(u8::from(held), ": ")
                 .say(Ink::Text, format!("{}: {}", check.name, check.value))
                 .then(1, "; ")
                 .say(Ink::Text, format!("until {}", check.would_change))
         }
-        Then::TooMuch { loss, limit } => Said::text("no automatic failover from ")
+        Then::TooMuch { loss, limit } => Sentence::text("no automatic failover from ")
             .say(Ink::Text, format!("{}: ", death.node))
             .and(0, "", because(loss))
             .then(0, if because(loss).is_empty() { "" } else { "; " })
@@ -342,7 +345,7 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
             .say(Ink::Text, "an operator can accept the loss"),
         Then::Promotes { to, asks, held_up, despite, loss, slots, .. } => {
             let who = if *asks { " after approval" } else { "" };
-            let mut sentence = Said::text(format!("{to} promoted{who}"));
+            let mut sentence = Sentence::text(format!("{to} promoted{who}"));
             if !held_up.is_empty() {
                 let lifted = "once its replay is unblocked";
                 sentence = sentence.then(0, ", ").say(Ink::Warn, lifted);
@@ -352,7 +355,7 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
                 sentence = sentence.then(1, ", ").say(Ink::Warn, format!("although {despite}"));
             }
             // Beside the loss of the last failover, a bare "loss unknown" would contradict it.
-            let proved = matches!(loss, LossAccount::None { .. });
+            let proved = matches!(loss, LossAssessment::None { .. });
             sentence = sentence
                 .then(0, if proved { " · loss " } else { " · loss would be " })
                 .and(0, "", recovery_options::loss(loss))
@@ -378,7 +381,7 @@ fn follows(death: &Death, time: Said, table: &[Candidate]) -> Said {
             )
         }
         None => match obstacle_of_host(death) {
-            Some(why) => Said::new()
+            Some(why) => Sentence::new()
                 .say(Ink::Warn, "the loss of its host needs an operator")
                 .then(SPARE, ": ")
                 .say(Ink::Warn, why),
@@ -397,14 +400,14 @@ fn obstacle_of_host(death: &Death) -> Option<&'static str> {
 
 /// The estimated downtime against the target `limit`. Uses the longer of a server failure and a
 /// host failure, since either may happen.
-pub(super) fn rto(f: &ForecastView, limit: Span) -> Said {
+pub(super) fn rto(f: &ForecastView, limit: Span) -> Sentence {
     let host = if f.host_read_only == 0 { f.host_p50 } else { Span::ZERO };
     estimate(f.outage_p50.max(host), limit)
 }
 
-fn estimate(about: Span, limit: Span) -> Said {
+fn estimate(about: Span, limit: Span) -> Sentence {
     let (ink, over) = if about > limit { (Ink::Bad, "!") } else { (Ink::Text, "") };
-    Said::new().say(
+    Sentence::new().say(
         ink,
         format!(
             "RTO\u{a0}≈\u{a0}{}{over},\u{a0}target\u{a0}{}",
@@ -415,8 +418,8 @@ fn estimate(about: Span, limit: Span) -> Said {
 }
 
 /// The simulated downtime of a plan, counted from its confirmation.
-pub fn rehearsed(r: &Rehearsed) -> Said {
-    let mut sentence = Said::new();
+pub fn rehearsed(r: &Rehearsed) -> Sentence {
+    let mut sentence = Sentence::new();
     if r.read_only > 0 {
         let words =
             format!("{} of {} simulated runs end with no writable primary", r.read_only, r.runs);
@@ -441,7 +444,7 @@ pub fn rehearsed(r: &Rehearsed) -> Said {
     sentence.say(Ink::Muted, format!(" · {} simulated runs", r.runs))
 }
 
-fn simulated(f: &ForecastView, measured: Option<Span>, now: WallTime) -> Said {
+fn simulated(f: &ForecastView, measured: Option<Span>, now: WallTime) -> Sentence {
     let age = Span::millis(u64::try_from(now.0 - f.made.0).unwrap_or(0));
     let lost = if f.losing > 0 {
         format!(", {} runs lose up to {} writes", f.losing, f.lost_max)
@@ -453,7 +456,7 @@ fn simulated(f: &ForecastView, measured: Option<Span>, now: WallTime) -> Said {
         n => format!("whole host: {n} of {} runs end read-only", f.runs / 2),
     };
     let last = last(measured);
-    Said::text(format!(
+    Sentence::text(format!(
         "RTO ≈ {} (p95 {}, p99 {}), {host}{lost} ({} runs, simulated {age} ago{last})",
         f.outage_p50, f.outage_p95, f.outage_p99, f.runs
     ))
@@ -465,18 +468,18 @@ fn without_rto(
     asks: bool,
     measured: Option<Span>,
     bound: Option<Span>,
-) -> Said {
+) -> Sentence {
     let last = last(measured);
     match f {
-        Some(_) if asks => Said::text(format!("read-only until an operator acts{last}")),
-        Some(f) => Said::new().say(
+        Some(_) if asks => Sentence::text(format!("read-only until an operator acts{last}")),
+        Some(f) => Sentence::new().say(
             Ink::Bad,
             format!("{} of {} simulated runs end read-only{last}", f.read_only, f.runs / 2),
         ),
         None => {
             let host = bound
-                .map(|bound| Said::text(format!("up to {bound} more if the whole host fails")));
-            Said::text(format!("RTO not simulated yet{last}")).and(
+                .map(|bound| Sentence::text(format!("up to {bound} more if the whole host fails")));
+            Sentence::text(format!("RTO not simulated yet{last}")).and(
                 1,
                 "; ",
                 host.unwrap_or_default(),

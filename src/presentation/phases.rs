@@ -31,7 +31,7 @@ pub fn word(phase: Phase) -> &'static str {
         Phase::Stabilising => "settle",
         Phase::Aborted => "aborted",
         Phase::RolledBack => "rolled back",
-        Phase::NeedsPerson => "operator",
+        Phase::NeedsOperator => "operator",
     }
 }
 
@@ -39,7 +39,7 @@ pub fn word(phase: Phase) -> &'static str {
 /// `decide`.
 pub fn stations(view: &ClusterView) -> Vec<(Phase, Stop)> {
     let here = match view.phase.phase {
-        Phase::NeedsPerson | Phase::Aborted | Phase::RolledBack => Phase::Deciding,
+        Phase::NeedsOperator | Phase::Aborted | Phase::RolledBack => Phase::Deciding,
         on => on,
     };
     let at = Phase::LADDER.iter().position(|p| *p == here).unwrap_or(0);

@@ -5,12 +5,12 @@ use quorate_model::observation::{Blocked, Certificate, ResourceState, StopEviden
 use quorate_model::plan::Check;
 use quorate_model::readiness::{ArchiveFails, Held, Slot};
 use quorate_model::reason::{
-    Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted,
+    LastLease, LastWrites, NodeReason, NodeWarning, Problem, StateReason, Unaccounted,
 };
 use quorate_model::view::{Drained, Verdict};
 use quorate_model::{DataFault, Epoch, NodeId, Span, WallTime};
 
-use crate::text::{Ink, Said, line_of};
+use crate::text::{Ink, Sentence, line_of};
 
 const MESSAGE: &str = "no space left on device";
 
@@ -25,7 +25,7 @@ fn stopped() -> StopEvidence {
         killed: 0,
         remaining: 0,
         final_position: None,
-        looked: String::new(),
+        checked: String::new(),
     }
 }
 
@@ -33,12 +33,12 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
     let (sentence, lasts, age) = (|| MESSAGE.to_owned(), Span::secs(12), Span::millis(9_800));
     let silent = |age, seeing, observers| NodeReason::Silent { age, seeing, observers };
     let archive = |times| {
-        Chore::Archive(ArchiveFails {
+        NodeWarning::Archive(ArchiveFails {
             file: "00000003000000A1".into(),
             age,
             times,
             ends: false,
-            said: sentence(),
+            reported: sentence(),
         })
     };
     let slot = Slot {
@@ -56,9 +56,9 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
         Held { by: "a paused replay".into(), lasts, mend: "resume it".into(), ..Held::default() };
     let drained = Drained { by: name.into(), at: WallTime(0), reason: "a new disk".into() };
     let all = vec![
-        NodeReason::NotSaid,
+        NodeReason::NotReported,
         NodeReason::Well,
-        NodeReason::NeverHeard,
+        NodeReason::NeverSeen,
         NodeReason::Old { age },
         silent(Some(age), 0, 0),
         silent(Some(age), 0, 4),
@@ -69,75 +69,78 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
         NodeReason::GaveBack { database: Some(ResourceState::Stopped(stopped())) },
         NodeReason::TwoAgents,
         NodeReason::Stuck { lasts },
-        NodeReason::Deaf { lasts, again: true },
-        NodeReason::Deaf { lasts, again: false },
+        NodeReason::Unresponsive { lasts, again: true },
+        NodeReason::Unresponsive { lasts, again: false },
         NodeReason::NotOwned { role: "primary".into() },
-        NodeReason::Data { fault: DataFault::Stray { timeline: 4 } },
+        NodeReason::Data { fault: DataFault::RoguePrimary { timeline: 4 } },
         NodeReason::Empty,
         NodeReason::Stopped { evidence: stopped() },
-        NodeReason::Hangs { said: Message::default() },
-        NodeReason::Hangs { said: sentence().into() },
-        NodeReason::NotLookedAt,
+        NodeReason::Hangs { reported: Message::default() },
+        NodeReason::Hangs { reported: sentence().into() },
+        NodeReason::NotChecked,
         NodeReason::Comes { now: "starting".into(), before: Message::default() },
         NodeReason::Comes { now: "starting".into(), before: sentence().into() },
         NodeReason::Copies { found: vec![sentence(), sentence()] },
         NodeReason::Unreadable { line: sentence() },
         NodeReason::HeldUp { held },
         NodeReason::WouldRefuse { blocked: blocked() },
-        NodeReason::Unguarded { said: sentence() },
-        NodeReason::FollowsNobody { said: Message::default() },
+        NodeReason::Unguarded { reported: sentence() },
+        NodeReason::FollowsNobody { reported: Message::default() },
         NodeReason::NoLease,
-        NodeReason::Lapses { said: sentence() },
-        NodeReason::CannotSave { said: sentence() },
-        NodeReason::TurnsAway { said: sentence().into() },
-        NodeReason::Chores {
+        NodeReason::Lapses { reported: sentence() },
+        NodeReason::CannotSave { reported: sentence() },
+        NodeReason::TurnsAway { reported: sentence().into() },
+        NodeReason::Warnings {
             list: vec![
                 archive(0),
                 archive(7),
-                Chore::Slot(slot),
-                Chore::Replaced {
+                NodeWarning::Slot(slot),
+                NodeWarning::Replaced {
                     runs: "15.3".into(),
                     installed: "15.9".into(),
                     node: name.into(),
                 },
-                Chore::Rule { line: "/etc/pg_hba.conf:7: invalid type".into() },
-                Chore::Unread { files: vec!["/etc/postgresql/15/main/pg_hba.conf".into()] },
-                Chore::Restart { settings: vec!["max_connections".into()], node: name.into() },
-                Chore::Gaps,
-                Chore::Lacks { lines: vec!["wal_level = logical".into()], node: name.into() },
-                Chore::Owes(quorate_model::readiness::Owed {
+                NodeWarning::Rule { line: "/etc/pg_hba.conf:7: invalid type".into() },
+                NodeWarning::Unread { files: vec!["/etc/postgresql/15/main/pg_hba.conf".into()] },
+                NodeWarning::Restart {
+                    settings: vec!["max_connections".into()],
+                    node: name.into(),
+                },
+                NodeWarning::Gaps,
+                NodeWarning::Lacks { lines: vec!["wal_level = logical".into()], node: name.into() },
+                NodeWarning::Owes(quorate_model::readiness::Owed {
                     files: 3,
                     first: "/pg_wal/1".into(),
-                    said: sentence(),
+                    reported: sentence(),
                 }),
-                Chore::NoRebuild { from: name.into(), said: sentence() },
-                Chore::Libraries { missing: "postgis-3".into() },
-                Chore::Preloads { less: "timescaledb".into(), node: name.into() },
-                Chore::Forks { bytes: 900 << 20 },
-                Chore::Stale { files: vec!["/etc/quorate/agent.yaml".into()] },
+                NodeWarning::NoRebuild { from: name.into(), reported: sentence() },
+                NodeWarning::Libraries { missing: "postgis-3".into() },
+                NodeWarning::Preloads { less: "timescaledb".into(), node: name.into() },
+                NodeWarning::DivergedWal { bytes: 900 << 20 },
+                NodeWarning::Stale { files: vec!["/etc/quorate/agent.yaml".into()] },
             ],
         },
         NodeReason::Drained { drained: drained.clone(), besides: Box::new(NodeReason::Well) },
         NodeReason::Drained { drained, besides: Box::new(NodeReason::NoLease) },
-        NodeReason::Words("its disk is slow".into()),
+        NodeReason::Text("its disk is slow".into()),
     ];
     for reason in &all {
         match reason {
-            NodeReason::NotSaid
+            NodeReason::NotReported
             | NodeReason::Well
-            | NodeReason::NeverHeard
+            | NodeReason::NeverSeen
             | NodeReason::Old { .. }
             | NodeReason::Silent { .. }
             | NodeReason::GaveBack { .. }
             | NodeReason::TwoAgents
             | NodeReason::Stuck { .. }
-            | NodeReason::Deaf { .. }
+            | NodeReason::Unresponsive { .. }
             | NodeReason::NotOwned { .. }
             | NodeReason::Data { .. }
             | NodeReason::Empty
             | NodeReason::Stopped { .. }
             | NodeReason::Hangs { .. }
-            | NodeReason::NotLookedAt
+            | NodeReason::NotChecked
             | NodeReason::Comes { .. }
             | NodeReason::Copies { .. }
             | NodeReason::Unreadable { .. }
@@ -149,9 +152,9 @@ fn of_nodes(name: &str) -> Vec<NodeReason> {
             | NodeReason::NoLease
             | NodeReason::CannotSave { .. }
             | NodeReason::TurnsAway { .. }
-            | NodeReason::Chores { .. }
+            | NodeReason::Warnings { .. }
             | NodeReason::Drained { .. }
-            | NodeReason::Words(_) => {}
+            | NodeReason::Text(_) => {}
         }
     }
     all
@@ -173,10 +176,10 @@ fn all_problems(name: &str) -> Vec<Problem> {
         Problem::Node { node: name.into(), verdict: Verdict::Degraded },
         Problem::Certificate { whose: name.into(), certificate },
         Problem::Undeclared { nodes: vec![name.into()] },
-        Problem::PlaneRoom { free: 12 << 20, path: "/var/lib/quorate/plane".into() },
+        Problem::PlaneDiskSpace { free: 12 << 20, path: "/var/lib/quorate/plane".into() },
         Problem::NoFailover { failing: vec![(name.into(), check)] },
         Problem::Load { carried: 300, wanted: 400 },
-        Problem::FewHeard { heard: 1, agents: 5 },
+        Problem::FewSeen { last_seen: 1, agents: 5 },
         Problem::SharesApart,
         Problem::NotAsDeclared { epoch: Epoch(7) },
     ]
@@ -194,11 +197,11 @@ fn of_states(name: &str) -> Vec<StateReason> {
     };
     let failed = |lease| StateReason::Failed { node: node(), lease };
     let mut all = vec![
-        StateReason::NotSaid,
+        StateReason::NotReported,
         StateReason::Well,
         StateReason::WellShared { load: 400 },
-        StateReason::NobodyHeard,
-        StateReason::NotAllHeard,
+        StateReason::NoneSeen,
+        StateReason::NotAllSeen,
         StateReason::NotOwned { node: node() },
         StateReason::NoHolder,
         StateReason::SecondWriter { node: node(), copy: None },
@@ -207,12 +210,12 @@ fn of_states(name: &str) -> Vec<StateReason> {
         StateReason::Suspect { node: node(), because: None },
         StateReason::Suspect {
             node: node(),
-            because: Some(NodeReason::Hangs { said: sentence().into() }),
+            because: Some(NodeReason::Hangs { reported: sentence().into() }),
         },
         failed(LastLease::Over),
         failed(LastLease::RunsOut),
         failed(LastLease::MayBeRenewed { silent: 2, voters: 3 }),
-        StateReason::LetsNobodyIn { node: node(), said: sentence().into() },
+        StateReason::LetsNobodyIn { node: node(), reported: sentence().into() },
         StateReason::NotPromoted { node: node() },
         waits(None, None),
         waits(Some("starting"), None),
@@ -221,29 +224,29 @@ fn of_states(name: &str) -> Vec<StateReason> {
         StateReason::Blocked { node: node(), blocked: blocked() },
         StateReason::Blocked { node: node(), blocked: Blocked::ReadOnly { source: sentence() } },
         StateReason::Misplaced { node: node(), found: "eu in us".into(), allowed: "eu".into() },
-        StateReason::CannotSave { node: node(), said: sentence() },
-        StateReason::ShortOfRoom { node: node(), found: sentence(), wanted: "64 MiB free".into() },
+        StateReason::CannotSave { node: node(), reported: sentence() },
+        StateReason::ShortOfSpace { node: node(), found: sentence(), wanted: "64 MiB free".into() },
         StateReason::Unaccounted(unaccounted()),
         StateReason::NoPlane { holder: None, takes_writes: false },
         StateReason::NoPlane { holder: Some(node()), takes_writes: true },
         StateReason::NobodyCarries,
         StateReason::Plane { trouble: sentence().into() },
-        StateReason::Words("everything is fine".into()),
+        StateReason::Text("everything is fine".into()),
     ];
     all.extend(
         all_problems(name).into_iter().map(|problem| StateReason::Unwell { list: vec![problem] }),
     );
     use LastWrites::{Over, Standby, Starting, Stopped, Until};
     for writes in [Standby, Starting, Stopped, Over, Until] {
-        all.push(StateReason::NoLease { node: node(), writes, said: sentence() });
+        all.push(StateReason::NoLease { node: node(), writes, reported: sentence() });
     }
     for reason in &all {
         match reason {
-            StateReason::NotSaid
+            StateReason::NotReported
             | StateReason::Well
             | StateReason::WellShared { .. }
-            | StateReason::NobodyHeard
-            | StateReason::NotAllHeard
+            | StateReason::NoneSeen
+            | StateReason::NotAllSeen
             | StateReason::NotOwned { .. }
             | StateReason::NoHolder
             | StateReason::SecondWriter { .. }
@@ -258,13 +261,13 @@ fn of_states(name: &str) -> Vec<StateReason> {
             | StateReason::Blocked { .. }
             | StateReason::Misplaced { .. }
             | StateReason::CannotSave { .. }
-            | StateReason::ShortOfRoom { .. }
+            | StateReason::ShortOfSpace { .. }
             | StateReason::Unaccounted(_)
             | StateReason::Unwell { .. }
             | StateReason::NoPlane { .. }
             | StateReason::NobodyCarries
             | StateReason::Plane { .. }
-            | StateReason::Words(_) => {}
+            | StateReason::Text(_) => {}
         }
     }
     all
@@ -278,8 +281,8 @@ fn every_reason_is_a_sentence_that_fits_whatever_the_name() {
             .chars()
             .take(cells - 2)
             .collect();
-        let nodes = of_nodes(&name).into_iter().filter(|r| *r != NodeReason::NotSaid);
-        let states = of_states(&name).into_iter().filter(|r| *r != StateReason::NotSaid);
+        let nodes = of_nodes(&name).into_iter().filter(|r| *r != NodeReason::NotReported);
+        let states = of_states(&name).into_iter().filter(|r| *r != StateReason::NotReported);
         let words = nodes
             .filter(|r| *r != NodeReason::Well)
             .map(|r| r.to_string())
@@ -288,7 +291,7 @@ fn every_reason_is_a_sentence_that_fits_whatever_the_name() {
             assert!(!words.is_empty());
             let wrong = ["  ", "; ;", ": ;", " ,", ".;"].iter().find(|w| words.contains(**w));
             assert_eq!(wrong, None, "{words}");
-            let sentence = Said::from_words(&words, Ink::Text);
+            let sentence = Sentence::from_text(&words, Ink::Text);
             let lines: Vec<String> = sentence.fit(67, rows).iter().map(|l| line_of(l)).collect();
             assert!(lines.len() <= rows, "{cells} cells: {lines:#?}");
             let whole: String = sentence.whole(67).iter().map(|l| line_of(l)).collect();

@@ -1,48 +1,48 @@
 //! The operator's recovery options, best first, each with its cost and its command.
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::plan::Plan;
 use quorate_model::reason::NodeReason;
-use quorate_model::recovery::{Act, Ground, Keeps, WayOut};
+use quorate_model::recovery::{Act, Ground, Keeps, RecoveryOption};
 use quorate_model::topology::Role;
 use quorate_model::view::ClusterView;
 use quorate_model::{Member, NodeId, Span};
 
 use crate::next_step::Target;
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 use crate::{number, recovery_reasons};
 
 /// A recovery option, ready for display.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Way {
+pub struct ShownOption {
     /// A key that identifies the option even when the measured numbers in it change.
     pub(crate) name: String,
     /// A short label, with the node names.
     pub short: String,
     /// The full description.
-    pub(crate) what: Said,
+    pub(crate) what: Sentence,
     /// The acknowledged data it would lose; empty if not applicable or not reported.
-    pub(crate) loss: Said,
+    pub(crate) loss: Sentence,
     /// The expected downtime; empty if there is no estimate.
-    pub(crate) back: Said,
+    pub(crate) back: Sentence,
     /// The quorum and lease preconditions; empty if there are none.
-    pub(crate) needs: Said,
+    pub(crate) needs: Sentence,
     /// The command to type; `None` if the option is manual work or waiting.
     pub(crate) command: Option<String>,
 }
 
 /// A data-loss assessment in short form, coloured by severity.
-pub fn loss(assessment: &LossAccount) -> Said {
+pub fn loss(assessment: &LossAssessment) -> Sentence {
     match assessment {
-        LossAccount::None { .. } => Said::new().say(Ink::Good, assessment.short()),
-        LossAccount::AtMost { bytes, span, .. } => {
+        LossAssessment::None { .. } => Sentence::new().say(Ink::Good, assessment.short()),
+        LossAssessment::AtMost { bytes, span, .. } => {
             let mut words = format!("at most {}", number::bytes(*bytes));
             if let Some(span) = span {
                 words.push_str(&format!(", {}", number::span(*span)));
             }
-            Said::new().say(Ink::Warn, words)
+            Sentence::new().say(Ink::Warn, words)
         }
-        LossAccount::Unknown { .. } => Said::new().say(Ink::Bad, "unknown"),
+        LossAssessment::Unknown { .. } => Sentence::new().say(Ink::Bad, "unknown"),
     }
 }
 
@@ -141,7 +141,7 @@ fn short(act: &Act) -> String {
 
 /// All recovery options that the engine found. `plane` is the address at which the client expects
 /// the control plane; empty if unknown.
-pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
+pub fn options(view: &ClusterView, plane: &str) -> Vec<ShownOption> {
     let outlook = &view.outlook;
     let forecast = outlook.forecast.as_ref().filter(|f| f.read_only == 0).map(|f| f.outage_p50);
     // The simulation applies only to the pending plan.
@@ -151,15 +151,16 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
         of_plan.map(|r| r.outage_p50).or(forecast).or(outlook.foreseen)
     };
     view.phase
-        .ways_out
+        .recovery_options
         .iter()
         .map(|option| {
             let needs = option
                 .takes
                 .as_ref()
                 .map(|needs| format!("needs {}", recovery_reasons::needs(needs)));
-            let needs = needs.map_or_else(Said::new, |needs| Said::new().say(Ink::Warn, needs));
-            let mut what = recovery_reasons::words(option).and(0, "; ", needs.clone());
+            let needs =
+                needs.map_or_else(Sentence::new, |needs| Sentence::new().say(Ink::Warn, needs));
+            let mut what = recovery_reasons::describe(option).and(0, "; ", needs.clone());
             if let Some(remedy) = &option.needs_first {
                 let warning = format!("writes will not return until you {remedy}");
                 what = what.then(0, "; ").say(Ink::Bad, warning);
@@ -177,9 +178,10 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
             let command =
                 stuck.map(|node| format!(":restart {node}")).or_else(|| command(&option.act));
             let name = || {
-                quorate_model::record::shape(&recovery_reasons::words(option).to_string()).join(" ")
+                quorate_model::record::shape(&recovery_reasons::describe(option).to_string())
+                    .join(" ")
             };
-            Way {
+            ShownOption {
                 name: command.clone().unwrap_or_else(name),
                 short: match &option.ground {
                     _ if let Some(node) = stuck => format!("restart the server of {node}"),
@@ -194,7 +196,7 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
                         format!("make {node} primary again{loss}")
                     }
                     // Name the problem if it is short enough.
-                    Ground::Amiss { what } => match &option.act {
+                    Ground::HasProblem { what } => match &option.act {
                         Act::Mend { node: Some(node) } if what.len() <= 34 => {
                             format!("fix {node}: {what}")
                         }
@@ -206,23 +208,25 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
                 needs,
                 loss: match (&option.loss, option.keeps) {
                     (Some(assessment), _) => loss(assessment),
-                    (None, Some(Keeps::All)) => Said::text("none (has WAL)"),
-                    (None, Some(Keeps::Heard)) => Said::text("none expected"),
-                    (None, Some(Keeps::Judged)) => Said::text("not known yet"),
-                    (None, None) => Said::new(),
+                    (None, Some(Keeps::All)) => Sentence::text("none (has WAL)"),
+                    (None, Some(Keeps::LastSeen)) => Sentence::text("none expected"),
+                    (None, Some(Keeps::Judged)) => Sentence::text("not known yet"),
+                    (None, None) => Sentence::new(),
                 },
                 back: match back(&option.act) {
-                    _ if option.needs_first.is_some() => Said::new().say(Ink::Bad, "not by itself"),
-                    Some(back) if moves => Said::text(format!("≈ {}", number::span(back))),
+                    _ if option.needs_first.is_some() => {
+                        Sentence::new().say(Ink::Bad, "not by itself")
+                    }
+                    Some(back) if moves => Sentence::text(format!("≈ {}", number::span(back))),
                     _ if matches!(option.act, Act::Start { .. }) && view.primary.is_none() => {
-                        Said::text("until back")
+                        Sentence::text("until back")
                     }
                     _ if option.act == Act::Wait
                         && let Some(left) = takes_back_in(view) =>
                     {
-                        Said::text(format!("after {}", number::since(left)))
+                        Sentence::text(format!("after {}", number::since(left)))
                     }
-                    _ => Said::new(),
+                    _ => Sentence::new(),
                 },
                 command,
             }
@@ -231,14 +235,14 @@ pub fn ways(view: &ClusterView, plane: &str) -> Vec<Way> {
 }
 
 /// The first recovery option, if it is to wait because the outage will soon end automatically.
-pub(crate) fn comes_back(view: &ClusterView) -> Option<&WayOut> {
-    view.phase.ways_out.first().filter(|w| w.act == Act::Wait)
+pub(crate) fn comes_back(view: &ClusterView) -> Option<&RecoveryOption> {
+    view.phase.recovery_options.first().filter(|w| w.act == Act::Wait)
 }
 
 /// The time until the former primary's agent starts to resume; `None` if it has started or will
 /// not.
 pub(super) fn takes_back_in(view: &ClusterView) -> Option<Span> {
-    let after = view.phase.ways_out.iter().find_map(|option| match option.ground {
+    let after = view.phase.recovery_options.iter().find_map(|option| match option.ground {
         Ground::TakesBack { every, .. } => every,
         _ => None,
     })?;
@@ -246,21 +250,21 @@ pub(super) fn takes_back_in(view: &ClusterView) -> Option<Span> {
 }
 
 /// A lossless alternative to a plan that may lose data.
-pub fn instead(view: &ClusterView, plan: &Plan) -> Option<Said> {
-    if matches!(plan.loss, LossAccount::None { .. }) {
+pub fn instead(view: &ClusterView, plan: &Plan) -> Option<Sentence> {
+    if matches!(plan.loss, LossAssessment::None { .. }) {
         return None;
     }
-    let safe = |w: &&WayOut| {
-        matches!(w.act, Act::Propose(_)) && matches!(w.loss, Some(LossAccount::None { .. }))
+    let safe = |w: &&RecoveryOption| {
+        matches!(w.act, Act::Propose(_)) && matches!(w.loss, Some(LossAssessment::None { .. }))
     };
-    let option = view.phase.ways_out.iter().find(safe)?;
-    let loss = option.loss.as_ref().map_or_else(Said::new, loss);
-    Some(recovery_reasons::words(option).then(0, " · loss ").and(0, "", loss))
+    let option = view.phase.recovery_options.iter().find(safe)?;
+    let loss = option.loss.as_ref().map_or_else(Sentence::new, loss);
+    Some(recovery_reasons::describe(option).then(0, " · loss ").and(0, "", loss))
 }
 
 /// The writes that a proof leaves out: those particular to it, and in short those that every proof leaves out.
 pub fn excluded(all: &[String]) -> (Vec<&String>, String) {
-    use quorate_model::words::{Excluded, joined};
+    use quorate_model::wording::{Excluded, joined};
     let commits = "cancelled, local or asynchronous commits";
     let usual = [
         (Excluded::Unsynchronised, commits),

@@ -2,10 +2,10 @@
 
 use quorate_model::NodeId;
 use quorate_model::plan::{Check, PlanKind};
-use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, RecoveryOption};
 use quorate_model::view::AtDeadline;
 
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 
 /// The agent's systemd unit, as installed.
 const AGENT: &str = "unit quorate-agent";
@@ -16,13 +16,13 @@ fn any(nodes: &[NodeId], between: &str) -> String {
 
 /// What happens when a phase times out.
 pub(crate) fn at_deadline(what: AtDeadline) -> &'static str {
-    what.words()
+    what.describe()
 }
 
 /// The action and the reason for it.
-pub fn words(option: &WayOut) -> Said {
+pub fn describe(option: &RecoveryOption) -> Sentence {
     let because = |what: String, join: &'static str, why: &str| {
-        Said::text(what).then(1, join).say(Ink::Text, why)
+        Sentence::text(what).then(1, join).say(Ink::Text, why)
     };
     match (&option.ground, &option.act) {
         (Ground::Runs { kind }, _) => because(
@@ -39,7 +39,7 @@ pub fn words(option: &WayOut) -> Said {
                 PlanKind::Resume => "if the node cannot resume, an operator must decide again",
             },
         ),
-        (Ground::Passes, _) => Said::text("this clears automatically"),
+        (Ground::Passes, _) => Sentence::text("this clears automatically"),
         (Ground::OutcomeKnown, _) => because(
             "acknowledge the outcome of the last plan".into(),
             "; ",
@@ -53,7 +53,7 @@ pub fn words(option: &WayOut) -> Said {
             ": ",
             "a node without data is cloned automatically once there is a primary",
         ),
-        (Ground::Founds, _) => Said::text(
+        (Ground::Founds, _) => Sentence::text(
             "the bootstrap node initialises its database and \
             requests the lease",
         ),
@@ -66,10 +66,10 @@ pub fn words(option: &WayOut) -> Said {
         (Ground::NotBegun, _) => {
             because("stop the running plan".into(), ": ", "nothing irreversible has started")
         }
-        (Ground::Words(words), _) => Said::from_words(words, Ink::Text),
+        (Ground::Text(words), _) => Sentence::from_text(words, Ink::Text),
         (Ground::Confirmed { what }, _) => because("this clears automatically".into(), ": ", what),
         (Ground::Moves { kind, to, from, loses }, _) => {
-            let sentence = Said::text(format!("{} to {to}", kind.word()));
+            let sentence = Sentence::text(format!("{} to {to}", kind.word()));
             let from = from.as_ref().map_or("the last primary", NodeId::as_str);
             if *loses {
                 let what = format!("commits that exist only on {from} are lost permanently");
@@ -77,9 +77,9 @@ pub fn words(option: &WayOut) -> Said {
             }
             sentence
         }
-        (Ground::Shares { what }, _) => Said::text(what),
+        (Ground::Shares { what }, _) => Sentence::text(what),
         (Ground::TakesBack { node, every }, _) => {
-            let sentence = Said::text(format!("{node} resumes as primary"));
+            let sentence = Sentence::text(format!("{node} resumes as primary"));
             every.map_or(sentence.clone(), |every| {
                 let tries = format!("its agent retries automatically every {every}");
                 sentence.then(1, "; ").say(Ink::Text, tries)
@@ -100,13 +100,13 @@ pub fn words(option: &WayOut) -> Said {
             let one = matches!(act, Act::Override { remove } if remove.len() == 1);
             let (were, them) = if one { ("was", "it") } else { ("were", "them") };
             // The condition is essential, so it is in the clause that is never dropped.
-            Said::text(format!(
+            Sentence::text(format!(
                 "only if {} {were} permanently powered off or reinstalled (a running node may \
                  accept writes): two operators attest this and remove {them}",
                 affected_nodes(act)
             ))
         }
-        (Ground::Reinstalled, act) => Said::text(format!(
+        (Ground::Reinstalled, act) => Sentence::text(format!(
             "{} was reinstalled and does not vote: readmit it",
             affected_nodes(act)
         )),
@@ -120,7 +120,7 @@ pub fn words(option: &WayOut) -> Said {
             ": ",
             "undrain it, or switch over before stopping its host",
         ),
-        (Ground::Drained { holds: false }, act) => Said::text(format!(
+        (Ground::Drained { holds: false }, act) => Sentence::text(format!(
             "{} is drained: undrain it when maintenance is finished",
             affected_nodes(act)
         )),
@@ -130,7 +130,7 @@ pub fn words(option: &WayOut) -> Said {
             ": ",
             "failovers and operator requests need a plane",
         ),
-        (Ground::NeverHeard, act) => because(
+        (Ground::NeverSeen, act) => because(
             format!(
                 "start the agents of {}, or fix the network between them and this plane",
                 affected_nodes(act)
@@ -148,7 +148,7 @@ pub fn words(option: &WayOut) -> Said {
             ": ",
             "it was the last primary, and no role change is possible without its entry",
         ),
-        (Ground::NotAdopted, _) => Said::text(
+        (Ground::NotAdopted, _) => Sentence::text(
             "adopt the servers: run quorate adopt on each host to see what is \
              missing; then add --begin on the primary's host",
         ),
@@ -158,17 +158,17 @@ pub fn words(option: &WayOut) -> Said {
             "a node cannot vote without it",
         ),
         (Ground::Checks { failing }, act) => {
-            let sentence = Said::text(format!("fix {}: ", affected_nodes(act)));
+            let sentence = Sentence::text(format!("fix {}: ", affected_nodes(act)));
             failing.iter().enumerate().fold(sentence, |sentence, (i, check)| {
                 let sentence = if i == 0 { sentence } else { sentence.then(1, "; ") };
                 sentence.say(Ink::Text, limit(check))
             })
         }
-        (Ground::Amiss { what }, act) => Said::text(format!("fix {}: ", affected_nodes(act))).and(
-            0,
-            "",
-            Said::from_words(what, Ink::Text),
-        ),
+        (Ground::HasProblem { what }, act) => Sentence::text(format!(
+            "fix {}: ",
+            affected_nodes(act)
+        ))
+        .and(0, "", Sentence::from_text(what, Ink::Text)),
         (Ground::NoVote { why }, act) => because(
             format!("fix {}: {why}", affected_nodes(act)),
             "; ",
@@ -225,9 +225,9 @@ fn limit(check: &Check) -> String {
 
 /// What to do about unreachable nodes. `closed` hosts answer but have no agent listening; `dark`
 /// hosts do not answer.
-fn silent(closed: &[NodeId], dark: &[NodeId], brings: &[Brings]) -> Said {
+fn silent(closed: &[NodeId], dark: &[NodeId], brings: &[Brings]) -> Sentence {
     let between = if brings.contains(&Brings::Rejoins) { ", " } else { " or " };
-    let mut sentence = Said::new();
+    let mut sentence = Sentence::new();
     if !closed.is_empty() {
         let names = any(closed, between);
         sentence = sentence.say(
@@ -291,14 +291,14 @@ pub(crate) fn needs(needs: &Needs) -> String {
 }
 
 /// The action, the reason, the data loss and the preconditions.
-pub fn whole(option: &WayOut) -> Said {
-    let mut sentence = words(option);
+pub fn whole(option: &RecoveryOption) -> Sentence {
+    let mut sentence = describe(option);
     if let Some(loss) = &option.loss {
         sentence = sentence.then(0, "; ").say(Ink::Text, format!("loss {loss}"));
     }
     let kept = match option.keeps {
         Some(Keeps::All) => "no data loss if its disk is intact",
-        Some(Keeps::Heard) => "no data loss expected",
+        Some(Keeps::LastSeen) => "no data loss expected",
         Some(Keeps::Judged) => "data loss not known yet",
         None => "",
     };
@@ -312,7 +312,7 @@ pub fn whole(option: &WayOut) -> Said {
 }
 
 /// Like `whole`, followed by the command to run.
-pub fn sentence(option: &WayOut) -> Said {
+pub fn sentence(option: &RecoveryOption) -> Sentence {
     match option.act.command() {
         Some(command) => whole(option).then(0, ": ").say(Ink::Key, command),
         None => whole(option),

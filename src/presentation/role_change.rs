@@ -1,7 +1,7 @@
 //! A role change in one line: the last one, the step that is running, and what it costs or would cost.
 
 use quorate_model::constraints::AutomationOff;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::ResourceState;
 use quorate_model::outlook::Next;
 use quorate_model::plan::{Plan, PlanKind, StepKind};
@@ -13,7 +13,7 @@ use quorate_model::view::{
 use quorate_model::{NodeId, Span, WallTime};
 
 use crate::headline::{Line, names};
-use crate::text::{Gauge, Ink, SPARE, Said};
+use crate::text::{Gauge, Ink, SPARE, Sentence};
 use crate::votes::{bound_for, votes};
 use crate::{number, outlook, recovery_options, recovery_reasons};
 
@@ -29,21 +29,22 @@ pub fn changed_without_plan(view: &ClusterView, since: Span) -> Option<Line> {
     let steady = view.phase.phase == Phase::Steady && view.state != ClusterState::Critical;
     (newest && steady && age <= RECENT_CHANGE && record.epoch == view.epoch).then(|| {
         let when = format!("noticed {} ago", number::lasting(age));
-        let sentence = Said::text(crate::events::line(record)).then(0, " · ").say(Ink::Text, when);
+        let sentence =
+            Sentence::text(crate::events::line(record)).then(0, " · ").say(Ink::Text, when);
         Line::quiet("last change", sentence)
     })
 }
 
 /// After a failover, whether and how the former primary was fenced.
-fn fenced(run: &RunView) -> Said {
+fn fenced(run: &RunView) -> Sentence {
     let Some(former) = run.body.demoted().filter(|_| run.body.kind == PlanKind::Failover) else {
-        return Said::new();
+        return Sentence::new();
     };
     match run.fence {
-        Some(how) => Said::text(format!("{former} fenced"))
+        Some(how) => Sentence::text(format!("{former} fenced"))
             .then(SPARE, " ")
-            .say(Ink::Text, format!("({})", how.words())),
-        None => Said::new().say(Ink::Warn, format!("fencing of {former} unknown")),
+            .say(Ink::Text, format!("({})", how.describe())),
+        None => Sentence::new().say(Ink::Warn, format!("fencing of {former} unknown")),
     }
 }
 
@@ -69,7 +70,7 @@ pub fn moved(view: &ClusterView, since: Span) -> Option<Line> {
     if age > RECENT_CHANGE || !steady {
         return None;
     }
-    let mut sentence = Said::new()
+    let mut sentence = Sentence::new()
         .say(Ink::Strong, change(&run.body))
         .say(Ink::Text, format!(" {} ago {}", number::lasting(age), by_whom(run)));
     if let Some(authority) = run.authority.as_ref().filter(|_| run.body.is_by_policy()) {
@@ -122,9 +123,9 @@ fn by_whom(run: &RunView) -> String {
 }
 
 /// What happens next automatically, when, and what follows it.
-pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
+pub(crate) fn next(view: &ClusterView, since: Span) -> Sentence {
     if view.failover_unavailable.is_some() {
-        return Said::text(match view.source {
+        return Sentence::text(match view.source {
             quorate_model::view::Maker::Plane => {
                 "no failover until the control plane can write to etcd again"
             }
@@ -142,7 +143,7 @@ pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
             return step(run, at, left, phase.then);
         };
         // Count down to the lease expiry, not to the step's timeout.
-        return Said::text("the old lease expires in ")
+        return Sentence::text("the old lease expires in ")
             .say(Ink::Warn, number::countdown(lease))
             .say(Ink::Text, format!(", then {}", after(StepKind::Claim, run)))
             .then(1, "; ")
@@ -150,14 +151,14 @@ pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
     }
     let mut sentence = match phase.phase {
         Phase::AwaitingApproval => {
-            Said::text("the plan expires in ").and(0, "", drain(phase, left))
+            Sentence::text("the plan expires in ").and(0, "", drain(phase, left))
         }
         Phase::Stabilising => {
             // An operator who was paged first wants to know what changed.
             let run = view.run.as_ref().filter(|r| r.rto.is_some());
-            let moved = run.map_or_else(Said::new, |r| {
+            let moved = run.map_or_else(Sentence::new, |r| {
                 let by = format!(" {}", by_whom(r));
-                let sentence = Said::new().say(Ink::Strong, change(&r.body)).say(Ink::Text, by);
+                let sentence = Sentence::new().say(Ink::Strong, change(&r.body)).say(Ink::Text, by);
                 let lost = r.rpo.as_ref().map(recovery_options::loss);
                 let sentence = lost
                     .map_or(sentence.clone(), |lost| sentence.then(1, ", loss ").and(1, "", lost));
@@ -174,12 +175,13 @@ pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
         }
         // Automatic recovery takes precedence over the retry countdown.
         Phase::Deciding if let Some(option) = recovery_options::comes_back(view) => {
-            let begins = |left| Said::text(format!("its agent starts in {}", number::since(left)));
+            let begins =
+                |left| Sentence::text(format!("its agent starts in {}", number::since(left)));
             let begins = recovery_options::takes_back_in(view).map(begins);
-            return recovery_reasons::words(option).and(0, "; ", begins.unwrap_or_default());
+            return recovery_reasons::describe(option).and(0, "; ", begins.unwrap_or_default());
         }
         Phase::Deciding if left.is_some() => {
-            Said::text("retrying target selection in ").and(0, "", drain(phase, left))
+            Sentence::text("retrying target selection in ").and(0, "", drain(phase, left))
         }
         _ => {
             let promotes = matches!(view.reason, StateReason::NotPromoted { .. });
@@ -189,7 +191,7 @@ pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
                 return held(off, view.made);
             }
             return recovering_nodes(view).unwrap_or_else(|| match stays {
-                true => Said::text("no automatic recovery: an operator must fix this"),
+                true => Sentence::text("no automatic recovery: an operator must fix this"),
                 false => outlook::next(&view.outlook.next, &view.outlook.answer),
             });
         }
@@ -207,9 +209,9 @@ pub(crate) fn next(view: &ClusterView, since: Span) -> Said {
 }
 
 /// Warns that a hold disables automatic failover, even though the cluster looks healthy.
-fn held(off: &AutomationOff, now: WallTime) -> Said {
+fn held(off: &AutomationOff, now: WallTime) -> Sentence {
     let left = Span::millis(u64::try_from(off.until.0 - now.0).unwrap_or(0));
-    Said::new()
+    Sentence::new()
         .say(Ink::Warn, "no automatic failover")
         .say(Ink::Text, format!(": on hold by {}, {} left", off.owner, number::lasting(left)))
         .then(1, " ")
@@ -217,7 +219,7 @@ fn held(off: &AutomationOff, now: WallTime) -> Said {
 }
 
 /// Reports nodes that are recovering automatically while the primary stays the same.
-fn recovering_nodes(view: &ClusterView) -> Option<Said> {
+fn recovering_nodes(view: &ClusterView) -> Option<Sentence> {
     let on_its_way = |n: &&NodeView| {
         let report = n.report.as_ref();
         report.is_some_and(|r| {
@@ -230,16 +232,16 @@ fn recovering_nodes(view: &ClusterView) -> Option<Said> {
     let others = view.nodes.iter().filter(|n| view.primary.as_ref() != Some(&n.node));
     let names: Vec<&str> = others.filter(on_its_way).map(|n| n.node.as_str()).collect();
     (view.outlook.next == Next::Nothing && !names.is_empty()).then(|| {
-        Said::text(format!("{}: recovering, no action needed", names.join(", ")))
+        Sentence::text(format!("{}: recovering, no action needed", names.join(", ")))
             .then(1, "; ")
             .say(Ink::Text, "no role change planned")
     })
 }
 
-fn drain(phase: &quorate_model::view::PhaseView, left: Option<Span>) -> Said {
-    let Some(left) = left else { return Said::text("an unknown time") };
+fn drain(phase: &quorate_model::view::PhaseView, left: Option<Span>) -> Sentence {
+    let Some(left) = left else { return Sentence::text("an unknown time") };
     let whole = phase.age.0 + phase.deadline.map_or(0, |d| d.0);
-    Said::new()
+    Sentence::new()
         .gauge(Ink::Warn, Gauge::of(left.0, whole, 8))
         .say(Ink::Text, format!(" {}", number::countdown(left)))
 }
@@ -251,11 +253,11 @@ fn running(view: &ClusterView) -> Option<(&RunView, usize)> {
     Some((run, at))
 }
 
-fn step(run: &RunView, at: usize, left: Option<Span>, at_deadline: Option<AtDeadline>) -> Said {
+fn step(run: &RunView, at: usize, left: Option<Span>, at_deadline: Option<AtDeadline>) -> Sentence {
     let now = &run.steps[at];
     let left =
         left.unwrap_or_else(|| Span(now.budget.0.saturating_sub(now.took.unwrap_or_default().0)));
-    let mut sentence = Said::new()
+    let mut sentence = Sentence::new()
         .say(Ink::Strong, now.node.as_str())
         .say(Ink::Text, format!(" {} ", verb(now, run)));
     sentence = if left == Span::ZERO {
@@ -355,7 +357,7 @@ pub(crate) fn lasts(view: &ClusterView, run: &RunView, since: Span) -> (String, 
 pub fn cost(view: &ClusterView, since: Span) -> Line {
     if let Some((run, _)) = running(view) {
         let (words, time) = lasts(view, run, since);
-        let clock = Said::text(words).say(Ink::Warn, number::countdown(time));
+        let clock = Sentence::text(words).say(Ink::Warn, number::countdown(time));
         let target = (!run.body.is_long()).then(|| format!(", target {}", number::span(view.rto)));
         let sentence = clock.say(Ink::Text, target.unwrap_or_default()).then(0, " · ");
         let sentence = match (&run.rpo, &run.body.overall_loss()) {
@@ -363,7 +365,7 @@ pub fn cost(view: &ClusterView, since: Span) -> Line {
                 sentence.say(Ink::Text, "loss ").and(0, "", recovery_options::loss(assessment))
             }
             // Zero loss is not proved until the plan has finished.
-            (None, LossAccount::None { .. }) => sentence.say(Ink::Text, "no loss expected"),
+            (None, LossAssessment::None { .. }) => sentence.say(Ink::Text, "no loss expected"),
             (None, assessment) => sentence.say(Ink::Text, "expected loss ").and(
                 0,
                 "",

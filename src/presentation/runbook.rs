@@ -5,7 +5,7 @@ use quorate_model::runbook::{Awaits, CheckView, CurrentStep, Progress, RunbookRu
 use quorate_model::view::ClusterView;
 
 use crate::number;
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 
 /// A step's checkbox, in ASCII.
 pub fn mark(state: Progress) -> (&'static str, Ink) {
@@ -63,29 +63,31 @@ pub fn waiting_for(current: &CurrentStep, now: WallTime) -> String {
 }
 
 /// Everything about the current step, as paragraphs with optional labels.
-pub fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Said)> {
+pub fn details(run: &RunbookRun, now: WallTime) -> Vec<(String, Sentence)> {
     let check = run.current.iter().flat_map(|current| &current.check);
     instructions(run).into_iter().chain(check.flat_map(|check| condition(check, now))).collect()
 }
 
 /// The same without the step's condition.
-pub fn instructions(run: &RunbookRun) -> Vec<(String, Said)> {
+pub fn instructions(run: &RunbookRun) -> Vec<(String, Sentence)> {
     let Some((current, _)) = run.at() else { return vec![] };
-    let plain = |sentence: Said| (String::new(), sentence);
+    let plain = |sentence: Sentence| (String::new(), sentence);
     let mut rows = vec![];
     match &current.paused {
-        Some(why) => rows.push(plain(Said::new().say(Ink::Bad, why))),
-        None => rows.extend(setback(run).map(|why| plain(Said::new().say(Ink::Warn, why)))),
+        Some(why) => rows.push(plain(Sentence::new().say(Ink::Bad, why))),
+        None => rows.extend(setback(run).map(|why| plain(Sentence::new().say(Ink::Warn, why)))),
     }
-    rows.extend(current.text.lines().map(|line| plain(Said::text(line))));
+    rows.extend(current.text.lines().map(|line| plain(Sentence::text(line))));
     for (number, label) in (1..).zip(&current.options) {
-        rows.push((format!("option {number}"), Said::new().say(Ink::Strong, label)));
+        rows.push((format!("option {number}"), Sentence::new().say(Ink::Strong, label)));
     }
-    rows.extend(current.command.iter().map(|c| ("command".into(), Said::new().say(Ink::Key, c))));
+    rows.extend(
+        current.command.iter().map(|c| ("command".into(), Sentence::new().say(Ink::Key, c))),
+    );
     for stage in &current.stages {
         let (mark, _) = mark(stage.state);
         let ink = if stage.state == Progress::Active { Ink::Strong } else { Ink::Text };
-        rows.push((format!("{mark} {}", stage.name), Said::new().say(ink, &stage.detail)));
+        rows.push((format!("{mark} {}", stage.name), Sentence::new().say(ink, &stage.detail)));
     }
     rows
 }
@@ -102,7 +104,11 @@ fn setback(run: &RunbookRun) -> Option<String> {
 }
 
 /// A condition without its expression. Unless it is met, the values that it reads follow.
-pub fn check_in_words(view: &ClusterView, check: &CheckView, now: WallTime) -> Vec<(String, Said)> {
+pub fn check_in_words(
+    view: &ClusterView,
+    check: &CheckView,
+    now: WallTime,
+) -> Vec<(String, Sentence)> {
     let (ink, state) = match (check.holds, check.completes) {
         (Some(true), _) if view.backup.is_none() && check.condition.contains("cluster.backup_") => {
             (Ink::Warn, "No backup is configured".into())
@@ -122,7 +128,7 @@ pub fn check_in_words(view: &ClusterView, check: &CheckView, now: WallTime) -> V
         };
         (
             " ".into(),
-            Said::new()
+            Sentence::new()
                 .say(
                     Ink::Muted,
                     format!("{}: ", name.trim_start_matches("params.").replace(['.', '_'], " ")),
@@ -130,25 +136,26 @@ pub fn check_in_words(view: &ClusterView, check: &CheckView, now: WallTime) -> V
                 .say(Ink::Text, value),
         )
     });
-    [("check".into(), Said::new().say(ink, state))].into_iter().chain(values).collect()
+    [("check".into(), Sentence::new().say(ink, state))].into_iter().chain(values).collect()
 }
 
-fn condition(check: &CheckView, now: WallTime) -> Vec<(String, Said)> {
+fn condition(check: &CheckView, now: WallTime) -> Vec<(String, Sentence)> {
     let state = match (check.holds, check.completes) {
         (Some(true), Some(at)) => {
             let left = number::left(now.until(at));
-            Said::new().say(Ink::Good, format!("true; done in {left} if it stays true"))
+            Sentence::new().say(Ink::Good, format!("true; done in {left} if it stays true"))
         }
-        (Some(true), None) => Said::new().say(Ink::Good, "true"),
-        (Some(false), _) => Said::new().say(Ink::Bad, "false"),
-        (None, _) => Said::new().say(Ink::Unknown, "unknown"),
+        (Some(true), None) => Sentence::new().say(Ink::Good, "true"),
+        (Some(false), _) => Sentence::new().say(Ink::Bad, "false"),
+        (None, _) => Sentence::new().say(Ink::Unknown, "unknown"),
     };
-    let mut rows = vec![("condition".into(), Said::text(&check.condition)), ("now".into(), state)];
+    let mut rows =
+        vec![("condition".into(), Sentence::text(&check.condition)), ("now".into(), state)];
     for (at, (name, value)) in check.values.iter().enumerate() {
         let label = if at == 0 { "values" } else { " " };
         rows.push((
             label.into(),
-            Said::new().say(Ink::Muted, format!("{name} = ")).say(Ink::Text, value),
+            Sentence::new().say(Ink::Muted, format!("{name} = ")).say(Ink::Text, value),
         ));
     }
     rows

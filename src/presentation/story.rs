@@ -5,7 +5,7 @@ use quorate_model::plan::StepKind;
 use quorate_model::record::Record;
 use quorate_model::text::counted;
 use quorate_model::view::{ClusterView, StepState};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Span, WallTime, rules};
 
 use crate::number;

@@ -10,7 +10,7 @@ use quorate_model::writes::Writes;
 use quorate_model::{ClusterId, NodeId, Span};
 
 use crate::next_step::{self, User};
-use crate::text::{Ink, Said};
+use crate::text::{Ink, Sentence};
 use crate::votes::votes;
 use crate::{answers, number, phases, recovery_options};
 
@@ -38,8 +38,8 @@ pub fn attention(view: &ClusterView) -> Attention {
         return Attention::Yours;
     }
     match (view.phase.phase, view.state) {
-        (Phase::NeedsPerson, ClusterState::Healthy) => Attention::Moves,
-        (Phase::AwaitingApproval | Phase::NeedsPerson, _) => Attention::Yours,
+        (Phase::NeedsOperator, ClusterState::Healthy) => Attention::Moves,
+        (Phase::AwaitingApproval | Phase::NeedsOperator, _) => Attention::Yours,
         (Phase::Suspecting, _) if view.outlook.stuck => Attention::Yours,
         // There is no failover until an operator starts a plane.
         (_, ClusterState::Unknown | ClusterState::Critical)
@@ -200,18 +200,18 @@ impl Summary {
         if self.state == ClusterState::Critical { Ink::Bad } else { Ink::Warn }
     }
     /// What happens next, in few words.
-    pub fn next_words(&self) -> Said {
+    pub fn next_words(&self) -> Sentence {
         let (word, left) = self.next;
         let left = left.map_or(String::new(), |l| format!(" {}", number::countdown(l)));
         match self.attention {
-            Attention::Yours => Said::new().say(self.urgent(), format!("operator{left}")),
-            Attention::Moves => Said::new().say(Ink::Warn, format!("{word}{left}")),
-            Attention::Stopped => Said::new().say(Ink::Bad, "writes stopped"),
-            Attention::Unknown => Said::new().say(Ink::Unknown, "unknown"),
+            Attention::Yours => Sentence::new().say(self.urgent(), format!("operator{left}")),
+            Attention::Moves => Sentence::new().say(Ink::Warn, format!("{word}{left}")),
+            Attention::Stopped => Sentence::new().say(Ink::Bad, "writes stopped"),
+            Attention::Unknown => Sentence::new().say(Ink::Unknown, "unknown"),
             Attention::Degraded | Attention::Well if self.held => {
-                Said::new().say(Ink::Unknown, "on hold")
+                Sentence::new().say(Ink::Unknown, "on hold")
             }
-            Attention::Degraded | Attention::Well => Said::new(),
+            Attention::Degraded | Attention::Well => Sentence::new(),
         }
     }
     /// Whether the cluster matches a filter: substrings of its name; `state:`, `region:`,

@@ -1,23 +1,23 @@
 //! Tests of clause fitting, number formats and fleet filters.
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::outlook::{Answer, Count, Death, Gain, IfDied, Next, Outlook, Then};
 use quorate_model::plan::{Check, PlanKind, Proposal, StepKind};
-use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, RecoveryOption};
 use quorate_model::share::Pattern;
 use quorate_model::view::{AtDeadline, Phase, PhaseView, Verdict};
 use quorate_model::{Digest, Member, NodeId, Span, WallTime};
 
-use super::text::{Ink, Said, line_of, wrap_words};
+use super::text::{Ink, Sentence, line_of, wrap_words};
 use super::{number, outlook, recovery_reasons};
 
-fn lines(sentence: &Said, width: usize, rows: usize) -> Vec<String> {
+fn lines(sentence: &Sentence, width: usize, rows: usize) -> Vec<String> {
     sentence.fit(width, rows).iter().map(|l| line_of(l)).collect()
 }
 
 #[test]
 fn whole_clauses_are_dropped_and_counted() {
-    let sentence = Said::text("node-1 takes writes")
+    let sentence = Sentence::text("node-1 takes writes")
         .then(2, "; ")
         .say(Ink::Text, "every node is well")
         .then(1, "; ")
@@ -99,8 +99,8 @@ fn nexts(name: &str) -> Vec<Next> {
         Next::Waits { by_itself: true, left: Some(left) },
         Next::Waits { by_itself: false, left: None },
         Next::Pending { left },
-        Next::Person { retry: Some(left) },
-        Next::Person { retry: None },
+        Next::Operator { retry: Some(left) },
+        Next::Operator { retry: None },
         Next::Sought { every: Span::secs(10), left: None, why: why.clone() },
         Next::Sought { every: Span::secs(10), left: Some(Span::millis(3_100)), why },
         Next::Stabilises,
@@ -108,7 +108,7 @@ fn nexts(name: &str) -> Vec<Next> {
         Next::Runs,
         Next::NoPlane { held: true },
         Next::NoPlane { held: false },
-        Next::Words("nothing moves by itself while this holds".into()),
+        Next::Text("nothing moves by itself while this holds".into()),
     ];
     for next in &all {
         match next {
@@ -120,13 +120,13 @@ fn nexts(name: &str) -> Vec<Next> {
             | Next::Decided
             | Next::Waits { .. }
             | Next::Pending { .. }
-            | Next::Person { .. }
+            | Next::Operator { .. }
             | Next::Sought { .. }
             | Next::Stabilises
             | Next::Afresh
             | Next::Runs
             | Next::NoPlane { .. }
-            | Next::Words(_) => {}
+            | Next::Text(_) => {}
         }
     }
     all
@@ -138,7 +138,7 @@ fn answers(name: &str) -> Vec<Answer> {
     let why = format!("{name} was not heard for 9.8 s");
     let plan = Digest::new("sha256:0011223344556677");
     let all = vec![
-        Answer::NotSaid,
+        Answer::NotReported,
         Answer::NeverHeld,
         Answer::Runs { plan: plan.clone(), step: None },
         Answer::Runs {
@@ -151,16 +151,16 @@ fn answers(name: &str) -> Vec<Answer> {
         Answer::Refused { primary: primary.clone(), why: why.clone() },
         Answer::Failed { primary: primary.clone(), why: why.clone() },
         Answer::Suspect { primary: primary.clone(), why: why.clone() },
-        Answer::NotHeard { primary: primary.clone() },
+        Answer::NotSeen { primary: primary.clone() },
         Answer::Shared { pattern: Pattern::Hybrid, why: why.clone() },
         Answer::NotWell { primary: primary.clone(), why: why.clone(), ready: 1 },
         Answer::Well { primary, verdict: Verdict::Healthy, ready: 0 },
         Answer::Passes { phase: Phase::Deciding, why },
-        Answer::Words("nothing moves".into()),
+        Answer::Text("nothing moves".into()),
     ];
     for answer in &all {
         match answer {
-            Answer::NotSaid
+            Answer::NotReported
             | Answer::NeverHeld
             | Answer::Runs { .. }
             | Answer::Waits { .. }
@@ -168,12 +168,12 @@ fn answers(name: &str) -> Vec<Answer> {
             | Answer::Refused { .. }
             | Answer::Failed { .. }
             | Answer::Suspect { .. }
-            | Answer::NotHeard { .. }
+            | Answer::NotSeen { .. }
             | Answer::Shared { .. }
             | Answer::NotWell { .. }
             | Answer::Well { .. }
             | Answer::Passes { .. }
-            | Answer::Words(_) => {}
+            | Answer::Text(_) => {}
         }
     }
     all
@@ -181,7 +181,7 @@ fn answers(name: &str) -> Vec<Answer> {
 
 fn deaths(name: &str) -> Vec<Death> {
     let count = Count { reachable: 12, voters: 25, needed: 13 };
-    let loss = LossAccount::unknown(format!("{name} is not heard"));
+    let loss = LossAssessment::unknown(format!("{name} is not heard"));
     let check = Check {
         name: "maintenance".into(),
         value: format!("{name} is being worked on").into(),
@@ -252,9 +252,9 @@ fn every_outlook_fits_its_lines_with_long_names() {
             .chars()
             .take(cells - 2)
             .collect();
-        let mut all: Vec<Said> = answers(&name).iter().map(outlook::answer).collect();
-        let mut long: Vec<Said> = vec![];
-        all.extend(nexts(&name).iter().map(|n| outlook::next(n, &Answer::NotSaid)));
+        let mut all: Vec<Sentence> = answers(&name).iter().map(outlook::answer).collect();
+        let mut long: Vec<Sentence> = vec![];
+        all.extend(nexts(&name).iter().map(|n| outlook::next(n, &Answer::NotReported)));
         for death in deaths(&name) {
             let outlook =
                 Outlook { if_primary_died: IfDied::Judged(Box::new(death)), ..Outlook::default() };
@@ -275,7 +275,7 @@ fn every_outlook_fits_its_lines_with_long_names() {
 }
 
 /// Every `Ground`, paired with an `Act` that the engine uses with it.
-fn ways(name: &str) -> Vec<WayOut> {
+fn options(name: &str) -> Vec<RecoveryOption> {
     let node = NodeId::new(name);
     let nodes = vec![node.clone(), NodeId::new("n2")];
     let one = || Act::Mend { node: Some(node.clone()) };
@@ -307,7 +307,7 @@ fn ways(name: &str) -> Vec<WayOut> {
         (Act::Dismiss { plan }, Ground::NotBegun),
         (moves(Proposal::default()), Ground::Shares { what: why() }),
         (Act::Acknowledge, Ground::FailuresKnown { node: node.clone() }),
-        (start(), Ground::NeverHeard),
+        (start(), Ground::NeverSeen),
         (start(), Ground::NotMet),
         (Act::History { member: member.clone(), system: 1, timeline: 2 }, Ground::History),
         (Act::Override { remove: vec![member] }, Ground::OffForGood),
@@ -319,7 +319,7 @@ fn ways(name: &str) -> Vec<WayOut> {
         (Act::Mend { node: None }, Ground::NotInFile { node: node.clone() }),
         (Act::Mend { node: None }, Ground::NotAdopted),
         (one(), Ground::Checks { failing: vec![check.clone(), check] }),
-        (one(), Ground::Amiss { what: why() }),
+        (one(), Ground::HasProblem { what: why() }),
         (one(), Ground::NoVote { why: why() }),
         (one(), Ground::StateLost { nodes: nodes.clone() }),
         (one(), Ground::Full { limit: 97 }),
@@ -362,7 +362,7 @@ fn ways(name: &str) -> Vec<WayOut> {
             | Ground::Shares { .. }
             | Ground::TakesBack { .. }
             | Ground::FailuresKnown { .. }
-            | Ground::NeverHeard
+            | Ground::NeverSeen
             | Ground::NotMet
             | Ground::Silent { .. }
             | Ground::History
@@ -374,23 +374,23 @@ fn ways(name: &str) -> Vec<WayOut> {
             | Ground::NotInFile { .. }
             | Ground::NotAdopted
             | Ground::Checks { .. }
-            | Ground::Amiss { .. }
+            | Ground::HasProblem { .. }
             | Ground::NoVote { .. }
             | Ground::StateLost { .. }
             | Ground::Full { .. }
             | Ground::Alone { .. }
             | Ground::Confirmed { .. }
             | Ground::LetsNobodyIn { .. }
-            | Ground::Words(_) => {}
+            | Ground::Text(_) => {}
         }
     }
-    all.into_iter().map(|(act, ground)| WayOut::new(act, ground)).collect()
+    all.into_iter().map(|(act, ground)| RecoveryOption::new(act, ground)).collect()
 }
 
 #[test]
 fn no_recovery_option_is_cut_with_long_names() {
     for name in ["n1", "a-name-of-some-length", &"long-".repeat(12)] {
-        for mut option in ways(name) {
+        for mut option in options(name) {
             option.keeps = Some(Keeps::Judged);
             let (lease, holder) = (Some(Span::secs(5)), Some(NodeId::new(name)));
             option.takes = Some(Needs { quorum: 2, reachable: 3, lease, holder });
@@ -417,12 +417,12 @@ fn free_text_from_an_older_plane_is_accepted() {
     let old = r#"{"next":"nothing moves by itself","if_primary_died":"if n1 died now → n2",
         "answer":"nothing moves","candidates":[]}"#;
     let outlook: Outlook = serde_json::from_str(old).unwrap();
-    assert_eq!(outlook.next, Next::Words("nothing moves by itself".into()));
-    assert_eq!(outlook.if_primary_died, IfDied::Words("if n1 died now → n2".into()));
+    assert_eq!(outlook.next, Next::Text("nothing moves by itself".into()));
+    assert_eq!(outlook.if_primary_died, IfDied::Text("if n1 died now → n2".into()));
     let old = r#"{"phase":"steady","owner":"nobody","age":7,"deadline":null,"at_deadline":"",
         "ways_out":[{"act":"wait","text":"it passes by itself","needs":"2 voters (3 in reach)"}]}"#;
     let phase: PhaseView = serde_json::from_str(old).unwrap();
-    assert_eq!(phase.ways_out[0].ground, Ground::Words("it passes by itself".into()));
+    assert_eq!(phase.recovery_options[0].ground, Ground::Text("it passes by itself".into()));
     for next in nexts("n1") {
         let text = serde_json::to_string(&next).unwrap();
         assert_eq!(serde_json::from_str::<Next>(&text).unwrap(), next, "{text}");

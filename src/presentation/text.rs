@@ -58,7 +58,7 @@ impl Gauge {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
-    Words(Ink, String),
+    Text(Ink, String),
     Gauge(Ink, Gauge),
 }
 
@@ -77,7 +77,7 @@ impl Clause {
 
 /// A sentence of ranked clauses. Rank 0 is always shown; the highest rank is dropped first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Said {
+pub struct Sentence {
     clauses: Vec<Clause>,
 }
 
@@ -93,7 +93,7 @@ const REST: char = '─';
 /// One rendered line: pieces of text, each with its ink.
 pub type Drawn = Vec<(Ink, String)>;
 
-impl Said {
+impl Sentence {
     /// An empty sentence.
     pub fn new() -> Self {
         Self::default()
@@ -103,7 +103,7 @@ impl Said {
         Self::new().say(Ink::Text, words)
     }
     /// Typesets any text so that a narrow screen can end it at a `; ` or a ` · `, as `wrap` does at a space.
-    pub fn from_words(words: &str, ink: Ink) -> Self {
+    pub fn from_text(words: &str, ink: Ink) -> Self {
         let mut sentence = Self::new();
         for (i, part) in words.split(" · ").enumerate() {
             for (j, clause) in part.split("; ").enumerate() {
@@ -137,13 +137,13 @@ impl Said {
         if let Cow::Owned(escaped) = visible(&words) {
             words = escaped;
         }
-        self.last().push(Piece::Words(ink, words));
+        self.last().push(Piece::Text(ink, words));
         self
     }
     /// Drops the optional clauses that offer `command`.
     #[must_use]
     pub fn without_offer_of(mut self, command: &str) -> Self {
-        let offer = Piece::Words(Ink::Key, command.to_owned());
+        let offer = Piece::Text(Ink::Key, command.to_owned());
         self.clauses.retain(|clause| clause.rank == 0 || !clause.pieces.contains(&offer));
         self
     }
@@ -163,7 +163,7 @@ impl Said {
     /// Appends another sentence, raising its clauses to at least `rank`. If `join` is empty, or the
     /// current clause is still empty, its first clause continues the current one.
     #[must_use]
-    pub fn and(mut self, rank: u8, join: &'static str, other: Said) -> Self {
+    pub fn and(mut self, rank: u8, join: &'static str, other: Sentence) -> Self {
         for (i, mut clause) in other.clauses.into_iter().enumerate() {
             clause.rank = clause.rank.max(rank);
             let goes_on =
@@ -200,7 +200,7 @@ impl Said {
             }
             for piece in &clause.pieces {
                 match piece {
-                    Piece::Words(ink, words) => line.push((*ink, words.clone())),
+                    Piece::Text(ink, words) => line.push((*ink, words.clone())),
                     Piece::Gauge(ink, gauge) => {
                         let (full, rest) = gauge.cells();
                         line.push((*ink, FULL.to_string().repeat(full)));
@@ -254,7 +254,7 @@ impl Said {
     }
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for Sentence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (_, words) in self.drawn(u8::MAX) {
             f.write_str(&words.replace(HARD_SPACE, " "))?;

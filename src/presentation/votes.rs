@@ -5,11 +5,11 @@ use quorate_model::view::{ClusterView, NodeView, Verdict};
 use quorate_model::{Epoch, Span};
 
 /// A report older than this no longer counts as current.
-pub const HEARD: Span = quorate_model::freshness::DECISION;
+pub const SEEN_WITHIN: Span = quorate_model::freshness::DECISION;
 
 /// Whether the node has reported recently. `since` is the age of the view.
-pub fn heard(node: &NodeView, since: Span) -> bool {
-    node.heartbeat_age.is_some_and(|a| a + since < HEARD)
+pub fn is_fresh(node: &NodeView, since: Span) -> bool {
+    node.heartbeat_age.is_some_and(|a| a + since < SEEN_WITHIN)
 }
 
 /// The number of voters to display, and a word for what was counted.
@@ -19,7 +19,7 @@ pub fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
     }
     // Shares need a majority of agents, and no votes.
     if view.nodes.iter().any(|node| node.share.is_some()) {
-        return (view.nodes.iter().filter(|node| heard(node, since)).count(), "reachable");
+        return (view.nodes.iter().filter(|node| is_fresh(node, since)).count(), "reachable");
     }
     let granted: usize = match view.run.as_ref().filter(|r| r.outcome.is_none()) {
         Some(run) => {
@@ -33,7 +33,8 @@ pub fn votes(view: &ClusterView, since: Span) -> (usize, &'static str) {
         None => 0,
     };
     // Without any lease grants, count the voters that could vote.
-    let could = |n: &&NodeView| heard(n, since) && n.report.as_ref().is_some_and(|r| r.vote.votes);
+    let could =
+        |n: &&NodeView| is_fresh(n, since) && n.report.as_ref().is_some_and(|r| r.vote.votes);
     let holder = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
     let holder_failed = holder.is_some_and(|n| n.verdict == Verdict::Failed);
     match view.votes {
@@ -53,7 +54,7 @@ pub(super) fn bound_for(view: &ClusterView, epoch: Epoch, since: Span) -> Option
         let vote = Some(&node.report.as_ref()?.vote).filter(|v| v.epoch == epoch && !v.released)?;
         vote.lease_left.0.checked_sub((node.heartbeat_age? + since).0).map(Span)
     };
-    view.nodes.iter().filter(|n| heard(n, since)).filter_map(left).max()
+    view.nodes.iter().filter(|n| is_fresh(n, since)).filter_map(left).max()
 }
 
 /// Whether the plane reaches too few voters for any node to be primary.

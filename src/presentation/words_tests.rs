@@ -2,19 +2,19 @@
 //! names 20 and 60 cells wide. Unknown variants do not break older readers.
 
 use quorate_model::plan::{Check, Plan};
-use quorate_model::words::sample::{Sample, every};
-use quorate_model::words::{Basis, Begun, Excluded, Finding, Moved, Progress, Proof, Refusal};
+use quorate_model::wording::sample::{Sample, every};
+use quorate_model::wording::{Basis, Begun, Excluded, Finding, Moved, Progress, Proof, Refusal};
 use quorate_model::{Epoch, Member, NotDone};
 use unicode_width::UnicodeWidthStr as _;
 
 use crate::check;
-use crate::text::{Ink, Said, line_of};
+use crate::text::{Ink, Sentence, line_of};
 
 /// The width left next to a label on an 80-column screen.
 const WIDTH: usize = 66;
 
-fn sentences<T: Sample + PartialEq + ToString>(name: &str) -> Vec<Said> {
-    every::<T>(name).iter().map(|one| Said::from_words(&one.to_string(), Ink::Text)).collect()
+fn sentences<T: Sample + PartialEq + ToString>(name: &str) -> Vec<Sentence> {
+    every::<T>(name).iter().map(|one| Sentence::from_text(&one.to_string(), Ink::Text)).collect()
 }
 
 #[test]

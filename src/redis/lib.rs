@@ -37,7 +37,7 @@ use std::time::Duration;
 
 use quorate_adapter::acceptance::Acceptance;
 use quorate_adapter::background::Proving;
-use quorate_adapter::{Asked, ONE_WRITER, Port, Seen, Words};
+use quorate_adapter::{Asked, ONE_WRITER, PeerReports, Port, Seen};
 use quorate_config::AgentConfig;
 use quorate_config::redis::RedisConfig;
 use quorate_config::secret::Secret;
@@ -229,7 +229,7 @@ struct Following {
 struct Driver {
     setup: Setup,
     out: mpsc::Sender<Seen>,
-    words: watch::Receiver<Words>,
+    peer_reports: watch::Receiver<PeerReports>,
     acceptance: watch::Receiver<Acceptance>,
     /// The server's PID, and whether it has exited.
     process: Option<(u32, watch::Receiver<bool>)>,
@@ -270,7 +270,7 @@ async fn run(setup: Setup, mut port: Port) {
         process: recorded.and_then(|process| Some((process.pid, os::watch_exit(process.pid)?))),
         setup,
         out: port.seen,
-        words: port.words,
+        peer_reports: port.peer_reports,
         acceptance: port.acceptance,
         connections: Connections::default(),
         lineage,
@@ -472,7 +472,7 @@ impl Driver {
             killed: stopped.killed,
             remaining: 0,
             final_position: self.resource.demoted,
-            looked: stopped.looked,
+            checked: stopped.checked,
         };
         // What the next start loads is unknown, so there is no position.
         self.resource = Resource {
@@ -480,7 +480,7 @@ impl Driver {
             ended: true,
             stopped: Some(evidence.clone()),
             newest_timeline: Some(newest),
-            deaf: true,
+            receives_no_wal: true,
             restarted: true,
             ..Resource::default()
         };

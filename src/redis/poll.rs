@@ -136,7 +136,7 @@ impl Driver {
         facts.no_offset = placed.as_ref().is_some_and(|placed| !placed.is_exact);
         resource.data = DataFound {
             system: placed.as_ref().map(|placed| placed.system),
-            line: placed.map(|placed| placed.history),
+            history: placed.map(|placed| placed.history),
             ..DataFound::default()
         };
         resource.newest_timeline = Some(self.lineage.newest_timeline());
@@ -156,8 +156,8 @@ impl Driver {
         });
         let resource = &mut self.resource;
         let facts = &mut self.facts;
-        (resource.writable, resource.deaf) = (info.is_primary(), is_detached(info));
-        resource.history = resource.data.line.clone().filter(|_| is_promoted);
+        (resource.writable, resource.receives_no_wal) = (info.is_primary(), is_detached(info));
+        resource.history = resource.data.history.clone().filter(|_| is_promoted);
         facts.replication_id = self.lineage.find(info.replid()).filter(|_| is_promoted).cloned();
         info.version().clone_into(&mut facts.version);
         facts.loading =

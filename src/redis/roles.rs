@@ -277,7 +277,7 @@ impl Driver {
             lineage.close();
             lineage.bind(id);
         })?;
-        (self.resource.deaf, self.resource.demoted) = (false, None);
+        (self.resource.receives_no_wal, self.resource.demoted) = (false, None);
         let tls_port = self.required_tls().await?.map(|tls| tls.port_of(&peer.node));
         let has_tls = tls_port.is_some();
         if self.setup.config.tls.is_none() {
@@ -357,13 +357,14 @@ impl Driver {
         let asking = async {
             loop {
                 let _ = self.out.send(Seen::Asks(node.clone())).await;
-                let fresh = |words: &quorate_adapter::Words| {
-                    let word = words.get(node).filter(|word| word.asked >= began)?;
+                let fresh = |peer_reports: &quorate_adapter::PeerReports| {
+                    let word = peer_reports.get(node).filter(|word| word.asked >= began)?;
                     word.redis.replication_id.clone()
                 };
-                let answered = self.words.wait_for(|words| fresh(words).is_some());
-                if let Ok(Ok(words)) = tokio::time::timeout(POLL_SOON, answered).await
-                    && let Some(id) = fresh(&words)
+                let answered =
+                    self.peer_reports.wait_for(|peer_reports| fresh(peer_reports).is_some());
+                if let Ok(Ok(peer_reports)) = tokio::time::timeout(POLL_SOON, answered).await
+                    && let Some(id) = fresh(&peer_reports)
                 {
                     return id;
                 }

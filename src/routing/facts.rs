@@ -25,7 +25,7 @@ pub struct RouterFacts {
     /// The loop counts as stalled if it has not run for this long.
     pub turns_within: Span,
     /// When the database was last checked; zero if never.
-    pub looked: Timestamp,
+    pub checked: Timestamp,
     /// The newest epoch that this node's voter knows.
     pub epoch: Epoch,
     /// Until when this node may acknowledge writes; `None` if it may not, or is about to stop.
@@ -199,7 +199,7 @@ impl RouterFacts {
         self.unmanaged = unmanaged;
         if let Some(server) = unmanaged {
             (self.writable, self.standby) = (server.is_primary, server.is_standby);
-            (self.state, self.looked) = ("unmanaged", now);
+            (self.state, self.checked) = ("unmanaged", now);
         }
     }
 }

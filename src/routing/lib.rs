@@ -40,7 +40,7 @@ use std::sync::Arc;
 
 use futures_util::future::{AbortHandle, BoxFuture, OptionFuture, abortable, join};
 use quorate_config::AgentConfig;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::route::{Route, RouteReport, VirtualIp};
 use quorate_model::{ClusterId, Digest, Epoch};
 use quorate_os::program;
@@ -156,14 +156,14 @@ impl Routing {
     }
 
     /// What an order asks of the poolers, to be passed to [`Routing::obey`] once it is accepted.
-    pub fn request(&self, order: &Order) -> Option<PauseRequest> {
-        match order {
-            Order::Pause { plan, .. } => Some(Some((
+    pub fn request(&self, instruction: &Instruction) -> Option<PauseRequest> {
+        match instruction {
+            Instruction::Pause { plan, .. } => Some(Some((
                 plan.digest(),
                 Awaited::Target(plan.epoch, plan.diversion.clone().and_then(|to| to.to)),
             ))),
-            Order::PauseForPeer { plan } => Some(Some((plan.clone(), Awaited::PeerPrimary))),
-            Order::Unpause { plan } => self
+            Instruction::PauseForPeer { plan } => Some(Some((plan.clone(), Awaited::PeerPrimary))),
+            Instruction::Unpause { plan } => self
                 .pause
                 .borrow()
                 .as_ref()

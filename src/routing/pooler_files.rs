@@ -18,7 +18,7 @@ use quorate_model::message::{Message, message};
 use quorate_model::pooler_access::{Client, Gap, Rules, ServerRule, Surroundings};
 use quorate_model::route::{AccessRules, Pooler, Route, Unverified};
 use quorate_model::topology::Node;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os as os;
 use quorate_pgclient::lookups::LOOKUP;
 use quorate_pgdata::conf::{is_on_at_start, value_at_start};

@@ -50,7 +50,7 @@ impl Prepared {
         rights: Rights<'a>,
     ) -> Result<(&'a Command, Option<&'a Workflow>), String> {
         let command = rights.commands.find(&self.invocation.name, &self.values)?;
-        if command.words(&self.values)? != self.invocation.words {
+        if command.describe(&self.values)? != self.invocation.words {
             return Err("the command has changed in plane.yaml".into());
         }
         Ok((command, command.workflow(rights.users.rbac())?))
@@ -148,7 +148,7 @@ impl Run {
             },
             made: facts.wall,
             name: call.command.clone(),
-            words: command.words(&values)?,
+            words: command.describe(&values)?,
         };
         let text = format!("has the command {}", invocation.line());
         self.record_step(

@@ -125,7 +125,8 @@ struct CheckEntry {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ActionEntry {
-    order: Spanned<OrderName>,
+    #[serde(rename = "order")]
+    instruction: Spanned<RequestName>,
     node: Option<Text>,
     #[serde(rename = "for")]
     lasting: Option<Text>,
@@ -133,7 +134,7 @@ struct ActionEntry {
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum OrderName {
+enum RequestName {
     Verify,
     Hold,
     EndHold,
@@ -405,20 +406,20 @@ impl<'a> Checker<'a> {
     }
 
     fn action(&self, entry: &ActionEntry) -> Result<Action, Problem> {
-        Ok(match (entry.order.value, &entry.node, &entry.lasting) {
-            (OrderName::Verify, None, None) => Action::Verify,
-            (OrderName::Acknowledge, None, None) => Action::Acknowledge,
-            (OrderName::EndHold, None, None) => Action::EndHold,
-            (OrderName::Hold, None, Some(lasting)) => {
+        Ok(match (entry.instruction.value, &entry.node, &entry.lasting) {
+            (RequestName::Verify, None, None) => Action::Verify,
+            (RequestName::Acknowledge, None, None) => Action::Acknowledge,
+            (RequestName::EndHold, None, None) => Action::EndHold,
+            (RequestName::Hold, None, Some(lasting)) => {
                 Action::Hold(self.duration(lasting, Span::secs(1), HOLD_MAX)?)
             }
-            (OrderName::Drain, Some(node), None) => Action::Drain(self.template(node)?),
-            (OrderName::Restart, Some(node), None) => Action::Restart(self.template(node)?),
-            (OrderName::Undrain, Some(node), None) => Action::Undrain(self.template(node)?),
+            (RequestName::Drain, Some(node), None) => Action::Drain(self.template(node)?),
+            (RequestName::Restart, Some(node), None) => Action::Restart(self.template(node)?),
+            (RequestName::Undrain, Some(node), None) => Action::Undrain(self.template(node)?),
             _ => {
                 let what = "drain, undrain and restart take node, hold takes for, and the other orders \
                             take neither";
-                return Err(self.at(&entry.order, what));
+                return Err(self.at(&entry.instruction, what));
             }
         })
     }

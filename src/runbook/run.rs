@@ -6,12 +6,12 @@ use std::sync::Arc;
 use quorate_model::approval::{ApprovalsView, Remark};
 use quorate_model::event::EventFacts;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::rules::{self, RuleId};
 use quorate_model::runbook::Progress;
 use quorate_model::text::visible;
 use quorate_model::view::{ClusterView, RunView};
-use quorate_model::words::Part;
+use quorate_model::wording::Part;
 use quorate_model::{Digest, Epoch, NodeId, NotDone, WallTime};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -69,7 +69,7 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Submission {
     /// Send this command.
-    Order(PersonOrder),
+    Operate(OperatorRequest),
     /// Make a plan from the first of these proposals that yields a kind the step accepts.
     Plan(Vec<Proposal>),
     /// Become the requester of the plan that the policy proposed.
@@ -285,21 +285,23 @@ impl Run {
     }
 
     /// The command of an `action` step.
-    pub(super) fn order(
+    pub(super) fn operator_request(
         &self,
         action: &Action,
         reason: String,
         facts: Facts<'_>,
-    ) -> Result<PersonOrder, NotDone> {
+    ) -> Result<OperatorRequest, NotDone> {
         let node = |template: &Template| self.node(template, facts).map(NodeId::new);
         Ok(match action {
-            Action::Verify => PersonOrder::Verify { reason },
-            Action::Acknowledge => PersonOrder::Acknowledge { reason },
-            Action::Hold(lasts) => PersonOrder::Hold { lasts: Some(*lasts), reason },
-            Action::EndHold => PersonOrder::Hold { lasts: None, reason },
-            Action::Drain(name) => PersonOrder::Drain { node: node(name)?, reason: Some(reason) },
-            Action::Restart(name) => PersonOrder::Restart { node: node(name)?, reason },
-            Action::Undrain(name) => PersonOrder::Drain { node: node(name)?, reason: None },
+            Action::Verify => OperatorRequest::Verify { reason },
+            Action::Acknowledge => OperatorRequest::Acknowledge { reason },
+            Action::Hold(lasts) => OperatorRequest::Hold { lasts: Some(*lasts), reason },
+            Action::EndHold => OperatorRequest::Hold { lasts: None, reason },
+            Action::Drain(name) => {
+                OperatorRequest::Drain { node: node(name)?, reason: Some(reason) }
+            }
+            Action::Restart(name) => OperatorRequest::Restart { node: node(name)?, reason },
+            Action::Undrain(name) => OperatorRequest::Drain { node: node(name)?, reason: None },
         })
     }
 

@@ -237,7 +237,7 @@ impl Runs {
                         .values(&now)
                         .into_iter()
                         .map(|(name, value)| format!("{name} is {value}"));
-                    let values = quorate_model::words::joined(values, ", ");
+                    let values = quorate_model::wording::joined(values, ", ");
                     return refused(
                         message!("step {id} is not done yet: {values}")
                             .hint("finish it, or skip it with a reason")
@@ -463,7 +463,7 @@ impl Run {
         };
         match self.step().map(|step| &step.body) {
             Some(StepBody::Action(action)) => {
-                self.order(action, reason, facts).map(Submission::Order)
+                self.operator_request(action, reason, facts).map(Submission::Operate)
             }
             _ => self.plan_request(reason, facts),
         }

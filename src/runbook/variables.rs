@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_engine::planning::candidates::FRESH;
 use quorate_health::Assessed as _;
 use quorate_model::finding::{Code, Finding};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::{Blocked, NodeReport};
 use quorate_model::outlook::{IfDied, Then};
 use quorate_model::probe::ProbeStatus;
@@ -16,7 +16,7 @@ use quorate_model::readiness::Slot;
 use quorate_model::supervised::patroni_slot;
 use quorate_model::topology::Strategy;
 use quorate_model::view::{ClusterState, ClusterView, NodeView, StepState, Verdict};
-use quorate_model::words::CheckName;
+use quorate_model::wording::CheckName;
 use quorate_model::{Digest, Span};
 use serde_json::{Value, json};
 
@@ -422,11 +422,11 @@ fn last_move(view: &ClusterView) -> Value {
     })
 }
 
-fn loss_word(loss: &LossAccount) -> &'static str {
+fn loss_word(loss: &LossAssessment) -> &'static str {
     match loss {
-        LossAccount::None { .. } => "none",
-        LossAccount::AtMost { .. } => "at_most",
-        LossAccount::Unknown { .. } => "unknown",
+        LossAssessment::None { .. } => "none",
+        LossAssessment::AtMost { .. } => "at_most",
+        LossAssessment::Unknown { .. } => "unknown",
     }
 }
 

@@ -109,14 +109,14 @@ pub fn edited(
         )
     });
     let rewritten = spliced(&[&format!("{key}:")], entries(new));
-    let mut ways = swapped
+    let mut options = swapped
         .chain([appended])
         .chain(shortened)
         .chain(relisted(text, old, new))
         .chain([rewritten]);
     // The warnings about a way that is not taken would mislead.
     let read = |text: &str| config::Problem::warnings_of(|| config::parse::<Value>(path, text)).0;
-    ways.find(|text| read(text).is_ok_and(|read| read == wanted)).ok_or_else(|| {
+    options.find(|text| read(text).is_ok_and(|read| read == wanted)).ok_or_else(|| {
         SetupError::file(path, format!("cannot be edited; set {key}: {}", flow(new)))
     })
 }

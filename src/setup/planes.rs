@@ -11,7 +11,7 @@ use quorate_config::read_text;
 use quorate_config::yaml::quoted;
 use quorate_model::revision::FILES;
 use quorate_model::topology::{Cluster, Node};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os::files;
 use quorate_wire::address::Address;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use chrono::{NaiveTime, Timelike as _};
 use quorate_config::hba::{POOLER_USER, ROUTE_USER};
 use quorate_config::yaml::quoted;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::bundle::{self, POOLER_PASSWORD, ROUTE_PASSWORD};
 use crate::deployment::POSTGRES_PORT;

@@ -232,7 +232,7 @@ async fn a_revoked_certificate_is_refused_without_a_restart() {
     let revoke = |name, at: &str| {
         Pki::open(out.path()).unwrap().revoke(name).unwrap();
         std::fs::copy(path("authority/ca.pem"), path(at).join("ca.pem")).unwrap();
-        plane.look();
+        plane.observe();
     };
     assert!(connects(&path("users/oncall"), &plane).await);
     revoke("oncall", "plane/plane");
@@ -266,7 +266,7 @@ async fn a_revocation_closes_an_open_connection() {
     for (revoked, stays_open) in [("vote", true), ("oncall", false)] {
         Pki::open(out.path()).unwrap().revoke(revoked).unwrap();
         std::fs::copy(path("authority/ca.pem"), path("plane/plane/ca.pem")).unwrap();
-        plane.look();
+        plane.observe();
         assert_eq!(open.read_u8().await.is_ok(), stays_open, "{revoked}");
     }
 }

@@ -3,7 +3,7 @@
 use quorate_config as config;
 use quorate_model::Span;
 use quorate_model::plan::{PlanKind, Proposal};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::{Cluster, Strategy};
 
 use crate::region_tests::node;
@@ -29,7 +29,7 @@ fn clusters() -> [World; 2] {
 fn dismiss(mut world: World, lost: Option<&str>, case: &str) {
     let plan = world.durable().run.as_ref().unwrap().digest.clone();
     lost.inspect(|standby| world.inject(&Fault::PowerOff(node(standby))));
-    world.operator_requests(PersonOrder::Dismiss { plan, reason: "a test".into() });
+    world.operator_requests(OperatorRequest::Dismiss { plan, reason: "a test".into() });
     world.pass(8);
     world.inject(&Fault::PowerOn(vec![Whom::Powerless]));
     world.inject(&Fault::Hold(None));

@@ -1,7 +1,7 @@
 //! `accept_estimated_loss`, on two databases and a witness.
 
 use quorate_model::Span;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::resilience::{Hint, Lost, Returns};
 
 use crate::chaos::regions::cluster;
@@ -17,7 +17,7 @@ fn accepting(limits: &str) -> WarmCluster {
 fn isolated(limits: &str, seconds: u64) -> WarmCluster {
     let mut warm = accepting(limits);
     warm.inject(&Fault::Cut(node("n1"), [node("n2"), vec![Whom::Plane(0)]].concat(), true));
-    warm.rested(Span::secs(seconds))
+    warm.after_idle(Span::secs(seconds))
 }
 
 /// Why no standby is promoted after the primary's host is lost.
@@ -34,7 +34,7 @@ fn a_lag_within_the_limits_fails_over_with_an_unknown_loss() {
     assert_eq!(row(&losses(&healthy), "n1"), (Returns::Automatic, Lost::Unknown, None));
     for (warm, lag_s) in [(healthy, 0..1), (isolated("max_lag: 5s", 3), 2..5)] {
         let ended = outcome(&warm, Fault::PowerOff(node("n1")));
-        let estimate = ended.account.as_ref().and_then(LossAccount::estimate).unwrap();
+        let estimate = ended.account.as_ref().and_then(LossAssessment::estimate).unwrap();
         assert!(ended.writable && lag_s.contains(&estimate.lag.std().as_secs()), "{estimate}");
     }
 }
@@ -55,7 +55,7 @@ fn the_limit_in_bytes_applies_too() {
 fn a_witness_that_has_forgotten_its_last_renewal_leaves_no_estimate() {
     let mut warm = isolated("max_lag: 5s", 10);
     warm.inject(&Fault::PowerOff(node("n1")));
-    let mut warm = warm.rested(Span::millis(300));
+    let mut warm = warm.after_idle(Span::millis(300));
     warm.inject(&Fault::RestartAgent(node("n3")));
     assert!(refusal(warm).contains("a voter has restarted"));
 }
@@ -81,9 +81,10 @@ fn only_asynchronous_postgresql_takes_the_key() {
 fn a_former_primary_that_is_reachable_supplies_its_commits() {
     let mut warm = accepting("max_lag: 1m");
     warm.inject(&Fault::Cut(node("n1"), node("n2"), true));
-    let mut warm = warm.rested(Span::secs(3));
+    let mut warm = warm.after_idle(Span::secs(3));
     warm.inject(&Fault::KillDatabase(node("n1")));
-    let view = after(warm.rested(Span::millis(50)), Fault::Heal).rested(Span::secs(10)).view();
+    let view =
+        after(warm.after_idle(Span::millis(50)), Fault::Heal).after_idle(Span::secs(10)).view();
     assert!(view.primary.is_some());
     let loss = view.run.map(|run| run.body.loss);
     assert!(loss.as_ref().is_none_or(|loss| loss.within(0)), "{loss:?}");

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use quorate_control::{Answer, Controller, Saved, Setup};
 use quorate_engine::{Decision, Effect, Engine, Input};
 use quorate_messages::{CallReply, CallRequest};
-use quorate_model::command::{CommandReply, HistoryOrder, OverrideOrder, VoterOrder};
+use quorate_model::command::{CommandReply, HistoryDeclaration, OverrideRequest, VoterRequest};
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::{Approval, Plan, Proposal};
 use quorate_model::record::Durable;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::{Digest, Member, NotDone, Span, Timestamp, VoterSet, WallTime};
 
 use crate::net::Carries;
@@ -264,15 +264,15 @@ impl World {
         let demoted = pending.plan.demoted().map_or(String::new(), |n| n.as_str().to_owned());
         let approval =
             self.keys[0].approve_with(digest.clone(), OPERATOR, "simulated", expires, nonce);
-        let order = PersonOrder::Execute { plan: digest.clone(), demoted, approval };
-        let _ = self.operator_sends(plane, order);
+        let request = OperatorRequest::Execute { plan: digest.clone(), demoted, approval };
+        let _ = self.operator_sends(plane, request);
     }
 
     /// The operator requests a plan and confirms it, by default one second later.
     pub(super) fn operator_proposes(&mut self, proposal: Proposal) {
         let before = self.approve_after;
         self.approve_after = Some(before.unwrap_or(Span::secs(1)));
-        self.operator_requests(PersonOrder::Propose(Proposal {
+        self.operator_requests(OperatorRequest::Propose(Proposal {
             reason: "simulated".into(),
             ..proposal
         }));
@@ -280,8 +280,12 @@ impl World {
     }
 
     /// Sends a request as the simulated operator. A refusal is added to the event log.
-    fn operator_sends(&mut self, plane: usize, order: PersonOrder) -> Result<CallReply, NotDone> {
-        let reply = self.plane_request(plane, OPERATOR, &CallRequest::Order(order));
+    fn operator_sends(
+        &mut self,
+        plane: usize,
+        request: OperatorRequest,
+    ) -> Result<CallReply, NotDone> {
+        let reply = self.plane_request(plane, OPERATOR, &CallRequest::Operate(request));
         reply.inspect_err(|refusal| self.fact(OPERATOR, 0, refusal.to_string()))
     }
 
@@ -292,9 +296,9 @@ impl World {
     pub(super) fn operator_plans(
         &mut self,
         plane: usize,
-        order: PersonOrder,
+        request: OperatorRequest,
     ) -> Result<Plan, String> {
-        match self.operator_sends(plane, order).map_err(|refusal| refusal.why)? {
+        match self.operator_sends(plane, request).map_err(|refusal| refusal.why)? {
             CallReply::Plan { plan, .. } => Ok(*plan),
             _ => Err("the request did not produce a plan".into()),
         }
@@ -313,20 +317,20 @@ impl World {
         &mut self,
         shown: &quorate_engine::evacuation::Move,
     ) -> Result<u64, String> {
-        let order = shown.order("rehearsal");
+        let instruction = shown.request("rehearsal");
         let plane = (0..self.planes.len())
             .find(|p| self.planes[*p].is_up())
             .ok_or("no control plane is running")?;
-        let plan = self.operator_plans(plane, order)?;
+        let plan = self.operator_plans(plane, instruction)?;
         quorate_engine::evacuation::still_fits(shown, &plan)?;
         let (number, digest) = (plan.number, plan.digest());
         self.operator_approves(plane, &digest);
         Ok(number)
     }
 
-    pub(super) fn operator_requests(&mut self, order: PersonOrder) {
+    pub(super) fn operator_requests(&mut self, request: OperatorRequest) {
         if let Some(plane) = (0..self.planes.len()).find(|p| self.planes[*p].is_up()) {
-            let _ = self.operator_sends(plane, order);
+            let _ = self.operator_sends(plane, request);
         }
     }
 
@@ -337,7 +341,7 @@ impl World {
             .filter_map(|p| p.engine())
             .find_map(|e| e.snapshot().pending.as_ref());
         if let Some(plan) = pending.map(|p| p.digest.clone()) {
-            self.operator_requests(PersonOrder::Dismiss { plan, reason: "simulated".into() });
+            self.operator_requests(OperatorRequest::Dismiss { plan, reason: "simulated".into() });
         }
     }
 
@@ -364,15 +368,15 @@ impl World {
             .map(|r| r.vote.epoch)
             .fold(view.epoch, std::cmp::max);
         let left = VoterSet { version: voters.override_version(newest), members };
-        let order = OverrideOrder {
+        let instruction = OverrideRequest {
             cluster,
             left,
             remove,
             accept_unknown_loss: true,
             reason: "simulated".into(),
         };
-        let approvals = self.signed_by_both(&order.digest());
-        self.operator_requests(PersonOrder::Override { order, approvals });
+        let approvals = self.signed_by_both(&instruction.digest());
+        self.operator_requests(OperatorRequest::Override { instruction, approvals });
     }
 
     /// The signatures of both operators, each with their own key.
@@ -389,7 +393,7 @@ impl World {
     pub(super) fn operators_sign_history(&mut self, host: usize) {
         let here = &self.hosts[host];
         let Some(engine) = self.planes.iter().find_map(|p| p.engine()) else { return };
-        let order = HistoryOrder {
+        let instruction = HistoryDeclaration {
             cluster: self.cluster.cluster_id.clone(),
             member: here.record.me.clone(),
             system: here.db.system,
@@ -397,8 +401,8 @@ impl World {
             over: engine.view().last_epoch(),
             reason: "simulated".into(),
         };
-        let approvals = self.signed_by_both(&order.digest());
-        self.operator_requests(PersonOrder::History { order, approvals });
+        let approvals = self.signed_by_both(&instruction.digest());
+        self.operator_requests(OperatorRequest::History { instruction, approvals });
     }
 
     /// The operator changes the voter set through the plane.
@@ -416,7 +420,7 @@ impl World {
             Membership::Readmit => (former.filter(|f| *f != now), Some(now)),
         };
         let from_version = holder.vote.voters_version;
-        let order = VoterOrder {
+        let instruction = VoterRequest {
             cluster: self.cluster.cluster_id.clone(),
             from_version,
             remove,
@@ -426,8 +430,8 @@ impl World {
         let nonce = u128::from(self.now.0).to_be_bytes();
         let expires = WallTime(self.wall().0 + APPROVAL_MS);
         let approval =
-            self.keys[0].approve_with(order.digest(), OPERATOR, "simulated", expires, nonce);
-        self.operator_requests(PersonOrder::Voters { order, approval });
+            self.keys[0].approve_with(instruction.digest(), OPERATOR, "simulated", expires, nonce);
+        self.operator_requests(OperatorRequest::Voters { instruction, approval });
     }
 
     pub(super) fn client_writes(&mut self) {

@@ -176,7 +176,7 @@ pub fn record(
         });
     Ok(Recording {
         runbook: own.map(|own| own.title.clone()).or(runbook.map(|one| one.title)),
-        has_operator: scenario.person_confirms_after.is_some(),
+        has_operator: scenario.operator_confirms_after.is_some(),
         steps,
         outcome,
         assessed,

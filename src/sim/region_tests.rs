@@ -5,11 +5,11 @@ use std::path::Path;
 use quorate_config as config;
 use quorate_health::Assessed as _;
 use quorate_model::Span;
-use quorate_model::command::AloneOrder;
-use quorate_model::loss::LossAccount;
+use quorate_model::command::CommitAloneRequest;
+use quorate_model::loss::LossAssessment;
 use quorate_model::message::Message;
 use quorate_model::protection::Domain;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::resilience::{DomainLoss, Hint, Lost, Place, Places, Returns};
 use quorate_model::view::ClusterState;
 
@@ -33,7 +33,7 @@ fn region(name: &str) -> Vec<Whom> {
 
 pub(super) fn after(mut warm: WarmCluster, fault: Fault) -> WarmCluster {
     warm.inject(&fault);
-    warm.rested(Span::secs(8))
+    warm.after_idle(Span::secs(8))
 }
 
 pub(super) fn outcome(warm: &WarmCluster, fault: Fault) -> Outcome {
@@ -119,7 +119,7 @@ fn a_fallback_is_degraded_and_never_proves_zero_loss_for_its_region() {
     let dead = after(dead, Fault::StartPlane(0));
     assert_eq!(dead.view().primary, None);
     let forced = outcome(&dead, Fault::Switchover(None, true));
-    assert!(matches!(forced.account, Some(LossAccount::Unknown { .. })), "{:?}", forced.account);
+    assert!(matches!(forced.account, Some(LossAssessment::Unknown { .. })), "{:?}", forced.account);
     assert!(forced.writable && !forced.lost.is_empty());
 
     let healed = after(local, Fault::Heal);
@@ -146,8 +146,8 @@ fn a_drained_standby_may_leave_its_primary_alone() {
     let drains = |keys| {
         let mut warm = warm_cluster(&[2, 0], keys);
         let reason = Some("patch".into());
-        warm.world_mut().operator_requests(PersonOrder::Drain { node: "n2".into(), reason });
-        warm.rested(Span::secs(1)).view().nodes[1].drained.is_some()
+        warm.world_mut().operator_requests(OperatorRequest::Drain { node: "n2".into(), reason });
+        warm.after_idle(Span::secs(1)).view().nodes[1].drained.is_some()
     };
     assert_eq!(["", ALONE].map(drains), [false, true]);
 }
@@ -156,11 +156,15 @@ fn a_drained_standby_may_leave_its_primary_alone() {
 fn two_operators_let_a_primary_commit_alone_once() {
     let request = |mut warm: WarmCluster, stage| {
         let (view, world) = (warm.view(), warm.world_mut());
-        let order =
-            AloneOrder { cluster: view.cluster, epoch: view.epoch, stage, reason: "outage".into() };
-        let approvals = world.signed_by_both(&order.digest());
-        world.operator_requests(PersonOrder::CommitAlone { order, approvals });
-        warm.rested(Span::secs(2))
+        let instruction = CommitAloneRequest {
+            cluster: view.cluster,
+            epoch: view.epoch,
+            stage,
+            reason: "outage".into(),
+        };
+        let approvals = world.signed_by_both(&instruction.digest());
+        world.operator_requests(OperatorRequest::CommitAlone { instruction, approvals });
+        warm.after_idle(Span::secs(2))
     };
     let stage = |warm: &WarmCluster| {
         warm.view().nodes[0].report.as_ref().unwrap().sync_stage().unwrap().number
@@ -186,8 +190,8 @@ fn a_replica_has_no_vote_is_never_promoted_and_finds_a_new_upstream() {
     cluster.nodes.push(regions::replica(&cluster, "n3"));
     cluster.nodes[3].priority = 1_000;
     let policy = config::policy::parse(Path::new("policy.yaml"), POLICY, &cluster).unwrap();
-    let warm =
-        WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true).rested(Span::secs(2));
+    let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, true)
+        .after_idle(Span::secs(2));
     let upstream = |warm: &WarmCluster| {
         let report = warm.view().nodes[3].report.clone().unwrap();
         report.resource.receiving_from.map(|node| node.to_string()).unwrap_or_default()
@@ -197,7 +201,7 @@ fn a_replica_has_no_vote_is_never_promoted_and_finds_a_new_upstream() {
         (ClusterState::Healthy, 3, "n3".into())
     );
     for fault in [Fault::PowerOff(node("n3")), Fault::HangDatabase(node("n3"))] {
-        assert_eq!(upstream(&after(warm.clone(), fault).rested(Span::secs(4))), "n1");
+        assert_eq!(upstream(&after(warm.clone(), fault).after_idle(Span::secs(4))), "n1");
     }
     let failed_over = after(warm.clone(), Fault::PowerOff(node("n1")));
     assert_eq!(
@@ -299,7 +303,7 @@ fn a_route_that_fails_a_minute_after_a_regional_failover_offers_the_way_back() {
     assert_eq!(found(&failed_over, 30, RouteState::Failed), None);
     assert_eq!(found(&failed_over, 61, RouteState::Routed), None);
     assert_eq!(found(&failed_over, 61, RouteState::Failed), Some(false));
-    let returned = after(failed_over, Fault::PowerOn(region("r1"))).rested(Span::secs(20));
+    let returned = after(failed_over, Fault::PowerOn(region("r1"))).after_idle(Span::secs(20));
     assert_eq!(found(&returned, 61, RouteState::Failed), Some(true));
 }
 
@@ -311,7 +315,9 @@ fn a_partition_between_the_regions_is_named_and_never_called_safe() {
     let view = split.view();
     assert_eq!(answers::cause(&view).to_string(), "n3 and n4 cannot reach the primary");
     assert!(answers::data(&view).to_string().starts_with("At risk: only r1 "));
-    assert!(recovery_options::ways(&view, "")[0].short.starts_with("repair the network from n3"));
+    assert!(
+        recovery_options::options(&view, "")[0].short.starts_with("repair the network from n3")
+    );
 
     // n2 has the commits but no majority, and the others cannot fetch them.
     let blocked = after(split, Fault::PowerOff(node("n1")));
@@ -335,7 +341,7 @@ fn a_recovery_on_the_last_host_is_verified_and_asks_for_replacements() {
     let lost = [node("n1"), node("n2")].concat();
     let faults = [
         Fault::PowerOff(lost.clone()),
-        Fault::Person(Some(Span::secs(1))),
+        Fault::Operator(Some(Span::secs(1))),
         Fault::Override(lost),
         Fault::Switchover(None, true),
     ];

@@ -1,13 +1,13 @@
 //! One run of a scenario: warm up the cluster, inject the faults, collect the outcome.
 
 use quorate_engine::Engine;
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::Plan;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::resilience::{DomainLoss, Places};
 use quorate_model::topology::{Cluster, Policy};
 use quorate_model::view::{ClusterView, Explanation, Outcome as RunOutcome, Phase};
-use quorate_model::words::Part;
+use quorate_model::wording::Part;
 use quorate_model::{Epoch, NodeId, Span, Timestamp};
 use serde::Serialize;
 
@@ -49,7 +49,7 @@ pub struct Outcome {
     /// Recovery time of the last role change, as measured by the plane.
     pub(crate) rto: Option<Span>,
     /// Data-loss assessment of the last role change.
-    pub account: Option<LossAccount>,
+    pub account: Option<LossAssessment>,
     /// How the former primary was fenced.
     pub(crate) fence: Option<FenceRung>,
     /// How the last role change ended; `None` if none finished.
@@ -110,7 +110,7 @@ impl WarmCluster {
 
     /// Runs the cluster without faults for `rest` longer.
     #[must_use]
-    pub(crate) fn rested(mut self, rest: Span) -> Self {
+    pub(crate) fn after_idle(mut self, rest: Span) -> Self {
         let until = self.world.now + rest;
         self.world.run_until(until);
         self
@@ -121,7 +121,7 @@ impl WarmCluster {
     pub(super) fn until(mut self, seen: impl Fn(&ClusterView) -> bool, most: Span) -> Self {
         let end = self.world.now + most;
         while !seen(self.engine().view()) && self.world.now < end {
-            self = self.rested(Span::millis(100));
+            self = self.after_idle(Span::millis(100));
         }
         self
     }
@@ -162,15 +162,15 @@ impl WarmCluster {
     ///
     /// # Errors
     /// The reason why no plan was made.
-    pub fn propose(&self, order: PersonOrder) -> Result<Plan, String> {
-        self.world.clone().operator_plans(0, order)
+    pub fn propose(&self, request: OperatorRequest) -> Result<Plan, String> {
+        self.world.clone().operator_plans(0, request)
     }
 
     /// Requests a verification write, as an operator would, and returns the checks one second
     /// later.
     pub fn verify_by_a_write(&self) -> (Vec<Part>, u64) {
         let mut world = self.world.clone();
-        world.operator_requests(PersonOrder::Verify {
+        world.operator_requests(OperatorRequest::Verify {
             reason: "requested on the command line".into(),
         });
         let until = world.now + Span::secs(1);
@@ -182,10 +182,10 @@ impl WarmCluster {
     ///
     /// # Errors
     /// The reason why no plan was made.
-    pub fn carry_out(&self, order: PersonOrder) -> Result<(Plan, Outcome), String> {
+    pub fn carry_out(&self, request: OperatorRequest) -> Result<(Plan, Outcome), String> {
         let mut warm = self.clone();
         warm.world.keep_facts = true;
-        warm.confirmed(&order, 1)
+        warm.confirmed(&request, 1)
     }
 
     /// Like `carry_out`, but with the given seed and after a short random delay.
@@ -194,10 +194,10 @@ impl WarmCluster {
     /// The reason why no plan was made.
     pub(crate) fn rehearse(
         &self,
-        order: &PersonOrder,
+        request: &OperatorRequest,
         seed: u64,
     ) -> Result<(Plan, Outcome), String> {
-        self.reseeded(seed).confirmed(order, seed)
+        self.reseeded(seed).confirmed(request, seed)
     }
 
     /// A reseeded copy, advanced by a random delay so that faults are not aligned with heartbeats.
@@ -205,18 +205,18 @@ impl WarmCluster {
         let mut warm = self.clone();
         warm.world.random = crate::random::Random::new(seed);
         let moment = warm.world.random.span(Span::ZERO, Span::millis(250));
-        warm.rested(moment)
+        warm.after_idle(moment)
     }
 
-    fn confirmed(self, order: &PersonOrder, seed: u64) -> Result<(Plan, Outcome), String> {
+    fn confirmed(self, request: &OperatorRequest, seed: u64) -> Result<(Plan, Outcome), String> {
         let mut world = self.world;
-        let plan = world.operator_plans(0, order.clone())?;
+        let plan = world.operator_plans(0, request.clone())?;
         world.operator_approves(0, &plan.digest());
         let scenario = Scenario {
             name: "dry run".into(),
             story: "An operator confirms the plan.".into(),
             run_for: None,
-            person_confirms_after: None,
+            operator_confirms_after: None,
             needs: vec![],
             events: vec![],
             expect: vec![],
@@ -263,7 +263,7 @@ pub(super) fn play_with(
     let begin = world.now;
     let before = (world.primary(), world.epoch());
     world.first = before.0;
-    world.approve_after = scenario.person_confirms_after;
+    world.approve_after = scenario.operator_confirms_after;
     world.oracle.watch(begin);
     for (line, (at, fault)) in scenario.events.iter().enumerate() {
         world.script.push(fault.clone());
@@ -364,7 +364,7 @@ fn holds(world: &World, expected: &Expectation, outcome: &Outcome) -> bool {
         Expectation::NothingLost => outcome.lost.is_empty(),
         Expectation::Rule(rule) => world.records.iter().any(|(_, r)| r.rule == *rule),
         Expectation::NotRule(rule) => !world.records.iter().any(|(_, r)| r.rule == *rule),
-        Expectation::Says(words) => world.records.iter().any(|(_, r)| r.text.contains(words)),
+        Expectation::Shows(words) => world.records.iter().any(|(_, r)| r.text.contains(words)),
     }
 }
 

@@ -7,7 +7,7 @@ use quorate_config as config;
 use quorate_model::Span;
 use quorate_model::injected_bugs::{self, Bug};
 use quorate_model::plan::{Plan, PlanKind, Proposal};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::{Cluster, Policy, Strategy};
 
 use super::*;
@@ -151,8 +151,8 @@ fn a_pending_failover_is_simulated_as_a_failover() {
         let like_it = whatif::stand(&cluster, &policy, &view);
         whatif::rehearse(&like_it, plan, view.made, || {}).unwrap()
     };
-    let order = PersonOrder::Propose(Proposal::default());
-    let planned = rehearse(&warm, &warm.propose(order).unwrap());
+    let request = OperatorRequest::Propose(Proposal::default());
+    let planned = rehearse(&warm, &warm.propose(request).unwrap());
     assert_eq!((planned.read_only, planned.stayed), (0, 0));
     warm.inject(&Fault::PowerOff(vec![Whom::Primary]));
     let warm = warm.until(|view| view.plan.is_some(), Span::secs(60));
@@ -354,17 +354,17 @@ fn planted_bugs_are_found() {
         (Bug::OldGuard, Place::Scenario("guard_of_the_volume_before")),
         (Bug::StoppedByPath, Place::Scenario("directory_renamed_under_a_primary")),
         (Bug::TrustsTheCache, Place::Scenario("voter_whose_store_fails")),
-        (Bug::LeavesStrays, Place::Scenario("started_by_hand_after_its_death")),
+        (Bug::LeavesRoguePrimaries, Place::Scenario("started_by_hand_after_its_death")),
         (Bug::NoMark, Place::Scenario("another_clusters_data")),
         (Bug::NoMark, Place::Scenario("older_backup_of_the_only_confirmer")),
         (Bug::NoMark, Place::Scenario("older_backup_of_a_lone_primary")),
-        (Bug::AnyLog, Place::Scenario("copy_run_by_hand_under_a_lone_primary")),
-        (Bug::AnyLog, Place::Scenario("copy_run_by_hand_of_the_only_confirmer")),
-        (Bug::AnyLine, Place::Scenario("promoted_by_hand_and_furthest")),
+        (Bug::AnyWal, Place::Scenario("copy_run_by_hand_under_a_lone_primary")),
+        (Bug::AnyWal, Place::Scenario("copy_run_by_hand_of_the_only_confirmer")),
+        (Bug::AnyTimeline, Place::Scenario("promoted_by_hand_and_furthest")),
         (Bug::UnguardedForEver, Place::Scenario("guard_cannot_be_started")),
-        (Bug::DoubtForgotten, Place::Scenario("commits_that_do_not_wait")),
-        (Bug::ClaimsWithoutDoubt, Place::Day(6_002_490)),
-        (Bug::TrustsItsOrder, Place::Scenario("synchronous_set_emptied_by_hand")),
+        (Bug::WarningForgotten, Place::Scenario("commits_that_do_not_wait")),
+        (Bug::ClaimsWithoutWarning, Place::Day(6_002_490)),
+        (Bug::TrustsItsSetting, Place::Scenario("synchronous_set_emptied_by_hand")),
         (Bug::AnyProof, Place::Scenario("verified_by_an_old_proof")),
         (Bug::ArchiveWhileCut, Place::Scenario("confirmer_came_back_as_another")),
         (Bug::BelievesTheLog, Place::Scenario("primary_failure")),

@@ -5,7 +5,7 @@ use quorate_incident::{Incidents, Observation};
 use quorate_model::Span;
 use quorate_model::incident::IncidentRequest;
 use quorate_model::plan::{PlanKind, Proposal, StepKind};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::upgrade::{Stage, Upgrade};
 use quorate_model::view::Outcome;
 
@@ -207,7 +207,7 @@ fn a_failed_or_dismissed_upgrade_is_rolled_back_and_can_be_repeated() {
     let mut failing = world.clone();
     failing.inject(&Fault::CorruptDisk(node("n1")));
     let plan = world.durable().run.as_ref().unwrap().digest.clone();
-    world.operator_requests(PersonOrder::Dismiss { plan, reason: "too slow".into() });
+    world.operator_requests(OperatorRequest::Dismiss { plan, reason: "too slow".into() });
     for world in [&mut failing, &mut world] {
         assert_eq!(world.recovers("an abort"), SYSTEM);
         assert_eq!(world.last_run().unwrap().outcome, Some(Outcome::RolledBack));
@@ -221,7 +221,8 @@ fn the_primary_resumes_on_its_old_data_after_an_abort_without_a_standby() {
     let mut world = begun(&[2, 0], true).at_stage(Stage::Converting);
     world.inject(&Fault::PowerOff(node("n2")));
     let plan = world.durable().run.as_ref().unwrap().digest.clone();
-    world.operator_requests(PersonOrder::Dismiss { plan, reason: "the standby is lost".into() });
+    world
+        .operator_requests(OperatorRequest::Dismiss { plan, reason: "the standby is lost".into() });
     world.reach("the old primary", |world| world.hosts[0].accepts_writes());
     assert_eq!(world.recovers("a lost standby"), SYSTEM);
 }
@@ -324,7 +325,7 @@ fn a_restart_of_the_new_primary_is_not_reported_as_a_loss() {
 fn a_dismissal_after_the_promotion_ends_only_the_plan() {
     let mut world = begun(&[3], false).at_step(StepKind::Follow);
     let plan = world.durable().run.as_ref().unwrap().digest.clone();
-    world.operator_requests(PersonOrder::Dismiss { plan, reason: "too slow".into() });
+    world.operator_requests(OperatorRequest::Dismiss { plan, reason: "too slow".into() });
     assert_eq!(world.last_run().unwrap().outcome, Some(Outcome::Unproved));
     assert_eq!(world.recovers("a late dismissal"), UPGRADED);
 }

@@ -4,7 +4,7 @@
 use quorate_model::constraints::{Promotion, PromotionRule};
 use quorate_model::outlook::Rehearsed;
 use quorate_model::plan::{Plan, PlanKind, Proposal};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::{Cluster, DeclaredStatus, Policy, Role, Strategy};
 use quorate_model::view::{ClusterView, NodeView, Verdict};
 use quorate_model::{NodeId, Span, WallTime};
@@ -111,7 +111,7 @@ pub fn declared(
         policy.strategy = Strategy::Manual;
     }
     let off: Vec<NodeId> = with(DeclaredStatus::Failed).map(|n| n.node_id.clone()).collect();
-    without(WarmCluster::new(cluster, &policy, conditions, 1, keep_facts).rested(rest), &off)
+    without(WarmCluster::new(cluster, &policy, conditions, 1, keep_facts).after_idle(rest), &off)
 }
 
 /// Powers nodes off and waits until the plane knows. They ran first: silence counts as a failure
@@ -140,11 +140,11 @@ pub fn rehearse(
     let to = (!resume).then(|| plan.to.node.clone());
     let accept_unknown_loss = plan.accept_unknown_loss;
     let asked = Proposal { to, resume, accept_unknown_loss, ..Proposal::default() };
-    let order = PersonOrder::Propose(asked);
+    let request = OperatorRequest::Propose(asked);
     let samples: Option<Vec<Sample>> = (0..RUNS)
         .map(|seed| {
             rest();
-            let (made, outcome) = warm.rehearse(&order, seed).ok()?;
+            let (made, outcome) = warm.rehearse(&request, seed).ok()?;
             let same = made.kind == kind && made.to.node == plan.to.node;
             same.then(|| Sample::from(&outcome))
         })
@@ -168,7 +168,7 @@ pub(super) fn scenario(name: &str, fault: Fault) -> Scenario {
         name: name.into(),
         story: String::new(),
         run_for: None,
-        person_confirms_after: None,
+        operator_confirms_after: None,
         needs: vec![],
         events: vec![(Span::ZERO, fault)],
         expect: vec![],

@@ -92,7 +92,7 @@ pub(super) enum Event {
     /// Time for a heartbeat.
     Beat { host: usize, born: u64 },
     /// The adapter runs a health check of its database.
-    Look { host: usize, born: u64 },
+    ServerPoll { host: usize, born: u64 },
     /// The adapter's next step.
     Step { host: usize, born: u64, step: u64 },
     /// The adapter learns that the server's processes are gone.
@@ -281,7 +281,7 @@ impl World {
                     sync: sync.clone().into(),
                     won: true,
                     promoted: true,
-                    doubt: quorate_model::loss::Doubt::default(),
+                    durability_warning: quorate_model::loss::DurabilityWarning::default(),
                 }],
                 ..host.record.clone()
             };
@@ -515,7 +515,7 @@ impl World {
         let (host, of_agent) = match &event {
             Event::Wake { host, .. }
             | Event::Beat { host, .. }
-            | Event::Look { host, .. }
+            | Event::ServerPoll { host, .. }
             | Event::Step { host, .. }
             | Event::Died { host, .. } => (Some(*host), true),
             Event::Ask { to, .. } | Event::Answer { to, .. } | Event::Command { to, .. } => {
@@ -568,7 +568,7 @@ impl World {
         match event {
             Event::Wake { host, born } => self.agent_wake(host, born),
             Event::Beat { host, born } => self.agent_beat(host, born),
-            Event::Look { host, born } => self.agent_health_check(host, born),
+            Event::ServerPoll { host, born } => self.agent_health_check(host, born),
             Event::Step { host, born, step } => self.adapter_step(host, born, step),
             Event::Died { host, born } => self.adapter_died(host, born),
             Event::Ask { to, from, born, message, sent } => {

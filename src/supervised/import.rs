@@ -223,7 +223,7 @@ impl Import {
                         "recovery_conf" => format!(
                             "the leader lacks postgresql.recovery_conf ({}), which Patroni writes only on \
                              replicas; add that to postgresql.base.conf on every member",
-                            quorate_model::words::joined(fields(value).map(|(name, _)| name), ", ")
+                            quorate_model::wording::joined(fields(value).map(|(name, _)| name), ", ")
                         ),
                         "parameters" | "pg_hba" | "pg_ident" => format!(
                             "postgresql.{key} stays in each server's files, as Patroni wrote it"

@@ -9,7 +9,7 @@ use quorate_health as health;
 use quorate_health::{History, Sources, Trends};
 use quorate_model::plan::{Plan, Proposal};
 use quorate_model::record::{ChainedRecord, Record};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::supervised::{Attempt, Event, Observation, Supervisor, Tool};
 use quorate_model::topology::{Cluster, Node};
 use quorate_model::view::{ClusterView, Maker};
@@ -165,7 +165,7 @@ impl Observer {
 
     fn assessed(&self, history: Option<&History>) -> ClusterView {
         let mut view = self.engine.view().clone();
-        view.source = Maker::Words(self.engine.supervisor().map_or("", Tool::name).into());
+        view.source = Maker::Text(self.engine.supervisor().map_or("", Tool::name).into());
         view.records = self.records.iter().cloned().collect();
         view.record_count = view.records.last().map_or(0, |last| last.number);
         let sources = Sources {
@@ -186,7 +186,10 @@ impl Observer {
     /// Why there can be none.
     pub fn plan(&mut self, proposal: Proposal) -> Result<Plan, quorate_model::NotDone> {
         self.engine.would_propose("operator", &proposal)?;
-        self.feed(Input::Person { who: "operator".into(), order: PersonOrder::Propose(proposal) });
+        self.feed(Input::Operator {
+            who: "operator".into(),
+            instruction: OperatorRequest::Propose(proposal),
+        });
         self.engine
             .view()
             .plan

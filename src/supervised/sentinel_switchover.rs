@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use quorate_model::Span;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::supervised::{Attempt, Server, Setting};
-use quorate_model::words::Basis;
+use quorate_model::wording::Basis;
 use quorate_os as os;
 use quorate_wire::redis::{Connection, Info, host_and_port};
 
@@ -42,7 +42,7 @@ async fn within<T, F: Future<Output = Option<T>>>(
 }
 
 /// `held` and `last` are the old master's state when it was paused and just before its demotion.
-fn loss(from: &Server, held: &Info, last: &Info, promoted: &Info) -> Option<LossAccount> {
+fn loss(from: &Server, held: &Info, last: &Info, promoted: &Info) -> Option<LossAssessment> {
     let only_pings = last.offset().checked_sub(held.offset())?.is_multiple_of(PING_BYTES);
     let reached = promoted.number("second_repl_offset")?.checked_sub(1)?;
     let has_all = promoted.text("master_replid2") == held.replid() && reached >= held.offset();

@@ -186,7 +186,7 @@ impl Credentials {
     }
 
     /// Reads the files again if they changed. May wait for the disk.
-    pub fn look(&self) {
+    pub fn observe(&self) {
         // Only one check runs at a time, so that a hung disk blocks only one thread.
         let Ok(mut known) = self.0.reading.try_lock() else { return };
         let found = stamps(&self.0.files, self.0.renewed.as_ref());
@@ -251,9 +251,9 @@ impl Credentials {
     /// Reloads the files if they changed, waiting at most `READ_MAX` for the disk.
     pub async fn refresh(&self) {
         let me = self.clone();
-        let look = tokio::task::spawn_blocking(move || me.look());
+        let observe = tokio::task::spawn_blocking(move || me.observe());
         // After a timeout, the previous credentials stay in use.
-        let _ = tokio::time::timeout(READ_MAX, look).await;
+        let _ = tokio::time::timeout(READ_MAX, observe).await;
     }
 
     /// Refreshes the credentials and returns them, for a new connection.

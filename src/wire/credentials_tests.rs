@@ -70,7 +70,7 @@ fn a_renewal_that_peers_would_reject_is_refused() {
         let mut own = params("node-1", 48);
         change(&mut own);
         install(issuer, &own);
-        credentials.look();
+        credentials.observe();
         let refused = credentials.0.reading.lock().unwrap().refused.clone();
         (hours_left(&credentials.certificates(WallTime(0))[0]), refused)
     };

@@ -189,8 +189,9 @@ mod tests {
 
     #[test]
     fn a_command_of_a_later_release_is_refused_by_its_id() {
-        use quorate_model::command::{Command, Order};
-        let known = ToAgent::Command(Command { id: "c/1/2/arm/1".into(), order: Order::Prove });
+        use quorate_model::command::{Command, Instruction};
+        let known =
+            ToAgent::Command(Command { id: "c/1/2/arm/1".into(), instruction: Instruction::Prove });
         let mut envelope = seal("to-agent", &known);
         envelope.body = String::from_utf8(envelope.body).unwrap().replace("prove", "new").into();
         assert!(open::<ToAgent>("to-agent", &envelope).is_err());

@@ -152,7 +152,7 @@ impl Credentials {
             };
             unfit.map_or(Ok(()), |why| Err(format!("the new certificate is refused: {why}")))
         })?;
-        self.look();
+        self.observe();
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl Credentials {
                 .map(drop)
                 .map_err(|error| error.to_string())
         })?;
-        self.look();
+        self.observe();
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ use quorate_lab::measure::{self, Event};
 use quorate_lab::{Lab, Options};
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::record::ChainVerdict;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_store::{Batch, Sqlite, Store as _};
 use quorate_wire::Client;
 
@@ -80,13 +80,13 @@ fn rounds(lab: &mut Lab, runtime: &tokio::runtime::Runtime) {
         runtime.block_on(measure::until(&client, Duration::from_secs(300), what, holds)).unwrap()
     };
     let failover = |lab: &mut Lab| {
-        let reset = PersonOrder::Acknowledge { reason: "benchmark".into() };
-        runtime.block_on(client.call(&CallRequest::Order(reset))).unwrap();
+        let reset = OperatorRequest::Acknowledge { reason: "benchmark".into() };
+        runtime.block_on(client.call(&CallRequest::Operate(reset))).unwrap();
         let report = runtime.block_on(measure::once(lab, &client, &identity, Event::Kill)).unwrap();
         assert_eq!((report.lost, report.overlaps), (0, 0));
         report.longest_outage_ms
     };
-    until("a healthy cluster", measure::is_calm);
+    until("a healthy cluster", measure::is_steady);
     failover(lab);
     fill(lab);
     let started = Instant::now();
@@ -94,7 +94,7 @@ fn rounds(lab: &mut Lab, runtime: &tokio::runtime::Runtime) {
     println!("plane started to ready: {:.0?}", started.elapsed());
     until("the verified chain", |view| matches!(view.chain, ChainVerdict::Verified { .. }));
     println!("plane started to whole chain verified: {:.1?}", started.elapsed());
-    until("a healthy cluster", measure::is_calm);
+    until("a healthy cluster", measure::is_steady);
 
     let page = |n: u64| {
         let (request, asked) =
@@ -119,7 +119,7 @@ fn rounds(lab: &mut Lab, runtime: &tokio::runtime::Runtime) {
     let (mut quiet, mut exporting) = (vec![], vec![]);
     for _ in 0..FAILOVERS {
         quiet.push(failover(lab));
-        until("a healthy cluster", measure::is_calm);
+        until("a healthy cluster", measure::is_steady);
         let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| keep_exporting(&auditor, &stop));

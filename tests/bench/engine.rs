@@ -13,7 +13,7 @@ use quorate_engine::fleet::Fleet;
 use quorate_engine::{Engine, Input};
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::Detection;
 use quorate_model::{ClusterId, Timestamp, WallTime};
 
@@ -91,13 +91,14 @@ fn engine_one_judgement(bencher: Bencher, nodes: usize) {
 #[divan::bench(args = [5, 1_000], sample_count = 20)]
 fn plan(bencher: Bencher, nodes: usize) {
     let (engine, now, _) = steady("bench", nodes);
-    let order = PersonOrder::Propose(Proposal { reason: "bench".into(), ..Proposal::default() });
-    bencher.with_inputs(|| (engine.clone(), order.clone())).bench_local_values(
-        |(mut engine, order)| {
+    let instruction =
+        OperatorRequest::Propose(Proposal { reason: "bench".into(), ..Proposal::default() });
+    bencher.with_inputs(|| (engine.clone(), instruction.clone())).bench_local_values(
+        |(mut engine, instruction)| {
             let decision = engine.handle(
                 Timestamp(now.0 + 1),
                 WallTime(0),
-                Input::Person { who: "alice".into(), order },
+                Input::Operator { who: "alice".into(), instruction },
             );
             assert!(engine.snapshot().pending.is_some(), "{}", engine.refusal());
             drop(black_box(decision));

@@ -48,7 +48,7 @@ async fn median(engine: Engine, event: Event) -> f64 {
 /// The writes that one bare `SENTINEL FAILOVER` loses, for a client that stays connected.
 async fn bare_failover(lab: &Lab, client: &Client) -> Result<u64, quorate_lab::LabError> {
     let limit = Duration::from_secs(90);
-    let before = measure::until(client, limit, "a steady cluster", measure::is_calm).await?;
+    let before = measure::until(client, limit, "a steady cluster", measure::is_steady).await?;
     let (target, stop) = (lab.target(), Arc::<AtomicBool>::default());
     target.prepare(limit).await.unwrap();
     let running = tokio::spawn({
@@ -60,7 +60,7 @@ async fn bare_failover(lab: &Lab, client: &Client) -> Result<u64, quorate_lab::L
     while sentinel.call::<()>(&["SENTINEL", "FAILOVER", "lab"]).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let is_over = |view: &ClusterView| view.primary != before.primary && measure::is_calm(view);
+    let is_over = |view: &ClusterView| view.primary != before.primary && measure::is_steady(view);
     measure::until(client, limit, "the old master to be a replica", is_over).await?;
     stop.store(true, Ordering::SeqCst);
     Ok(running.await.unwrap().lost)

@@ -81,7 +81,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
                 sync: SyncSet { members: (2..=nodes).map(member).collect(), k: 1 }.into(),
                 won: true,
                 promoted: true,
-                doubt: quorate_model::loss::Doubt::default(),
+                durability_warning: quorate_model::loss::DurabilityWarning::default(),
             }],
             ..VoteFacts::default()
         },
@@ -91,7 +91,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
             lapses: false,
             promised_by: (1..=nodes).map(name).collect(),
             sync: SyncSet::default(),
-            doubt: quorate_model::loss::Doubt::default(),
+            durability_warning: quorate_model::loss::DurabilityWarning::default(),
         }),
         resource: ResourceFacts {
             kind: "postgres".into(),
@@ -113,7 +113,7 @@ pub fn report(node: usize, nodes: usize, sequence: u64) -> NodeReport {
         peers: (1..=nodes.min(10)).filter(|i| *i != node).map(probe).collect(),
         armed: None,
         shares: None,
-        rooms: vec![],
+        disks: vec![],
         certificates: vec![],
         beside: String::new(),
         other_manager: None,

@@ -20,9 +20,9 @@ use quorate_lab::ports::Block;
 use quorate_lab::{Lab, Options, What};
 use quorate_messages::{CallReply, CallRequest, FromAgent, ToAgent};
 use quorate_model::ClusterId;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::observation::{NodeReport, ResourceState};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::{ClusterState, ClusterView, NodeView};
 use quorate_setup::authority::Usage;
 use quorate_setup::{Authority, FileSet};
@@ -85,7 +85,7 @@ impl Drop for Plane {
 }
 
 async fn steady(client: &Client) -> ClusterView {
-    measure::until(client, Duration::from_secs(90), "calm", measure::is_calm).await.unwrap()
+    measure::until(client, Duration::from_secs(90), "calm", measure::is_steady).await.unwrap()
 }
 
 fn tls_in(directory: PathBuf) -> TlsFiles {
@@ -153,7 +153,7 @@ async fn agent(
                     message = down.get_mut().message() => {
                         let Ok(Some(message)) = message else { break };
                         if let Ok(ToAgent::Command(command)) = wire::open("to-agent", &message)
-                            && matches!(command.order, Order::Arm { .. })
+                            && matches!(command.instruction, Instruction::Arm { .. })
                         {
                             failure.decided.send_modify(|at| _ = at.get_or_insert(Instant::now()));
                         }
@@ -407,8 +407,8 @@ fn median(what: &str, mut millis: Vec<f64>) -> f64 {
 }
 
 async fn reset(client: &Client) -> bool {
-    let order = PersonOrder::Acknowledge { reason: "benchmark".into() };
-    matches!(client.call(&CallRequest::Order(order)).await, Ok(CallReply::Accepted { .. }))
+    let request = OperatorRequest::Acknowledge { reason: "benchmark".into() };
+    matches!(client.call(&CallRequest::Operate(request)).await, Ok(CallReply::Accepted { .. }))
 }
 
 async fn flapping() {

@@ -16,7 +16,7 @@ use quorate_lab::measure::{self, Event};
 use quorate_lab::{Lab, Options};
 use quorate_messages::CallRequest;
 use quorate_model::reload::ReloadRequest;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_wire::Client;
 
 const EVENTS: usize = 1_000;
@@ -78,9 +78,9 @@ fn rounds(lab: &mut Lab, runtime: &tokio::runtime::Runtime) {
     let client = Client::new(&identity.plane, "plane", &identity.tls).unwrap();
     let call = |request| runtime.block_on(client.call(&request)).unwrap();
     let reset =
-        || call(CallRequest::Order(PersonOrder::Acknowledge { reason: "benchmark".into() }));
+        || call(CallRequest::Operate(OperatorRequest::Acknowledge { reason: "benchmark".into() }));
     runtime
-        .block_on(measure::until(&client, Duration::from_secs(90), "calm", measure::is_calm))
+        .block_on(measure::until(&client, Duration::from_secs(90), "calm", measure::is_steady))
         .unwrap();
 
     let ((address, arrivals), hung) = (receiver(), TcpListener::bind("127.0.0.1:0").unwrap());

@@ -68,7 +68,7 @@ async fn run(regions: fn(Options) -> Options) {
     let identity = lab.identity("operator");
     let plane = Client::of(&Identity::read(&identity).unwrap().for_cluster("lab".into())).unwrap();
     let steady = async || {
-        measure::until(&plane, Duration::from_secs(180), "a steady cluster", measure::is_calm)
+        measure::until(&plane, Duration::from_secs(180), "a steady cluster", measure::is_steady)
             .await
             .unwrap()
     };

@@ -42,7 +42,7 @@ impl Site {
         let is_ready = |view: &ClusterView| {
             let is_new = view.primary.as_ref().is_some_and(|primary| primary.as_str() != former);
             is_new
-                && measure::is_calm(view)
+                && measure::is_steady(view)
                 && view.routes.iter().all(|route| route.state == RouteState::Routed)
         };
         measure::until(&self.client, Duration::from_secs(90), "a steady cluster", is_ready)

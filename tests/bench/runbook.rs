@@ -56,7 +56,7 @@ async fn rounds(lab: &mut Lab) {
     let identity = Identity::read(&lab.identity("operator")).unwrap();
     let connect = || Client::new(&identity.plane, "plane", &identity.tls).unwrap();
     let (mut advanced, mut answers, mut usable) = (vec![], vec![], vec![]);
-    first_view(&identity, measure::is_calm).await;
+    first_view(&identity, measure::is_steady).await;
     let start = RunbookRequest::Start { runbook: "bench".into(), params: Default::default() };
     send(&connect(), start).await.unwrap();
     for _ in 0..ROUNDS {
@@ -68,7 +68,7 @@ async fn rounds(lab: &mut Lab) {
         let done = records.find(|r| r.rule == rules::RUNBOOK_STEP_DONE).unwrap();
         let cause = records.find(|r| r.text.starts_with("cluster: HEALTHY →")).unwrap();
         advanced.push(done.wall.0 - cause.wall.0);
-        first_view(&identity, measure::is_calm).await;
+        first_view(&identity, measure::is_steady).await;
 
         lab.kill_plane().unwrap();
         let restarted = os::wall();
@@ -79,7 +79,7 @@ async fn rounds(lab: &mut Lab) {
         let note = RunbookRequest::Note { run: 1, text: "back".into() };
         send(&connect(), note).await.unwrap();
         usable.push(os::wall().0 - restarted.0);
-        first_view(&identity, measure::is_calm).await;
+        first_view(&identity, measure::is_steady).await;
         let at = view.runbooks.runs[0].step_ref().unwrap();
         let input = StepInput::Answer { option: 1, note: String::new() };
         send(&connect(), RunbookRequest::Step { at, input }).await.unwrap();

@@ -167,7 +167,7 @@ impl Model for Bounds {
             sync: sync.clone().into(),
             won: true,
             promoted: true,
-            doubt: quorate_model::loss::Doubt::default(),
+            durability_warning: quorate_model::loss::DurabilityWarning::default(),
         };
         let nodes = (0..self.voters + self.non_members)
             .map(|n| {
@@ -203,7 +203,7 @@ impl Model for Bounds {
                     ended: false,
                     system: None,
                     process: 0,
-                    doubt: quorate_model::loss::Doubt::default(),
+                    durability_warning: quorate_model::loss::DurabilityWarning::default(),
                     trail: None,
                 };
                 assert_eq!(voter.renew(Timestamp(0), &renew).reply.is_ok(), votes);
@@ -315,7 +315,7 @@ impl Model for Bounds {
                 let news = |other: &Node| {
                     let set = other.durable.voters.as_ref().filter(|_| other.acts());
                     set.is_some_and(|set| {
-                        node.voter.clone().is_some_and(|mut v| v.hear_set(set).persist.is_some())
+                        node.voter.clone().is_some_and(|mut v| v.receive_set(set).persist.is_some())
                     })
                 };
                 actions.extend(
@@ -477,7 +477,7 @@ impl Model for Bounds {
             Action::Receive(n, m) => {
                 world.left[10] -= 1;
                 let set = world.nodes[m].durable.voters.clone()?;
-                world.keep(n, |voter| voter.hear_set(&set).persist);
+                world.keep(n, |voter| voter.receive_set(&set).persist);
             }
             Action::Lose => {
                 world.lost = true;

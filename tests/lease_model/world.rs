@@ -6,7 +6,7 @@ use quorate_lease::{
     Ack, Claim, ClaimRequest, Cut, Grant, Holder, Local, Refusal, ReleaseNotice, Renew, Standing,
     Terms, Voter, VoterChange, VoterRecord,
 };
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::{
     Epoch, Lsn, Member, Position, Span, SyncSet, SyncStage, TimelineHistory, Timestamp, VoterSet,
 };
@@ -127,7 +127,7 @@ impl Node {
         } else {
             Cut::Not
         };
-        Local { not_writable: !self.writable, cut, unproved_line: false }
+        Local { not_writable: !self.writable, cut, unproved_timeline: false }
     }
     pub fn acts(&self) -> bool {
         self.voter.is_some() && !self.paused
@@ -260,7 +260,7 @@ impl World {
         };
         let request = ClaimRequest {
             system: None,
-            doubt: Default::default(),
+            durability_warning: Default::default(),
             voters: set.clone(),
             epoch,
             candidate: self.nodes[n].member.clone(),
@@ -329,13 +329,13 @@ impl World {
         let (fetch, clean) = match claim.standing(&attested, false) {
             Standing::Won(win) => {
                 let loss = if bounds.mutant == Mutant::OverrideKnowsAll {
-                    claim.account().known_loss()
+                    claim.assessment().known_loss()
                 } else {
                     win.loss
                 };
                 (
                     win.fetch,
-                    matches!(loss, LossAccount::None { .. })
+                    matches!(loss, LossAssessment::None { .. })
                         || bounds.mutant == Mutant::MajorityIsEnough,
                 )
             }

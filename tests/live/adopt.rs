@@ -177,13 +177,13 @@ fn preflight_reports_what_a_restart_by_the_agent_would_lose() {
     comes_true("its agent answers", 30, || cluster.adopt("node-1", &[]).0.contains("environment"));
     let output = cluster.adopt("node-1", &[]).0;
     println!("{output}");
-    for (words, is_said) in [
+    for (words, is_reported) in [
         ("/opt/wal-g on PATH", true),
         ("AWS_SECRET", true),
         ("AWS_REGION", false),
         ("s3cr3t", false),
     ] {
-        assert_eq!(output.contains(words), is_said, "{words}");
+        assert_eq!(output.contains(words), is_reported, "{words}");
     }
     let lines = output.lines().filter(|line| line.contains("on the server's command line, but"));
     let named: Vec<&str> = lines.filter_map(|line| line.split(' ').nth(1)).collect();

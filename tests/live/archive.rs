@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use quorate_lab::What;
-use quorate_lab::measure::{Event, is_calm};
+use quorate_lab::measure::{Event, is_steady};
 use quorate_lease::VoterRecord;
 use quorate_model::Epoch;
 use quorate_os::Process;
@@ -63,7 +63,7 @@ impl Cluster {
         for node in NODES {
             self.lab().heal(node).unwrap();
         }
-        self.until("writable again automatically", 90, |v| is_calm(v) && v.epoch > before.epoch);
+        self.until("writable again automatically", 90, |v| is_steady(v) && v.epoch > before.epoch);
     }
     /// Writes more WAL than a node retains by default.
     fn fill(&mut self, primary: &str) {
@@ -165,7 +165,7 @@ fn two_hundred_empty_epochs_and_a_slow_archive_do_not_block_recovery() {
     let before = cluster.steady();
     cluster.claim_in_vain(200);
     cluster.until("writable again automatically, 200 epochs later", 60, |v| {
-        is_calm(v) && v.epoch.0 > before.epoch.0 + 200
+        is_steady(v) && v.epoch.0 > before.epoch.0 + 200
     });
     nothing_lost(&cluster.once(Event::Kill));
     cluster.steady();
@@ -222,7 +222,7 @@ fn an_archived_timeline_from_a_manual_promotion_is_skipped() {
     let history = archive.join(format!("{:08X}.history", epoch.0 + 1));
     comes_true("its history is archived", 30, || history.exists());
     cluster.lab().heal(&rogue).unwrap();
-    cluster.until("it follows again", 90, is_calm);
+    cluster.until("it follows again", 90, is_steady);
     let view = cluster.steady();
     assert_eq!(view.primary.as_ref().map(|p| p.as_str()), Some(&*primary));
     cluster.until("every node knows that the timeline ID is taken", 30, |v| {
@@ -263,7 +263,7 @@ fn a_standby_that_starts_while_its_archive_hangs_does_not_wait_for_it() {
     std::fs::write(&hangs, "").unwrap();
     cluster.lab().heal(&standby).unwrap();
     let state = cluster.dir(&standby).join("state");
-    let fetches = || quorate_postgres::archive::Fetching::look(&state).running;
+    let fetches = || quorate_postgres::archive::Fetching::observe(&state).running;
     comes_true("it reads from the archive", 60, fetches);
     cluster.lab().kill(&standby, What::Postgres).unwrap();
     // Each file would take a minute.
@@ -370,7 +370,8 @@ fn an_archiver_like_wal_g_breaks_neither_clean_shutdown_nor_rewind() {
         Process::of(pid.trim().parse().unwrap()).expect("it still reads ahead")
     };
     let ends_cleanly = |cluster: &Cluster, epoch: Epoch| {
-        let view = cluster.until("the next epoch", 90, |view| is_calm(view) && view.epoch > epoch);
+        let view =
+            cluster.until("the next epoch", 90, |view| is_steady(view) && view.epoch > epoch);
         let winner = cluster.dir(view.primary.unwrap().as_str());
         let log = std::fs::read_to_string(winner.join("agent.log")).unwrap();
         assert!(
@@ -439,7 +440,7 @@ fn a_standby_that_reads_from_the_archive_is_detached_when_its_primary_dies() {
     cluster.until_archived(&primary);
     cluster.lab().heal(&standby).unwrap();
     let state = cluster.dir(&standby).join("state");
-    let fetches = || quorate_postgres::archive::Fetching::look(&state).running;
+    let fetches = || quorate_postgres::archive::Fetching::observe(&state).running;
     comes_true("it reads from the archive", 60, fetches);
     cluster.lab().kill(&primary, What::Host).unwrap();
     // Commits may be blocked meanwhile: the only standby left is still reading the slow archive.
@@ -573,7 +574,7 @@ fn a_diverged_former_primary_comes_back_where_passwords_are_asked_for() {
         .until("a new primary", 60, |v| v.primary.as_ref().is_some_and(|p| p.as_str() != primary));
     cluster.lab().heal(&primary).unwrap();
     cluster.until("a new primary and a healthy cluster", 90, |v| {
-        is_calm(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
+        is_steady(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
     });
 }
 

@@ -2,7 +2,7 @@
 //! cluster.yaml or an operator stops the primary.
 
 use quorate_lab::{Options, What};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, quick, signal};
@@ -46,10 +46,10 @@ fn a_synchronous_set_counts_only_after_the_checkpointer_applies_it() {
     cluster.client_sees("a checkpoint to be asked for", 60, || cluster.ok("node-1", asks) != ["0"]);
     assert!(!cluster.ok("node-1", "show synchronous_standby_names")[0].is_empty());
     let assessment = cluster.expected_loss();
-    assert!(!matches!(assessment, LossAccount::None { .. }), "{assessment}");
+    assert!(!matches!(assessment, LossAssessment::None { .. }), "{assessment}");
     signal("CONT", &checkpointer);
     cluster.client_sees("zero data loss is proved", 60, || {
-        matches!(cluster.expected_loss(), LossAccount::None { .. })
+        matches!(cluster.expected_loss(), LossAssessment::None { .. })
     });
 }
 
@@ -62,7 +62,7 @@ fn raising_synchronous_standbys_needs_no_new_epoch() {
     raise(&mut cluster);
     cluster.until("a commit waits for one", 60, |v| confirming(v) == Some(1));
     cluster.client_sees("zero data loss is proved", 60, || {
-        matches!(cluster.expected_loss(), LossAccount::None { .. })
+        matches!(cluster.expected_loss(), LossAssessment::None { .. })
     });
     assert_eq!(cluster.steady().epoch, epoch, "the primary must not change");
     cluster.lab().kill("node-1", What::Host).unwrap();

@@ -107,7 +107,7 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
     step("done", "prevent", Awaits::Done, &[]);
     let after = cluster.until("the new cluster and its first backup", 120, |view| {
         let count = view.backup.as_ref().and_then(|status| Some(status.repository.as_ref()?.count));
-        quorate_lab::measure::is_calm(view)
+        quorate_lab::measure::is_steady(view)
             && count == Some(3)
             && view.routes.iter().all(|route| route.state == RouteState::Routed)
     });
@@ -134,7 +134,7 @@ fn a_dropped_table_comes_back_through_the_data_corruption_runbook() {
     // The new cluster fails over, and its archive restores.
     cluster.lab().kill(&primary, quorate_lab::What::Postgres).unwrap();
     let view = cluster.until("a failover", 90, |view| {
-        quorate_lab::measure::is_calm(view) && view.epoch > after.epoch
+        quorate_lab::measure::is_steady(view) && view.epoch > after.epoch
     });
     let next = view.primary.unwrap().to_string();
     cluster.sql(&next, &["DELETE FROM orders WHERE id = 4", "SELECT pg_switch_wal()"]).unwrap();

@@ -1,7 +1,7 @@
 //! A client cancels a commit that waits for a standby, and is told that it has succeeded.
 
 use quorate_lab::What;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::view::Phase;
 
 use crate::harness::{Cluster, comes_true, durability_warning, quick};
@@ -46,11 +46,11 @@ fn no_failover_is_automatic_until_a_standby_has_a_cancelled_commit() {
 
     cluster.cancel_a_commit(&primary, &standbys);
     comes_true("the loss is unknown", 30, || {
-        matches!(cluster.expected_loss(), LossAccount::Unknown { .. })
+        matches!(cluster.expected_loss(), LossAssessment::Unknown { .. })
     });
     cluster.lab().kill(&primary, What::Host).unwrap();
     cluster.until("an operator is needed", 60, |view| {
-        matches!(view.phase.phase, Phase::NeedsPerson | Phase::AwaitingApproval)
+        matches!(view.phase.phase, Phase::NeedsOperator | Phase::AwaitingApproval)
     });
     for node in &standbys {
         assert_eq!(cluster.ok(node, "SELECT pg_is_in_recovery()"), ["t"]);

@@ -37,7 +37,7 @@ fn three_clusters_lose_their_primaries_at_once_and_all_recover() {
     cluster.lab().kill_plane().unwrap();
     cluster.edit_file("plane/plane.yaml", "", "max_concurrent_failovers: 1\n");
     cluster.lab().start_plane().unwrap();
-    let before = IDS.map(|id| cluster.until_in(id, "calm", measure::is_calm).primary.unwrap());
+    let before = IDS.map(|id| cluster.until_in(id, "calm", measure::is_steady).primary.unwrap());
     let dir = cluster.lab().dir().to_owned();
     let labs: Vec<Lab> =
         [Lab::open(&dir).unwrap()].into_iter().chain(cluster.lab().others()).collect();
@@ -68,7 +68,7 @@ fn a_late_plane_suspects_no_node_and_still_notices_a_lost_one() {
     let primary = cluster.steady().primary.unwrap();
     // The detector needs some samples.
     let before = cluster.until("ten heartbeats", 60, |view| {
-        measure::is_calm(view) && view.nodes.iter().all(|node| node.lag_history.len() >= 10)
+        measure::is_steady(view) && view.nodes.iter().all(|node| node.lag_history.len() >= 10)
     });
     let plane = cluster.lab().plane_pid().unwrap();
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
@@ -100,7 +100,7 @@ fn a_late_plane_suspects_no_node_and_still_notices_a_lost_one() {
 fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     let mut cluster = Cluster::start(Options { clusters: 3, simulated: true, ..quick() });
     cluster.invariants.take().unwrap().broken();
-    IDS.iter().for_each(|id| drop(cluster.until_in(id, "calm", measure::is_calm)));
+    IDS.iter().for_each(|id| drop(cluster.until_in(id, "calm", measure::is_steady)));
     let dir = cluster.lab().dir().to_owned();
 
     let (code, _, error) = cluster.quorate(&["hold", "--for", "1h", "--reason", "which?"]);
@@ -110,7 +110,7 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     comes_true("lab-3 is listed first", 60, || cluster.listed("operator")[0] == "lab-3 degraded");
     assert_eq!(cluster.quorate(&["status", "--check"]).0, 6);
     cluster.lab().others()[1].heal("node-3").unwrap();
-    cluster.until_in("lab-3", "calm", measure::is_calm);
+    cluster.until_in("lab-3", "calm", measure::is_steady);
 
     let refused = cluster.quorate(&["evacuate", "--leave", "local", "--dry-run"]).1;
     assert!(IDS.iter().all(|id| refused.contains(id)), "{refused}");
@@ -227,12 +227,12 @@ fn clusters_keep_their_users_their_faults_and_their_nodes_to_themselves() {
     cluster.lab().kill_plane().unwrap();
     cluster.edit_file("lab-2/policy.yaml", "strategy", "stratgey");
     cluster.lab().start_plane().unwrap();
-    cluster.until_in("lab-3", "calm", measure::is_calm);
+    cluster.until_in("lab-3", "calm", measure::is_steady);
     assert_eq!(cluster.listed("operator")[0], "lab-2 unknown");
     assert!(cluster.runs(&["status"]).contains("policy.yaml:3"));
     let (code, plan, _) = cluster.quorate(&["evacuate", "--leave", "local", "--dry-run"]);
     assert!(code == 3 && plan.contains("policy.yaml:3") && plan.contains("lab-3"), "{plan}");
     assert!(curl(&[&format!("http://{monitoring}/health/live")]).ends_with(r#""status":"pass"}"#));
     cluster.edit_file("lab-2/policy.yaml", "stratgey", "strategy");
-    cluster.until_in("lab-2", "calm", measure::is_calm);
+    cluster.until_in("lab-2", "calm", measure::is_steady);
 }

@@ -4,7 +4,7 @@ use quorate_fencing::managed_server;
 use quorate_lab::measure::Event;
 use quorate_lab::{Engine, Options};
 use quorate_model::DatabaseKind;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::view::Verdict;
 use quorate_os as os;
 use rustix::process::Signal;
@@ -40,7 +40,7 @@ fn conforms(options: Options) {
         assert!(after.epoch > before.epoch && after.primary != before.primary, "{event:?}");
         let run = after.run.unwrap();
         assert!(run.fence.is_some(), "{event:?}: {run:?}");
-        let is_proved = matches!(run.rpo, Some(LossAccount::None { .. }));
+        let is_proved = matches!(run.rpo, Some(LossAssessment::None { .. }));
         // A Redis beside a killed PostgreSQL hands over in order.
         let is_durable = can.durable_writes && (!can.has_companion || event == Event::Kill);
         assert_eq!(is_proved, is_durable || event == Event::Switchover, "{event:?}: {:?}", run.rpo);
@@ -63,9 +63,9 @@ fn fences_without_a_guard(options: Options, record: Option<&str>) {
         [pids.agent, pids.guard.unwrap()].into_iter().for_each(|pid| os::signal(pid, signal));
     }
     let view = cluster.until("options for recovery", 60, |view| {
-        view.nodes[0].verdict >= Verdict::Suspect && !view.phase.ways_out.is_empty()
+        view.nodes[0].verdict >= Verdict::Suspect && !view.phase.recovery_options.is_empty()
     });
-    let offered = serde_json::to_string(&view.phase.ways_out).unwrap();
+    let offered = serde_json::to_string(&view.phase.recovery_options).unwrap();
     assert!(!database.has_redis() || !offered.contains("every acknowledged commit"), "{offered}");
     let postgres_runs = || postgres.is_some_and(|server| server.still_runs());
     let redis_writes = |cluster: &Cluster| {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use quorate_lab::{Options, What};
-use quorate_model::words::{PartName, joined};
+use quorate_model::wording::{PartName, joined};
 
 use crate::harness::{Cluster, Killed, comes_true, quick};
 use crate::slots::programs_that_carry;

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use quorate_lab::{Options, What};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, NODES, free_port, programs, quick, short_lease};
@@ -38,7 +38,7 @@ fn assert_no_claim_of_zero_loss(view: &ClusterView, before: &ClusterView) {
     };
     let old: Vec<_> = armed(before).into_iter().map(|(_, a)| a.plan).collect();
     for (node, armed) in armed(view).into_iter().filter(|(_, a)| !old.contains(&a.plan)) {
-        if let Some(LossAccount::None { proof, .. }) = armed.loss {
+        if let Some(LossAssessment::None { proof, .. }) = armed.loss {
             panic!("{node} reported none (proved): {proof}");
         }
     }
@@ -393,7 +393,7 @@ fn a_manually_promoted_standby_is_stopped_and_its_timeline_is_ignored() {
     cluster.lab().heal("node-1").unwrap();
     // The plane may not have noticed the outage yet.
     let view = cluster.until("a steady cluster in a newer epoch", 90, |v| {
-        quorate_lab::measure::is_calm(v) && v.epoch > before
+        quorate_lab::measure::is_steady(v) && v.epoch > before
     });
     assert_ne!(primary(&view), "node-3");
     assert_eq!(cluster.count(&primary(&view), "acked"), 555);
@@ -440,9 +440,9 @@ fn what_was_given_up_can_be_looked_up(cluster: &Cluster, node: &str) {
         assert_eq!(code, Some(0), "{output}");
         serde_json::from_str(&output).unwrap()
     };
-    let forks = json("diverged-wal list", &[]);
+    let diverged = json("diverged-wal list", &[]);
     let names: Vec<&str> =
-        forks.as_array().unwrap().iter().map(|f| f["name"].as_str().unwrap()).collect();
+        diverged.as_array().unwrap().iter().map(|f| f["name"].as_str().unwrap()).collect();
     // Saved WAL that starts at the end of WAL has no records, so its contents are unknown (exit 4).
     let commits = |name: &&&str| {
         let (output, code) =
@@ -656,7 +656,7 @@ fn a_node_whose_wal_was_reset_has_no_position() {
     let view = cluster.until("it has no position, and why", 60, |v| {
         v.nodes.iter().filter_map(|n| n.report.as_ref()).any(|r| {
             r.member.node.as_str() == writer
-                && matches!(r.data_fault, Some(quorate_model::DataFault::Stray { .. }))
+                && matches!(r.data_fault, Some(quorate_model::DataFault::RoguePrimary { .. }))
                 && r.resource.found.iter().any(|f| f.what.contains("pg_resetwal"))
         })
     });

@@ -77,17 +77,17 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
     let (file, lab) = (file.display(), lab.display());
     let player = Terminal::start(80, 24, &format!("{PROGRAM} drill run {file} --dir {lab} --keep"));
     place.until("status", "\"drill\": {");
-    let room =
+    let space =
         Terminal::start(120, 40, &format!("{PROGRAM} console --war-room --identity {lab}/auditor"));
     player.wait("Which node has failed?");
-    room.wait("CRITICAL · inc-1 open");
+    space.wait("CRITICAL · inc-1 open");
     player.command("pick 2");
     player.wait("You: choose the runbook that fits");
     player.command("start primary-failure");
     player.wait("Step 1 of 12");
     player.command("done");
     player.wait("You: request the plan");
-    room.wait("step 3 of 12: Fail over");
+    space.wait("step 3 of 12: Fail over");
     player.command("request");
     player.wait("You: execute the failover");
     player.execute("practice", "node-1");
@@ -95,7 +95,7 @@ fn a_newcomer_plays_a_drill_beside_the_war_room_and_an_auditor_verifies_it() {
     player.command("done");
     place.until("incident list", "\"status\": \"resolved\"");
     assert!(player.wait("✓ PASSED").contains("score 100 of 100"));
-    room.wait("HEALTHY · inc-1 resolved");
+    space.wait("HEALTHY · inc-1 resolved");
 
     let auditor = Terminal::start(100, 30, &format!("{PROGRAM} console --identity {lab}/auditor"));
     auditor.wait("scripted-approver (");

@@ -85,7 +85,7 @@ impl Cluster {
     fn copy_host(&mut self) -> (u16, PathBuf) {
         let copy = self.directory.path().join("copy");
         std::fs::create_dir(&copy).unwrap();
-        let (theirs, ours) = (self.lab().postgres_ports()["node-1"], free_port());
+        let (theirs, managed_server) = (self.lab().postgres_ports()["node-1"], free_port());
         for file in ["cluster.yaml", "policy.yaml", "allowlist.yaml", "node-1"] {
             self.copy(&self.directory.path().join("lab").join(file), &copy.join(file));
         }
@@ -94,14 +94,14 @@ impl Cluster {
             let text: String = text.lines().map(|l| change(l) + "\n").collect();
             std::fs::write(file, text).unwrap();
         };
-        let port = |l: &str| l.replace(&format!(" {theirs}"), &format!(" {ours}"));
+        let port = |l: &str| l.replace(&format!(" {theirs}"), &format!(" {managed_server}"));
         edit(&copy.join("cluster.yaml"), &port);
         let config = copy.join("node-1/agent.yaml");
         edit(&config, &|l| match l.split_once(": 127.0.0.1:") {
             Some((key @ ("listen" | "http"), _)) => format!("{key}: 127.0.0.1:{}", free_port()),
             _ => l.to_owned(),
         });
-        (ours, config)
+        (managed_server, config)
     }
 }
 
@@ -115,7 +115,7 @@ fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
     // Without a plane there is no failover, so node-1 may resume as primary.
     cluster.lab().kill_plane().unwrap();
     cluster.lab().kill("node-1", What::Host).unwrap();
-    let (ours, config) = cluster.copy_host();
+    let (managed_server, config) = cluster.copy_host();
     let second = Copied::start(&config);
     cluster.lab().heal("node-1").unwrap();
     second.await_text("agent started");
@@ -123,7 +123,7 @@ fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
     let ports = cluster.lab().postgres_ports().clone();
     let mut acknowledged = vec![];
     for round in 0..12 {
-        for port in NODES.map(|n| ports[n]).into_iter().chain([ours]) {
+        for port in NODES.map(|n| ports[n]).into_iter().chain([managed_server]) {
             let row = format!("{round} at {port}");
             if writes(&cluster, port, &row) {
                 acknowledged.push(row);
@@ -133,12 +133,12 @@ fn a_primarys_host_that_comes_back_twice_loses_no_acknowledged_write() {
     println!("acknowledged: {acknowledged:?}");
     drop(second);
     let view = cluster.until("a primary or a recovery option", 60, |v| {
-        let mut options = v.phase.ways_out.iter();
-        measure::is_calm(v)
+        let mut options = v.phase.recovery_options.iter();
+        measure::is_steady(v)
             || options.any(|way| matches!(way.act, Act::Propose(_) | Act::Execute { .. }))
     });
-    if !measure::is_calm(&view) {
-        cluster.take_the_way_shown();
+    if !measure::is_steady(&view) {
+        cluster.take_the_option_shown();
     }
     let view = cluster.steady();
     let kept = cluster.ok(view.primary.unwrap().as_str(), "select row from twice");
@@ -155,7 +155,7 @@ fn asynchronous_a_snapshot_of_the_primarys_host_acknowledges_nothing() {
     let before = cluster.steady_at("node-1");
     cluster.ok("node-1", "create table twice(row text primary key)");
     cluster.ok("node-1", "checkpoint");
-    let (ours, config) = cluster.copy_host();
+    let (managed_server, config) = cluster.copy_host();
     let _ = std::fs::remove_file(config.with_file_name("data").join("postmaster.pid"));
     let load = cluster.load();
     load.reach(200);
@@ -167,7 +167,10 @@ fn asynchronous_a_snapshot_of_the_primarys_host_acknowledges_nothing() {
     });
     assert_eq!(seen.primary, before.primary, "{seen:?}");
     for round in 0..20 {
-        assert!(!writes(&cluster, ours, &format!("{round}")), "the copy accepted a write");
+        assert!(
+            !writes(&cluster, managed_server, &format!("{round}")),
+            "the copy accepted a write"
+        );
     }
     load.reach(200);
     drop(second);

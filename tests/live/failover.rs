@@ -126,7 +126,7 @@ fn the_whole_cluster_restarts() {
         cluster.lab().heal(node).unwrap();
     }
     let view = cluster.until("writable again automatically", 60, |v| {
-        quorate_lab::measure::is_calm(v) && v.epoch > before.epoch
+        quorate_lab::measure::is_steady(v) && v.epoch > before.epoch
     });
     assert!(view.primary.is_some());
 }

@@ -77,7 +77,7 @@ fn a_server_started_in_a_moved_data_directory_is_killed() {
     let (data, moved) = (cluster.file("node-1", "data"), cluster.file("node-1", "moved"));
     std::fs::rename(&data, &moved).unwrap();
     cluster.lab().heal("node-1").unwrap();
-    cluster.until("a new copy", 90, |v| v.epoch > before && quorate_lab::measure::is_calm(v));
+    cluster.until("a new copy", 90, |v| v.epoch > before && quorate_lab::measure::is_steady(v));
     let port = free_port();
     let (directory, log) = (moved.display().to_string(), format!("{}.log", moved.display()));
     for left in ["standby.signal", "postmaster.pid"] {
@@ -195,9 +195,9 @@ fn a_server_started_manually_on_another_port_is_stopped() {
     });
     cluster.lab().heal("node-3").unwrap();
     // Its writes are saved as diverged WAL. (The plane may not have noticed the outage yet.)
-    let forks = cluster.node("node-3").join("state/forks");
+    let diverged = cluster.node("node-3").join("state/forks");
     comes_true("saved diverged WAL", 60, || {
-        std::fs::read_dir(&forks).is_ok_and(|mut f| f.next().is_some())
+        std::fs::read_dir(&diverged).is_ok_and(|mut f| f.next().is_some())
     });
     cluster.until_sql("node-3", "SELECT count(*) FROM elsewhere", "0");
     cluster.steady();

@@ -36,14 +36,14 @@ impl Shell<'_> {
 impl Drop for Shell<'_> {
     fn drop(&mut self) {
         let program = self.0.join("quorate");
-        let is_ours = |pid: &u32| {
+        let is_managed = |pid: &u32| {
             std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|exe| exe == program)
                 && processes::command_of(*pid).split(' ').nth(1) != Some("lab")
         };
         // An agent may restart its guard before it is killed itself.
         for _ in 0..2 {
             let all = processes::working_below(Path::new("/"), "quorate");
-            for pid in all.into_iter().filter(is_ours) {
+            for pid in all.into_iter().filter(is_managed) {
                 processes::signal(pid, rustix::process::Signal::KILL);
             }
         }
@@ -168,10 +168,10 @@ fn a_redis_cluster_is_set_up_restarted_and_joined_by_a_second_one() {
             sentinels[0]
         )
     };
-    let ours = Installed::start(&shell, "ours", &format!("{} --user ann", redis("a")));
-    ours.healthy();
-    ours.until("node restart --all --confirm a1");
-    ours.primary_other_than("a1");
+    let managed_server = Installed::start(&shell, "ours", &format!("{} --user ann", redis("a")));
+    managed_server.healthy();
+    managed_server.until("node restart --all --confirm a1");
+    managed_server.primary_other_than("a1");
 
     let add =
         format!("quorate init --add-to ours {} --agent-port {}", redis("b"), ports.take().unwrap());
@@ -181,13 +181,16 @@ fn a_redis_cluster_is_set_up_restarted_and_joined_by_a_second_one() {
     processes::signal(plane, rustix::process::Signal::TERM);
     comes_true("the plane has stopped", 30, || !quorate_os::runs(plane));
     printed.lines().filter(|line| line.starts_with("  (cd")).for_each(|line| _ = shell.ok(line));
-    shell.run(ours.command("quorate plane"));
-    ours.healthy();
+    shell.run(managed_server.command("quorate plane"));
+    managed_server.healthy();
     shell.ok(printed.lines().find(|line| line.starts_with("  cp")).unwrap());
-    ours.until("reload --reason 'add b'");
+    managed_server.until("reload --reason 'add b'");
     printed.lines().filter(|line| line.ends_with('&')).for_each(|line| _ = shell.run(line));
-    ours.until("status --check --cluster b");
-    ours.until("config apply quorate-b/shared --reason first");
-    ours.until("reload --dry-run");
-    assert!(String::from_utf8_lossy(&ours.until("audit --cluster a")).contains("rolling restart"));
+    managed_server.until("status --check --cluster b");
+    managed_server.until("config apply quorate-b/shared --reason first");
+    managed_server.until("reload --dry-run");
+    assert!(
+        String::from_utf8_lossy(&managed_server.until("audit --cluster a"))
+            .contains("rolling restart")
+    );
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_lab::measure::is_calm;
+use quorate_lab::measure::is_steady;
 use quorate_lab::{Options, What};
 
 use crate::harness::{Cluster, NODES, SmallDisk, as_user, nothing_lost, quick};
@@ -223,7 +223,7 @@ fn a_node_with_a_tablespace_is_cloned_again_and_rewound() {
     // The former primary is rewound, or cloned, with its tablespace where it was.
     let before = cluster.steady().epoch;
     cluster.lab().kill(&primary, What::Postgres).unwrap();
-    cluster.until("a new epoch and a healthy cluster", 90, |v| is_calm(v) && v.epoch > before);
+    cluster.until("a new epoch and a healthy cluster", 90, |v| is_steady(v) && v.epoch > before);
     let now = cluster.primary();
     cluster.sql(&now, &["INSERT INTO kept VALUES (1001)"]).unwrap();
     for node in NODES {

@@ -209,7 +209,7 @@ fn an_election_changes_no_access_rule_and_drops_no_cluster() {
     let first = leader(&cluster.until_in("lab", "a standby", is_ready)).unwrap().to_owned();
     crate::clusters::IDS[..2]
         .iter()
-        .for_each(|id| drop(cluster.until_in(id, "calm", quorate_lab::measure::is_calm)));
+        .for_each(|id| drop(cluster.until_in(id, "calm", quorate_lab::measure::is_steady)));
     cluster.edit_file("allowlist.yaml", "name: auditor", "name: former");
     cluster.runs(&["reload", "--reason", "the auditor has left"]);
     // Neither edit is reloaded.

@@ -40,7 +40,7 @@ fn a_node_leaves_comes_back_reinstalled_and_is_readmitted() {
     cluster
         .until("the reinstalled node reports", 30, |v| member(v).is_some() && member(v) != former);
     cluster.runs(&["node", "add", "node-3"]);
-    cluster.until("three voters, all healthy", 60, |v| voters(v) == 3 && measure::is_calm(v));
+    cluster.until("three voters, all healthy", 60, |v| voters(v) == 3 && measure::is_steady(v));
     // The new node counts: its acknowledgements prove zero data loss in a failover.
     nothing_lost(&cluster.once(Event::Kill));
     cluster.steady();
@@ -52,8 +52,8 @@ fn a_region_is_evacuated_by_a_fleet_plan() {
     let before = cluster.steady_at("node-1").primary.unwrap();
     // A freshly cloned server may respond slowly for a moment.
     cluster.until("an eligible candidate in region-3", 30, |_| {
-        let look = ["evacuate", "--leave", "region-1", "--to", "region-3", "--dry-run"];
-        cluster.quorate(&look).0 == 0
+        let observe = ["evacuate", "--leave", "region-1", "--to", "region-3", "--dry-run"];
+        cluster.quorate(&observe).0 == 0
     });
     let plan = cluster.runs(&[
         "evacuate",

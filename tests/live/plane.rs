@@ -51,7 +51,7 @@ fn a_plane_killed_in_the_middle_of_a_failover_leaves_nothing_half_done() {
         cluster.lab().kill_plane().unwrap();
         cluster.lab().start_plane().unwrap();
         let view = cluster.until("a primary in a newer epoch", 60, |v| {
-            v.epoch > before.epoch && measure::is_calm(v)
+            v.epoch > before.epoch && measure::is_steady(v)
         });
         load.reach(100);
         let report = load.end(&cluster);

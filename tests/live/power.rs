@@ -2,7 +2,7 @@
 //! lost, and writes resume automatically or through the recovery option shown.
 
 use quorate_lab::{Options, What, measure};
-use quorate_model::recovery::{Act, WayOut};
+use quorate_model::recovery::{Act, RecoveryOption};
 use quorate_model::topology::Strategy;
 use quorate_model::view::ClusterView;
 use quorate_presentation::recovery_reasons::sentence;
@@ -12,9 +12,10 @@ use crate::harness::{Cluster, Load, NODES, quick};
 impl Cluster {
     /// Runs the recovery option exactly as the status shows it. If that creates a plan, the next
     /// option shown executes it. While nodes are starting, the plane may replace a plan first.
-    pub(crate) fn take_the_way_shown(&self) {
-        let moves = |way: &&WayOut| matches!(way.act, Act::Propose(_) | Act::Execute { .. });
-        let first = |view: &ClusterView| view.phase.ways_out.iter().find(moves).cloned();
+    pub(crate) fn take_the_option_shown(&self) {
+        let moves =
+            |way: &&RecoveryOption| matches!(way.act, Act::Propose(_) | Act::Execute { .. });
+        let first = |view: &ClusterView| view.phase.recovery_options.iter().find(moves).cloned();
         for _ in 0..6 {
             let seen = self.until("a recovery option", 60, |v| first(v).is_some());
             let way = first(&seen).unwrap();
@@ -49,7 +50,7 @@ fn power_lost(strategy: Strategy) -> (Cluster, Load, ClusterView) {
 
 fn writes_again(cluster: &Cluster, load: Load, before: &ClusterView) {
     cluster.until("a healthy cluster in a newer epoch", 90, |v| {
-        measure::is_calm(v) && v.epoch > before.epoch
+        measure::is_steady(v) && v.epoch > before.epoch
     });
     load.reach(200);
     let report = load.end(cluster);
@@ -67,6 +68,6 @@ fn the_whole_cluster_loses_its_power_under_an_automatic_policy() {
 #[test]
 fn the_whole_cluster_loses_its_power_under_a_manual_policy() {
     let (cluster, load, before) = power_lost(Strategy::Manual);
-    cluster.take_the_way_shown();
+    cluster.take_the_option_shown();
     writes_again(&cluster, load, &before);
 }

@@ -239,7 +239,7 @@ fn a_primary_that_crashed_before_its_first_checkpoint_misses_only_what_diverged(
     assert_eq!(cluster.ok(&second, timelines), ["t"], "it has a checkpoint already");
     cluster.lab().kill(&second, What::Postgres).unwrap();
     let view = cluster.until("the rejoin", 120, |view| {
-        quorate_lab::measure::is_calm(view) && view.primary != Some(second.as_str().into())
+        quorate_lab::measure::is_steady(view) && view.primary != Some(second.as_str().into())
     });
     let found = view.nodes.iter().flat_map(|node| &node.report).flat_map(|own| &own.resource.found);
     let missing: u64 = found.filter_map(|found| Some(found.diverged.as_ref()?.commits)).sum();

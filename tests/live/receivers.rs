@@ -4,7 +4,7 @@
 use std::process::{Child, Command};
 
 use quorate_lab::{Options, What};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 
 use crate::data::programs_with_a_last_moment;
 use crate::harness::{Cluster, as_user, durability_warning, quick, signal};
@@ -43,14 +43,14 @@ impl Cluster {
         let why = durability_warning(&seen).unwrap();
         assert!(why.contains("that node's agent has not verified it"), "{why}");
         let assessment = self.expected_loss();
-        assert!(matches!(&assessment, LossAccount::Unknown { .. }), "{assessment}");
+        assert!(matches!(&assessment, LossAssessment::Unknown { .. }), "{assessment}");
     }
     fn warning_ends(&mut self, away: &str) {
         self.lab().heal(away).unwrap();
         self.until("the warning to clear", 60, |v| durability_warning(v).is_none());
         self.steady();
         assert!(
-            matches!(self.expected_loss(), LossAccount::None { .. }),
+            matches!(self.expected_loss(), LossAssessment::None { .. }),
             "{}",
             self.expected_loss()
         );

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use quorate_lab::measure::Event;
 use quorate_lab::{Engine, Options, What};
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::view::{ClusterState, ClusterView, Outcome, Phase};
 use quorate_setup::authority::Usage;
 use quorate_setup::{Authority, FileSet};
@@ -117,7 +117,7 @@ fn a_sentinel_client_follows_a_switchover_and_a_failover() {
     });
     let loss = after.run.unwrap().rpo.unwrap();
     assert!(
-        matches!(&loss, LossAccount::Unknown { why, .. } if why.contains("WAIT returned")),
+        matches!(&loss, LossAssessment::Unknown { why, .. } if why.contains("WAIT returned")),
         "{loss}"
     );
     python.follows(&mut cluster);
@@ -287,7 +287,7 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
     });
     let (primary, losses) = (half.primary.unwrap(), half.run.unwrap().losses.unwrap());
     assert!(losses.postgres.within(0), "{losses:?}");
-    assert!(matches!(losses.redis, LossAccount::Unknown { .. }), "{losses:?}");
+    assert!(matches!(losses.redis, LossAssessment::Unknown { .. }), "{losses:?}");
     assert_eq!(half.state, ClusterState::Critical, "{}", half.why);
     // Another problem, such as a standby that reconnects, may be named first.
     cluster.until("Redis as the reason", 30, |view| view.why.contains("but not Redis"));

@@ -40,7 +40,7 @@ fn an_evacuation_is_stopped_resumed_approved_and_survives_a_killed_plane() {
     let mut cluster = Cluster::start(options);
     // A stall of the host makes nodes suspect, and their cluster then rightly refuses its plan.
     comes_true("every part to be stopped before it begins", 120, || {
-        IDS.iter().for_each(|id| drop(cluster.until_in(id, "calm", measure::is_calm)));
+        IDS.iter().for_each(|id| drop(cluster.until_in(id, "calm", measure::is_steady)));
         cluster.start_evacuation("--concurrency 1");
         cluster.runs(&["evacuate", "--leave", "region-1", "--stop", "--reason", "not yet"]);
         IDS.iter().all(|id| {

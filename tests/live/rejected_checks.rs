@@ -1,6 +1,6 @@
 //! A server that rejects its agent's health checks.
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 
 use crate::harness::{Cluster, durability_warning, quick};
 
@@ -56,14 +56,14 @@ fn data_loss_is_unknown_while_the_primary_rejects_its_agent() {
         durability_warning(v).is_some_and(|why| why.contains("the agent cannot query this server"))
     });
     let assessment = cluster.expected_loss();
-    assert!(matches!(assessment, LossAccount::Unknown { .. }), "{assessment}");
+    assert!(matches!(assessment, LossAssessment::Unknown { .. }), "{assessment}");
     // The primary still serves clients, so there is no reason to fail over.
     cluster.ok(&primary, "create table served (n int)");
     assert_eq!(seen.primary.as_ref().unwrap().as_str(), primary);
     cluster.allow_health_checks(&primary, &rules);
     cluster.steady();
     assert!(
-        matches!(cluster.expected_loss(), LossAccount::None { .. }),
+        matches!(cluster.expected_loss(), LossAssessment::None { .. }),
         "{}",
         cluster.expected_loss()
     );

@@ -1,7 +1,7 @@
 //! Lost regions and synchronous fallback, on real servers under write load.
 
 use quorate_lab::{Engine, Options, What, measure};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::resilience::Hint;
 use quorate_model::view::{ClusterState, ClusterView};
 use serde_json::Value;
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// Plans and executes a failover that accepts an unknown loss, and returns its assessment.
-    fn force_failover(&self, demoted: &str) -> LossAccount {
+    fn force_failover(&self, demoted: &str) -> LossAssessment {
         comes_true("a plan", 60, || self.quorate(&["plan", "--accept-unknown-loss"]).0 == 0);
         let plan = self.until("the plan", 30, |view| view.plan.is_some()).plan.unwrap().digest();
         self.quorate(&["execute", plan.as_str(), "--confirm", demoted]);
@@ -123,7 +123,7 @@ fn after_a_fallback_the_loss_of_the_region_is_unknown_and_then_measured() {
     cluster.until("a blocked failover", 60, |view| {
         view.primary.is_none() && view.state == ClusterState::Critical
     });
-    assert!(matches!(cluster.force_failover("node-1"), LossAccount::Unknown { .. }));
+    assert!(matches!(cluster.force_failover("node-1"), LossAssessment::Unknown { .. }));
     load.reach(200);
     let lost = load.end(&cluster).lost;
     assert!(lost >= 200, "{lost}");
@@ -256,7 +256,7 @@ fn two_regions_without_a_witness_are_recovered_by_runbook() {
     comes_true("the override", 60, || cluster.two_sign(&line).0 == 0);
     ["done override", "request promote"].into_iter().for_each(step);
     let plan = cluster.until("the plan", 30, |view| view.plan.is_some()).plan.unwrap();
-    assert!(matches!(plan.loss, LossAccount::Unknown { .. }));
+    assert!(matches!(plan.loss, LossAssessment::Unknown { .. }));
     cluster.quorate(&["execute", plan.digest().as_str(), "--confirm", "node-1"]);
     step("done routing");
     load.reach(200);

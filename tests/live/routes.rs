@@ -38,7 +38,7 @@ impl Cluster {
     /// Waits until every route works, and checks that `client` reaches the primary.
     fn routed(&mut self, client: &Login) -> ClusterView {
         let view = self.until("working routes", 90, |view| {
-            are_routed(view) && quorate_lab::measure::is_calm(view)
+            are_routed(view) && quorate_lab::measure::is_steady(view)
         });
         let port = self.lab().postgres_ports()[view.primary.as_ref().unwrap().as_str()];
         assert_eq!(self.ask_through(client, "SHOW port"), Ok(Some(port.to_string())));
@@ -438,14 +438,14 @@ fn a_dead_or_frozen_pgbouncer_is_an_outage_for_applications() {
     let client = cluster.routes().remove(0).client;
     let (program, identity) = (env!("CARGO_BIN_EXE_quorate"), cluster.lab().identity("operator"));
     let command = format!("{program} console --war-room --identity {}", identity.display());
-    let room = crate::harness::Terminal::start(80, 24, &command);
+    let space = crate::harness::Terminal::start(80, 24, &command);
     for signal in [Signal::STOP, Signal::KILL] {
         cluster.routed(&client);
-        room.wait("Applications can write to node-1");
+        space.wait("Applications can write to node-1");
         let pooler = Pid::from_raw(cluster.lab().pgbouncer_pid().unwrap().cast_signed()).unwrap();
         kill_process(pooler, signal).unwrap();
-        room.wait("start or repair PgBouncer (pooler)");
-        room.wait("without writes");
+        space.wait("start or repair PgBouncer (pooler)");
+        space.wait("without writes");
         let status: serde_json::Value =
             serde_json::from_str(&cluster.runs(&["status", "--output", "json"])).unwrap();
         assert_eq!((&status["state"], &status["writes"]), (&"critical".into(), &"no".into()));
@@ -454,7 +454,7 @@ fn a_dead_or_frozen_pgbouncer_is_an_outage_for_applications() {
         cluster.lab().start_pgbouncer().unwrap();
     }
     cluster.routed(&client);
-    room.wait("outage, now over");
+    space.wait("outage, now over");
     let incident = cluster.runs(&["incident", "show", "--output", "json"]);
     let incident: serde_json::Value = serde_json::from_str(&incident).unwrap();
     assert!(

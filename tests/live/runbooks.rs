@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Terminal, nothing_lost, quick};
 pub(crate) fn with_one_approver() -> Cluster {
     let cluster = Cluster::start(Options { strategy: Strategy::Manual, approvals: 1, ..quick() });
     cluster.until("two standbys that could take over", 90, |view| {
-        quorate_lab::measure::is_calm(view)
+        quorate_lab::measure::is_steady(view)
             && view.outlook.candidates.iter().filter(|c| c.eligible).count() == 2
     });
     cluster

@@ -1,7 +1,7 @@
 //! The agent connects as a superuser, so it must never run code that a database owner planted.
 
 use quorate_lab::What;
-use quorate_lab::measure::is_calm;
+use quorate_lab::measure::is_steady;
 
 use crate::harness::{Cluster, NODES, quick};
 
@@ -29,11 +29,11 @@ fn a_database_owners_functions_never_run_as_the_superuser() {
 
     // A clone and a switchover open new sessions of every kind: local ones, and psql to a peer.
     cluster.lab().kill("node-3", What::Host).unwrap();
-    cluster.until("node-3 is down", 60, |view| !is_calm(view));
+    cluster.until("node-3 is down", 60, |view| !is_steady(view));
     std::fs::remove_dir_all(cluster.dir("node-3").join("data")).unwrap();
     cluster.lab().heal("node-3").unwrap();
     cluster.until("both standbys have caught up", 90, |view| {
-        is_calm(view) && view.outlook.candidates.iter().filter(|c| c.eligible).count() == 2
+        is_steady(view) && view.outlook.candidates.iter().filter(|c| c.eligible).count() == 2
     });
     cluster.steady_at("node-2");
 

@@ -2,10 +2,10 @@
 //! the nodes where a role change requires it.
 
 use quorate_lab::What;
-use quorate_lab::measure::{Event, is_calm};
+use quorate_lab::measure::{Event, is_steady};
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::{ClusterState, ClusterView};
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
@@ -50,8 +50,8 @@ impl Cluster {
     pub fn refusal(&self, node: &str) -> Option<String> {
         let request =
             Proposal { to: Some(node.into()), reason: "tried".into(), ..Proposal::default() };
-        let order = CallRequest::Order(PersonOrder::Propose(request));
-        match self.runtime.block_on(self.client.call(&order)) {
+        let instruction = CallRequest::Operate(OperatorRequest::Propose(request));
+        match self.runtime.block_on(self.client.call(&instruction)) {
             Ok(CallReply::Plan { .. }) => None,
             other => Some(format!("{other:?}")),
         }
@@ -91,7 +91,7 @@ fn a_reporting_query_does_not_hold_up_a_failover() {
     }
     cluster.lab().kill(&primary, What::Postgres).unwrap();
     cluster.until("a new primary, all healthy", 90, |v| {
-        is_calm(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
+        is_steady(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
     });
     for session in sessions {
         let ended = session.0.join().unwrap();
@@ -172,7 +172,7 @@ fn paused_replay_is_reported_and_does_not_block_a_failover() {
     cluster.lab().kill(&primary, What::Postgres).unwrap();
     // Commits wait for the other standby, so replay is resumed there too.
     cluster.until("a new primary, all healthy", 90, |v| {
-        is_calm(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
+        is_steady(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
     });
     assert!(cluster.is_found("replay was paused"));
 }
@@ -263,7 +263,7 @@ fn a_hanging_archive_command_does_not_hold_up_a_switchover() {
         let lines = "archive_mode = on\narchive_command = 'sleep 100000'\n";
         std::fs::write(config, format!("{text}\n{lines}")).unwrap();
         cluster.lab().kill(node, What::Postgres).unwrap();
-        cluster.until("a healthy cluster", 90, is_calm);
+        cluster.until("a healthy cluster", 90, is_steady);
         cluster.until_sql(node, "SHOW archive_mode", "on");
     }
     let (primary, _) = cluster.others();
@@ -383,7 +383,7 @@ fn an_unused_slot_is_reported_on_its_node() {
     for _ in 0..6 {
         cluster.sql(&standby, &["INSERT INTO f VALUES (0)", "SELECT pg_switch_wal()"]).unwrap();
     }
-    cluster.until("the slot on the new primary", 60, |v| is_calm(v) && reports(v, &standby));
+    cluster.until("the slot on the new primary", 60, |v| is_steady(v) && reports(v, &standby));
     cluster.sql(&standby, &["SELECT pg_drop_replication_slot('backup')"]).unwrap();
     cluster.until("the warning to clear", 60, |v| !reports(v, &primary) && !reports(v, &standby));
 }

@@ -4,7 +4,7 @@
 
 use quorate_lab::What;
 use quorate_lab::measure::Event;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::NodeReport;
 use quorate_model::view::{ClusterState, ClusterView};
 use tokio_postgres::NoTls;
@@ -40,7 +40,7 @@ fn roles_listed_in_the_policy_are_excluded_from_data_loss() {
     let end = std::time::Instant::now() + std::time::Duration::from_secs(20);
     loop {
         match cluster.expected_loss() {
-            LossAccount::None { excluded, .. }
+            LossAssessment::None { excluded, .. }
                 if excluded.iter().any(|e| e.contains("commits of role etl")) =>
             {
                 break;
@@ -124,7 +124,11 @@ fn voters_store_durability_warnings_before_a_new_primary_writes() {
         its_epoch(&seen).unwrap()
     });
     assert!(!output.promoted, "{output:?}");
-    let why = output.doubt.why.as_ref().filter(|why| Some(*why) != output.doubt.inherited.as_ref());
+    let why = output
+        .durability_warning
+        .why
+        .as_ref()
+        .filter(|why| Some(*why) != output.durability_warning.inherited.as_ref());
     assert!(why.is_some_and(|why| why.contains("role app")), "{output:?}");
 }
 
@@ -238,7 +242,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
     assert_eq!(elsewhere, None, "the policy allows no unknown loss");
     let assessment = cluster.expected_loss();
     assert!(
-        matches!(&assessment, LossAccount::Unknown { why, .. } if why.contains("role etl")),
+        matches!(&assessment, LossAssessment::Unknown { why, .. } if why.contains("role etl")),
         "{assessment}"
     );
 }
@@ -272,7 +276,7 @@ fn a_durability_warning_outlives_a_server_not_proved_stopped() {
     cluster.postgres("pg_ctl", &["-D", &other, "-m", "immediate", "stop"]);
     let mut reports = seen.nodes.iter().filter_map(|n| n.report.as_ref());
     assert!(reports.all(|r| r.holding.is_none()), "the lease is held without a warning");
-    assert!(matches!(assessment, LossAccount::Unknown { .. }), "{assessment}");
+    assert!(matches!(assessment, LossAssessment::Unknown { .. }), "{assessment}");
 }
 
 /// With `synchronous_standby_names = ''` set manually and replication stalled, commits acknowledged
@@ -326,7 +330,7 @@ fn commits_that_waited_for_no_standby_make_data_loss_unknown() {
     let elsewhere = seen.primary.filter(|p| p.as_str() != primary);
     assert_eq!(elsewhere, None, "the policy allows no unknown loss");
     let assessment = cluster.expected_loss();
-    assert!(matches!(&assessment, LossAccount::Unknown { .. }), "{assessment}");
+    assert!(matches!(&assessment, LossAssessment::Unknown { .. }), "{assessment}");
     // The host returns with every row, and no operator has to decide.
     cluster.lab().heal(&primary).unwrap();
     let primary = cluster.primary();
@@ -351,22 +355,23 @@ fn a_duplicate_application_name_raises_a_durability_warning() {
         .arg(format!("host=127.0.0.1 port={port} user=postgres application_name={standby}"))
         .spawn()
         .unwrap();
-    let doubted = cluster.until("the durability warning", 30, |v| durability_warning(v).is_some());
+    let had_warning =
+        cluster.until("the durability warning", 30, |v| durability_warning(v).is_some());
     let assessment = cluster.expected_loss();
     receiver.kill().unwrap();
     receiver.wait().unwrap();
     assert!(
-        durability_warning(&doubted).unwrap().contains(standby),
+        durability_warning(&had_warning).unwrap().contains(standby),
         "{:?}",
-        durability_warning(&doubted)
+        durability_warning(&had_warning)
     );
     assert!(
-        matches!(&assessment, LossAccount::Unknown { why, .. } if why.contains(standby)),
+        matches!(&assessment, LossAssessment::Unknown { why, .. } if why.contains(standby)),
         "{assessment}"
     );
     cluster.until("the warning to clear", 60, |v| durability_warning(v).is_none());
     assert!(
-        matches!(cluster.expected_loss(), LossAccount::None { .. }),
+        matches!(cluster.expected_loss(), LossAssessment::None { .. }),
         "{}",
         cluster.expected_loss()
     );

@@ -1,6 +1,6 @@
 //! Ordinary PostgreSQL setups and faults that an agent has to cope with, or name.
 
-use quorate_lab::measure::{Event, is_calm};
+use quorate_lab::measure::{Event, is_steady};
 use quorate_lab::{Options, What};
 use quorate_model::view::{ClusterState, ClusterView};
 use quorate_os as os;
@@ -21,7 +21,7 @@ impl Cluster {
     /// Restarts a standby's agent and server after `change`, with the host down in between.
     fn reboot(&mut self, node: &str, change: impl FnOnce(&Self)) {
         self.lab().kill(node, What::Host).unwrap();
-        self.until("the node is down", 60, |view| !is_calm(view));
+        self.until("the node is down", 60, |view| !is_steady(view));
         change(self);
         self.lab().heal(node).unwrap();
     }
@@ -44,12 +44,12 @@ fn a_server_that_fails_every_new_connection_is_restarted_or_replaced() {
     let server = cluster.server("node-3");
     cluster.remove_shared_memory("node-3");
     cluster.client_sees("the standby is restarted", 90, || !server.still_runs());
-    cluster.until("it is back", 60, |view| is_calm(view) && eligible(view).len() == 2);
+    cluster.until("it is back", 60, |view| is_steady(view) && eligible(view).len() == 2);
 
     let load = cluster.load();
     cluster.remove_shared_memory("node-1");
     assert!(cluster.ask("node-1", "SELECT 1").unwrap_err().contains("shared memory"));
-    cluster.until("a failover", 60, |view| view.epoch > before.epoch && is_calm(view));
+    cluster.until("a failover", 60, |view| view.epoch > before.epoch && is_steady(view));
     load.reach(100);
     nothing_lost(&load.end(&cluster));
 }
@@ -89,7 +89,7 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
         if view.why.starts_with("postgresql.wal_level differs") {
             view.state = quorate_model::view::ClusterState::Healthy;
         }
-        is_calm(&view) && eligible(&view).len() == 2
+        is_steady(&view) && eligible(&view).len() == 2
     };
     for node in ["node-2", "node-3", "node-1"] {
         if node == "node-1" {
@@ -107,7 +107,7 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
                  FROM generate_series(1, 10) n";
     cluster.ok("node-2", slots);
     cluster.reboot("node-3", |c| std::fs::remove_dir_all(c.file("node-3", "data")).unwrap());
-    cluster.until("the clone", 90, |view| is_calm(view) && eligible(view).len() == 2);
+    cluster.until("the clone", 90, |view| is_steady(view) && eligible(view).len() == 2);
     nothing_lost(&cluster.once(Event::Kill));
     cluster.steady();
     let log = std::fs::read_to_string(cluster.file("node-2", "agent.log")).unwrap();

@@ -4,9 +4,9 @@
 use quorate_lab::What;
 use quorate_lab::measure::Event;
 use quorate_messages::{CallReply, CallRequest};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::view::ClusterState;
-use quorate_model::words::PartName;
+use quorate_model::wording::PartName;
 use quorate_pgdata::settings::{Kind, READ_ONLY, Setting, Want};
 
 use crate::harness::{Cluster, NODES, durability_warning, nothing_lost, quick};
@@ -214,7 +214,7 @@ fn a_managed_setting_is_reverted_from_every_source() {
                             .unwrap()
                             .contains("synchronous_standby_names was \"\"")
                     );
-                    assert!(matches!(cluster.expected_loss(), LossAccount::Unknown { .. }));
+                    assert!(matches!(cluster.expected_loss(), LossAssessment::Unknown { .. }));
                     // The warning clears once no older transaction runs and all WAL is flushed.
                     cluster.until("the warning to clear", 60, |v| durability_warning(v).is_none());
                 }
@@ -223,7 +223,7 @@ fn a_managed_setting_is_reverted_from_every_source() {
     }
     cluster.steady();
     let proved = cluster.expected_loss();
-    assert!(matches!(proved, LossAccount::None { .. }), "{proved}");
+    assert!(matches!(proved, LossAssessment::None { .. }), "{proved}");
 }
 
 /// Ways to make a session's commits asynchronous: the statement, its reset, and the text that the
@@ -290,7 +290,7 @@ fn asynchronous_commit_overrides_are_reported_with_a_hint() {
         assert!(seen.why.contains("durability warning on"), "{}", seen.why);
         let assessment = cluster.expected_loss();
         assert!(
-            matches!(assessment, LossAccount::Unknown { .. })
+            matches!(assessment, LossAssessment::Unknown { .. })
                 && assessment.reason().contains(&format!("hint: run {reset}")),
             "{assessment}"
         );

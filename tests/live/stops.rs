@@ -16,7 +16,7 @@ impl Cluster {
         self.until("a steady cluster with two streaming standbys", 90, |v| {
             let reports = v.nodes.iter().filter_map(|n| n.report.as_ref());
             let streaming = reports.flat_map(|r| &r.resource.standbys).filter(|s| s.streams());
-            quorate_lab::measure::is_calm(v) && streaming.count() == 2
+            quorate_lab::measure::is_steady(v) && streaming.count() == 2
         });
     }
 }

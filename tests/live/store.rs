@@ -18,7 +18,7 @@ fn with_small_disk(node: &str) -> (Cluster, SmallDisk) {
     let disk = SmallDisk::under(&cluster.node(node).join("state"), "2m");
     cluster.lab().heal(node).unwrap();
     cluster.until("the node is healthy and votes again", 60, |v| {
-        report(v, node).is_some_and(|r| r.vote.votes) && quorate_lab::measure::is_calm(v)
+        report(v, node).is_some_and(|r| r.vote.votes) && quorate_lab::measure::is_steady(v)
     });
     (cluster, disk)
 }
@@ -30,10 +30,11 @@ fn a_voter_with_a_full_disk_cannot_vote_and_reports_it_in_advance() {
     let before = cluster.steady();
     disk.fill();
     let shown = cluster.until("the reason on the screen", 20, |v| {
-        let room = |r: &NodeReport| r.rooms.iter().any(|r| r.what == "state" && r.free < 128 << 10);
+        let space =
+            |r: &NodeReport| r.disks.iter().any(|r| r.what == "state" && r.free < 128 << 10);
         v.state == ClusterState::Degraded
             && v.why.contains("node-3: no vote")
-            && report(v, "node-3").is_some_and(room)
+            && report(v, "node-3").is_some_and(space)
     });
     let three = report(&shown, "node-3").unwrap();
     assert!(!three.vote.votes && three.complaint.contains("Free some space"), "{three:?}");
@@ -101,7 +102,7 @@ fn a_voter_whose_disk_fails_exits_and_votes_again_only_from_a_new_file() {
     cluster.lab().start_agent_in(&environment, "node-3").unwrap();
     let agent = cluster.lab().status()[2].pids.agent;
     cluster.until("the restarted agent to report", 30, |v| {
-        quorate_lab::measure::is_calm(v)
+        quorate_lab::measure::is_steady(v)
             && report(v, "node-3").is_some_and(|r| r.pids.agent == agent && r.vote.votes)
     });
     cluster.steady_at("node-1");
@@ -165,7 +166,7 @@ fn deleted_under_its_agent(files: &[&str]) {
     }
     // The stores survived, so the epochs continue.
     let view = cluster.until("another epoch", 90, |v| {
-        quorate_lab::measure::is_calm(v) && v.epoch > quorate_model::Epoch(2)
+        quorate_lab::measure::is_steady(v) && v.epoch > quorate_model::Epoch(2)
     });
     let primary = view.primary.unwrap().to_string();
     assert_eq!(cluster.count(&primary, "acked"), 55);

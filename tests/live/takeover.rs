@@ -75,47 +75,50 @@ fn patroni_is_taken_over_failed_over_and_given_back() {
         || ["leader", "sync_standby", "replica"].iter().all(|role| with_role(role).is_some());
     comes_true("Patroni has three members", 180, is_whole);
     let first = with_role("leader").unwrap();
-    let ours = Installed::start(&shell, "ours", &format!("--from-patroni {} --user ann", urls[0]));
-    let (load, adopt) = (cluster.load(), ours.command("quorate adopt"));
+    let managed_server =
+        Installed::start(&shell, "ours", &format!("--from-patroni {} --user ann", urls[0]));
+    let (load, adopt) = (cluster.load(), managed_server.command("quorate adopt"));
 
-    ours.step("start patroni-takeover");
-    ours.step("done 1 impact");
+    managed_server.step("start patroni-takeover");
+    managed_server.step("done 1 impact");
     comes_true("a Patroni that is not paused is noticed", 60, || {
-        String::from_utf8_lossy(&ours.run("runbook done 1 pause").stderr).contains("manager_active")
+        String::from_utf8_lossy(&managed_server.run("runbook done 1 pause").stderr)
+            .contains("manager_active")
     });
     curl(&first, r#"config -XPATCH -d '{"pause": true}'"#).unwrap();
-    ours.step("done 1 pause");
+    managed_server.step("done 1 pause");
     assert!(
-        !ours.run("runbook done 1 stop").status.success() && !shell.run(adopt).status.success()
+        !managed_server.run("runbook done 1 stop").status.success()
+            && !shell.run(adopt).status.success()
     );
     for mut process in running {
         processes::signal(process.0.id(), rustix::process::Signal::TERM);
         process.0.wait().unwrap();
     }
-    ours.step("done 1 stop");
+    managed_server.step("done 1 stop");
     comes_true("the agents answer on Patroni's ports", 30, || {
         NODES.iter().all(|node| {
             [curl(node, "primary").is_some(), curl(node, "replica").is_none()]
                 == [**node == first; 2]
         })
     });
-    ours.step("answer 1 decide 1");
+    managed_server.step("answer 1 decide 1");
     shell.ok(adopt);
-    ours.step("done 1 adopt");
-    assert!(!ours.run("runbook done 1 slots").status.success());
+    managed_server.step("done 1 adopt");
+    assert!(!managed_server.run("runbook done 1 slots").status.success());
     // A standby may still be starting.
     let drop_slots = adopt.replace(&format!("--begin {first}"), "--drop-slots");
     comes_true("the slots are dropped", 30, || shell.run(&drop_slots).status.success());
-    ours.step("done 1 slots");
-    ours.step("request 1 verify");
+    managed_server.step("done 1 slots");
+    managed_server.step("request 1 verify");
     let report = load.end(&cluster);
     println!("the longest write gap of the takeover: {} ms", report.longest_outage_ms);
     assert_eq!((report.lost, &*report.unverified), (0, ""), "{report:?}");
 
     let load = cluster.load();
     cluster.lab().kill(&first, What::Postgres).unwrap();
-    let second = ours.primary_other_than(&first);
-    ours.release();
+    let second = managed_server.primary_other_than(&first);
+    managed_server.release();
     let mut running = vec![patroni(&lab, &second)];
     comes_true("the new primary is the leader", 90, || {
         with_role("leader").as_ref() == Some(&second)
@@ -142,7 +145,7 @@ fn patroni_is_taken_over_failed_over_and_given_back() {
 fn sentinel_is_taken_over_and_given_back_with_every_key() {
     let mut cluster = Cluster::start(Options { engine: Engine::Sentinel, ..quick() });
     cluster.until("three servers and Sentinels", 90, |view| {
-        quorate_lab::measure::is_calm(view) && view.voters == 3
+        quorate_lab::measure::is_steady(view) && view.voters == 3
     });
     let (lab, sentinel) =
         (cluster.lab().dir().to_owned(), cluster.lab().sentinel_ports()["node-1"]);
@@ -151,34 +154,34 @@ fn sentinel_is_taken_over_and_given_back_with_every_key() {
     cluster
         .redis::<()>("node-1", &["CONFIG", "SET", "save", "", "maxmemory", "300000000"])
         .unwrap();
-    let ours = Installed::start(
+    let managed_server = Installed::start(
         &shell,
         "ours",
         &format!("--from-sentinel 127.0.0.1:{sentinel} --user ann"),
     );
-    let adopt = ours.command("quorate adopt");
-    ours.step("start sentinel-takeover");
-    ours.step("done 1 impact");
+    let adopt = managed_server.command("quorate adopt");
+    managed_server.step("start sentinel-takeover");
+    managed_server.step("done 1 impact");
     assert!(String::from_utf8_lossy(&shell.run(adopt).stdout).contains("Sentinel monitors"));
     NODES.iter().for_each(|node| _ = cluster.lab().kill(node, What::Agent).unwrap());
     // The runbook waits while a server has another role than the agents expect.
     let primary = cluster.lab().redis_ports()["node-1"].to_string();
     cluster.redis::<()>("node-3", &["REPLICAOF", "NO", "ONE"]).unwrap();
-    ours.until("status | grep 'its role differs'");
-    assert!(!ours.run("runbook done 1 stop").status.success());
+    managed_server.until("status | grep 'its role differs'");
+    assert!(!managed_server.run("runbook done 1 stop").status.success());
     cluster.redis::<()>("node-3", &["REPLICAOF", "127.0.0.1", &primary]).unwrap();
     cluster.redis::<()>("node-1", &["SET", "kept", "yes"]).unwrap();
     comes_true("node-3 replicates", 30, || {
         cluster.redis::<String>("node-3", &["GET", "kept"]).is_ok()
     });
     let load = cluster.load();
-    ours.step("done 1 stop");
+    managed_server.step("done 1 stop");
     let ask = format!(
         "redis-cli -p {sentinel} sentinel get-master-addr-by-name lab | grep -x {}",
         cluster.lab().redis_ports()["node-1"]
     );
     comes_true("the agents answer Sentinel clients", 30, || shell.run(&ask).status.success());
-    ours.step("answer 1 decide 1");
+    managed_server.step("answer 1 decide 1");
 
     // A primary that cannot save keeps running.
     let snapshot = lab.join("node-1/redis/dump.rdb");
@@ -189,13 +192,13 @@ fn sentinel_is_taken_over_and_given_back_with_every_key() {
     });
     std::fs::remove_dir(&snapshot).unwrap();
     comes_true("the adoption", 60, || shell.run(adopt).status.success());
-    ours.step("done 1 adopt");
-    ours.step("request 1 verify");
+    managed_server.step("done 1 adopt");
+    managed_server.step("request 1 verify");
     let limit: Vec<String> = cluster.redis("node-1", &["CONFIG", "GET", "maxmemory"]).unwrap();
     assert_eq!(limit[1], "300000000");
-    ours.until("switchover --to lab-2 --confirm lab-1");
-    ours.healthy();
-    ours.release();
+    managed_server.until("switchover --to lab-2 --confirm lab-1");
+    managed_server.healthy();
+    managed_server.release();
     nothing_lost(&load.end(&cluster));
     for node in NODES {
         assert_eq!(cluster.redis::<String>(node, &["GET", "kept"]).unwrap(), "yes");
@@ -219,7 +222,7 @@ fn sentinel_is_taken_over_and_given_back_with_every_key() {
         cluster.lab().start_agent(node).unwrap();
     }
     cluster.until("Sentinel runs the new primary", 90, |view| {
-        quorate_lab::measure::is_calm(view) && view.primary == Some("node-2".into())
+        quorate_lab::measure::is_steady(view) && view.primary == Some("node-2".into())
     });
     assert_eq!(cluster.redis::<String>("node-2", &["GET", "kept"]).unwrap(), "yes");
 }

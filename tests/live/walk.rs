@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_lab::measure::is_calm;
+use quorate_lab::measure::is_steady;
 use quorate_lab::{Options, What};
 
 use crate::harness::{Cluster, NODES, comes_true, quick};
@@ -278,14 +278,14 @@ fn an_existing_cluster_is_adopted_fails_over_fails_back_and_is_released() {
         .until("a new primary", 60, |v| v.primary.as_ref().is_some_and(|p| p.as_str() != second));
     it.cluster.lab().heal(&second).unwrap();
     let third = it.cluster.until("a new primary, all healthy", 90, |v| {
-        is_calm(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != second)
+        is_steady(v) && v.primary.as_ref().is_some_and(|p| p.as_str() != second)
     });
     let third = third.primary.unwrap().as_str().to_owned();
     for node in NODES {
         assert_eq!(it.run_sql(node, &["SELECT to_regclass('gone') IS NULL"]), "t", "{node}");
     }
-    let forks = it.cluster.file(&second, "state/forks");
-    assert!(std::fs::read_dir(&forks).unwrap().next().is_some(), "{}", forks.display());
+    let diverged = it.cluster.file(&second, "state/forks");
+    assert!(std::fs::read_dir(&diverged).unwrap().next().is_some(), "{}", diverged.display());
     it.write(&third);
     it.all_there();
 

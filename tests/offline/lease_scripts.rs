@@ -50,9 +50,9 @@ fn sync_of(node: &str) -> SyncSet {
     }
 }
 
-struct Words<'a>(Vec<&'a str>);
+struct Text<'a>(Vec<&'a str>);
 
-impl Words<'_> {
+impl Text<'_> {
     fn node(&self) -> String {
         self.0.get(1).unwrap_or_else(|| panic!("{:?} names no node", self.0)).to_string()
     }
@@ -80,7 +80,7 @@ impl World {
             sync: sync_of("n1").into(),
             won: true,
             promoted: true,
-            doubt: quorate_model::loss::Doubt::default(),
+            durability_warning: quorate_model::loss::DurabilityWarning::default(),
         };
         let voters = ["n1", "n2", "n3"].map(|node| {
             let record = VoterRecord {
@@ -95,7 +95,7 @@ impl World {
                 node.to_owned(),
                 (
                     Voter::restore(record, TERMS, Timestamp(0)),
-                    Local { not_writable: node != "n1", cut, unproved_line: false },
+                    Local { not_writable: node != "n1", cut, unproved_timeline: false },
                 ),
             )
         });
@@ -108,10 +108,10 @@ impl World {
         }
     }
 
-    fn request(&self, node: &str, words: &Words<'_>) -> ClaimRequest {
+    fn request(&self, node: &str, words: &Text<'_>) -> ClaimRequest {
         ClaimRequest {
             system: None,
-            doubt: Default::default(),
+            durability_warning: Default::default(),
             voters: VoterSet { version: words.number("version", 1), ..set() },
             epoch: Epoch(words.number("epoch", 0)),
             candidate: self.voters[node].0.record().me.clone(),
@@ -125,7 +125,7 @@ impl World {
     }
 
     fn run(&mut self, line: &str) -> Vec<String> {
-        let words = Words(line.split_whitespace().collect());
+        let words = Text(line.split_whitespace().collect());
         let now = self.now;
         match words.0[0] {
             "time" => {
@@ -164,7 +164,7 @@ impl World {
                         .then(TimelineHistory::default),
                     system: None,
                     process: 0,
-                    doubt: quorate_model::loss::Doubt::default(),
+                    durability_warning: quorate_model::loss::DurabilityWarning::default(),
                     trail: None,
                 };
                 let granted = |node: &String, world: &mut Self| {
@@ -221,7 +221,7 @@ impl World {
                         });
                         format!(
                             "won; fence: {}; loss: {}{fetch}",
-                            win.fence.words(),
+                            win.fence.describe(),
                             win.loss.short()
                         )
                     }

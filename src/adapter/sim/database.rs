@@ -75,7 +75,8 @@ pub struct Status {
     /// The end of its WAL.
     pub(crate) position: Position,
     /// Age of the last message from the upstream, in ms; `None` if not streaming.
-    pub(crate) heard_ms: Option<u64>,
+    #[serde(rename = "heard_ms")]
+    pub(crate) seen_ms: Option<u64>,
     /// The connected standbys and their LSNs.
     pub(crate) standbys: BTreeMap<String, Lsn>,
     /// The number of writes discarded by rewinds since the server started.
@@ -91,7 +92,7 @@ struct State {
     needed: usize,
     members: BTreeSet<String>,
     follow: Option<(String, String)>,
-    heard: Option<Instant>,
+    last_seen: Option<Instant>,
     asked: BTreeMap<String, (Instant, Lsn)>,
     discarded: usize,
     sessions: u32,
@@ -118,7 +119,7 @@ pub fn run(port: u16) -> std::io::Result<()> {
         needed: 0,
         members: BTreeSet::new(),
         follow: None,
-        heard: None,
+        last_seen: None,
         asked: BTreeMap::new(),
         discarded: 0,
         sessions: 0,
@@ -179,9 +180,9 @@ impl Server {
                 _ => false,
             };
             if taken {
-                state.heard = Some(Instant::now());
+                state.last_seen = Some(Instant::now());
             } else {
-                (state.heard, connection) = (None, None);
+                (state.last_seen, connection) = (None, None);
                 drop(state);
                 std::thread::sleep(RETRY_INTERVAL);
             }
@@ -216,7 +217,7 @@ impl Server {
             Request::Status => Ok(()),
             Request::Found(system) => state.log.found(system),
             Request::Cut => {
-                (state.follow, state.heard) = (None, None);
+                (state.follow, state.last_seen) = (None, None);
                 Ok(())
             }
             Request::Follow(address, name, history) => {
@@ -279,7 +280,7 @@ impl Server {
 
 impl State {
     fn promote(&mut self, timeline: u32) -> std::io::Result<()> {
-        (self.follow, self.heard) = (None, None);
+        (self.follow, self.last_seen) = (None, None);
         self.log.branch(timeline)?;
         std::fs::remove_file(STANDBY)?;
         self.primary = true;
@@ -297,8 +298,8 @@ impl State {
             primary: self.primary,
             origin: self.log.origin().clone(),
             position: self.log.position(),
-            heard_ms: self
-                .heard
+            seen_ms: self
+                .last_seen
                 .map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
             standbys: asks.map(|(name, (_, at))| (name.clone(), *at)).collect(),
             discarded: self.discarded,

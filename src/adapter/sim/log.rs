@@ -156,10 +156,10 @@ impl Log {
             return Ok(0);
         }
         let mine = &self.origin.history;
-        let mut ways: Vec<(u32, Lsn)> = mine.left.clone();
-        ways.push((mine.timeline, Lsn(u64::MAX)));
+        let mut options: Vec<(u32, Lsn)> = mine.left.clone();
+        options.push((mine.timeline, Lsn(u64::MAX)));
         // The newest common timeline, up to the earlier of the two switch points.
-        let shared = ways.iter().rev().find_map(|(timeline, left)| {
+        let shared = options.iter().rev().find_map(|(timeline, left)| {
             let theirs = match history.left_at(*timeline) {
                 Some(at) => at,
                 None if *timeline == history.timeline => Lsn(u64::MAX),

@@ -197,7 +197,7 @@ impl Driver {
                 self.sync = sync.clone();
                 let members = sync.members.iter().map(|m| m.node.as_str().to_owned()).collect();
                 let timeline = u32::try_from(epoch.0).map_err(|e| e.to_string())?;
-                self.order(&Request::Primary(timeline, sync.k, members)).await.map(|_| ())
+                self.send(&Request::Primary(timeline, sync.k, members)).await.map(|_| ())
             }
         }
     }
@@ -213,17 +213,17 @@ impl Driver {
             return Ok(());
         }
         // A primary becomes a standby only through a restart.
-        if self.exit.is_some() && self.order(&Request::Status).await.is_ok_and(|s| s.primary) {
+        if self.exit.is_some() && self.send(&Request::Status).await.is_ok_and(|s| s.primary) {
             self.stop("kill");
         }
         self.start().await?;
         if !has_data && !clonable {
-            self.order(&Request::Found(system()?)).await?;
+            self.send(&Request::Found(system()?)).await?;
         }
         self.resource.stopped = None;
         let Some(upstream) = upstream else {
-            self.order(&Request::Cut).await?;
-            (self.following, self.resource.deaf) = (None, true);
+            self.send(&Request::Cut).await?;
+            (self.following, self.resource.receives_no_wal) = (None, true);
             return Ok(());
         };
         if let (Some(theirs), Some(mine)) = (upstream.system, self.resource.data.system)
@@ -238,7 +238,7 @@ impl Driver {
             self.me.as_str().to_owned(),
             upstream.history.clone(),
         );
-        let status = self.order(&request).await?;
+        let status = self.send(&request).await?;
         if status.discarded > self.discarded {
             let rows = status.discarded - self.discarded;
             self.facts.found.push(Found {
@@ -251,7 +251,7 @@ impl Driver {
             self.resource.data.rebuilt += 1;
         }
         self.discarded = status.discarded;
-        (self.following, self.resource.deaf) = (Some(upstream.node.clone()), false);
+        (self.following, self.resource.receives_no_wal) = (Some(upstream.node.clone()), false);
         Ok(())
     }
 
@@ -280,7 +280,7 @@ impl Driver {
         self.exit = os::watch_exit(pid).map(|gone| (pid, gone));
         self.discarded = 0;
         let until = os::now() + Span::secs(5);
-        while self.order(&Request::Status).await.is_err() {
+        while self.send(&Request::Status).await.is_err() {
             if os::now() > until {
                 return Err("the simulated database does not respond".into());
             }
@@ -292,7 +292,7 @@ impl Driver {
     /// Refuses new writes and waits until every connected standby has all WAL.
     async fn drain(&self) {
         let drained = async {
-            while let Ok(status) = self.order(&Request::Close).await {
+            while let Ok(status) = self.send(&Request::Close).await {
                 if status.standbys.values().all(|at| *at >= status.position.lsn) {
                     return;
                 }
@@ -317,7 +317,7 @@ impl Driver {
             killed,
             remaining: 0,
             final_position: self.resource.position,
-            looked: String::new(),
+            checked: String::new(),
         };
         (self.resource.writable, self.resource.history) = (false, None);
         self.resource.write_ok = None;
@@ -333,13 +333,13 @@ impl Driver {
         self.resource.position = found.as_ref().map(|(_, position)| *position);
         if let Some((origin, position)) = found {
             self.resource.data.system = origin.system;
-            self.resource.data.line = Some(origin.history);
+            self.resource.data.history = Some(origin.history);
             self.resource.data.flushed = Some(position);
             self.facts.position = position;
         }
     }
 
-    async fn order(&self, request: &Request) -> Result<Status, String> {
+    async fn send(&self, request: &Request) -> Result<Status, String> {
         match exchange(self.config.port, request, ANSWER_MAX).await? {
             Answer::Status(status) => Ok(status),
             Answer::Failed(why) => Err(format!("the simulated database: {why}")),
@@ -360,7 +360,7 @@ impl Driver {
         self.facts.check = CheckTimes::default();
         if self.exit.is_some() {
             let began = os::now();
-            match self.order(&Request::Status).await {
+            match self.send(&Request::Status).await {
                 Ok(status) => self.note(&status, began),
                 Err(why) => {
                     self.facts.trouble = why.into();
@@ -385,7 +385,7 @@ impl Driver {
         (self.resource.position, self.facts.position) = (Some(position), position);
         (self.facts.flushed, self.facts.replayed) = (position.lsn, position.lsn);
         self.resource.data.system = status.origin.system;
-        self.resource.data.line = Some(status.origin.history.clone());
+        self.resource.data.history = Some(status.origin.history.clone());
         self.resource.data.flushed = Some(position);
         self.resource.writable = status.primary;
         self.resource.stopped = None;
@@ -400,8 +400,8 @@ impl Driver {
             deep: status.primary.then_some(took),
         };
         self.facts.sessions = status.sessions;
-        self.facts.upstream_age = status.heard_ms.map(Span::millis);
-        self.facts.receiving_from = self.following.clone().filter(|_| status.heard_ms.is_some());
+        self.facts.upstream_age = status.seen_ms.map(Span::millis);
+        self.facts.receiving_from = self.following.clone().filter(|_| status.seen_ms.is_some());
         let names: Vec<&str> = self.sync.members.iter().map(|m| m.node.as_str()).collect();
         self.facts.sync_setting = if status.primary && self.sync.k > 0 {
             format!("ANY {} ({})", self.sync.k, names.join(", "))

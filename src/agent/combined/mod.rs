@@ -10,11 +10,11 @@ mod promotion;
 
 use std::time::Duration;
 
-use quorate_adapter::{Asked, Port, Seen, Words};
+use quorate_adapter::{Asked, PeerReports, Port, Seen};
 use quorate_machine::{Goal, Manner, Resource, Upstream};
 use quorate_model::database::{Companion, RedisPromotion};
 use quorate_model::observation::{ResourceFacts, ResourceState};
-use quorate_model::words::Basis;
+use quorate_model::wording::Basis;
 use quorate_model::{Epoch, NodeId, Span, Timestamp};
 use quorate_os as os;
 use tokio::sync::{mpsc, watch};
@@ -46,14 +46,14 @@ impl Half {
                 checkpoint: outer.asked.checkpoint.clone(),
             },
             data: outer.data.clone(),
-            words: outer.words.clone(),
+            peer_reports: outer.peer_reports.clone(),
             unsynchronised: outer.unsynchronised.clone(),
             backup: outer.backup.clone(),
             acceptance: outer.acceptance.clone(),
             restore: outer.restore.clone(),
             last_wal: outer.last_wal.clone(),
             discards_unlogged: outer.discards_unlogged.clone(),
-            rest: outer.rest.clone(),
+            idle: outer.idle.clone(),
             seen: seen_port,
         };
         (
@@ -112,7 +112,7 @@ impl Combined {
                 },
                 seen = self.postgres.seen.recv() => (Some(&mut self.postgres), seen),
                 seen = self.redis.seen.recv() => (Some(&mut self.redis), seen),
-                Ok(()) = self.outer.words.changed(), if gathers => (None, None),
+                Ok(()) = self.outer.peer_reports.changed(), if gathers => (None, None),
                 _ = ask.tick(), if gathers => {
                     for peer in &self.peers {
                         let _ = self.outer.seen.send(Seen::Asks(peer.clone())).await;
@@ -204,9 +204,10 @@ impl Combined {
             term.decided.get_or_insert_with(unknown).withheld = None;
             return Some(primary);
         }
-        let words: Words = self.outer.words.borrow().clone();
-        let report =
-            |node| words.get(node).filter(|word| word.asked >= term.since).map(|word| &word.redis);
+        let peer_reports: PeerReports = self.outer.peer_reports.borrow().clone();
+        let report = |node| {
+            peer_reports.get(node).filter(|word| word.asked >= term.since).map(|word| &word.redis)
+        };
         let peers: Vec<_> = self.peers.iter().map(|node| (node, report(node))).collect();
         let has_waited = os::now().since(term.since) >= GATHER_MAX;
         let is_detached =

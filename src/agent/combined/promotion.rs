@@ -1,10 +1,10 @@
 //! Decides whether the Redis beside a newly promoted PostgreSQL is promoted too. No I/O.
 
-use quorate_adapter::RedisWord;
+use quorate_adapter::RedisReport;
 use quorate_adapter::acceptance::Acceptance;
 use quorate_machine::Resource;
-use quorate_model::loss::LossAccount;
-use quorate_model::words::Basis;
+use quorate_model::loss::LossAssessment;
+use quorate_model::wording::Basis;
 use quorate_model::{NodeId, TimelineHistory};
 
 /// What the decision rests on.
@@ -14,7 +14,7 @@ pub(super) struct Evidence<'a> {
     /// The history of the promoted PostgreSQL.
     pub(super) postgres: &'a TimelineHistory,
     /// The other data nodes, with their reports since the promotion began.
-    pub(super) peers: Vec<(&'a NodeId, Option<&'a RedisWord>)>,
+    pub(super) peers: Vec<(&'a NodeId, Option<&'a RedisReport>)>,
     pub(super) accepted: Acceptance,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct Evidence<'a> {
 pub(super) enum Verdict {
     /// No node has any Redis data, so this one starts with what it has loaded.
     Bootstrap,
-    Promote(LossAccount),
+    Promote(LossAssessment),
     /// Redis stays read-only, for this reason.
     Withhold(String),
 }
@@ -34,7 +34,7 @@ pub(super) fn decide(evidence: &Evidence<'_>) -> Verdict {
         return withhold("it stopped after its promotion, and a replica may have newer data");
     }
     let Some(position) = own.position else {
-        let is_empty = |word: &Option<&RedisWord>| word.is_some_and(|word| word.is_empty);
+        let is_empty = |word: &Option<&RedisReport>| word.is_some_and(|word| word.is_empty);
         let all_empty = own.stopped.is_none() && peers.iter().all(|(_, word)| is_empty(word));
         return if all_empty {
             Verdict::Bootstrap
@@ -67,7 +67,7 @@ pub(super) fn decide(evidence: &Evidence<'_>) -> Verdict {
         None => Basis::NoFinalOffset.unknown(),
     };
     let is_later =
-        |word: &Option<&RedisWord>| word.is_some_and(|word| word.timeline > position.timeline);
+        |word: &Option<&RedisReport>| word.is_some_and(|word| word.timeline > position.timeline);
     match accepted {
         Acceptance { by_operator: true, .. } => Verdict::Promote(loss),
         _ if own.restarted => withhold("it has not caught up with a primary since it restarted"),
@@ -91,7 +91,7 @@ mod tests {
     /// PostgreSQL went from timeline 5 to 6.
     fn verdict(
         own: &Resource,
-        peer: Option<RedisWord>,
+        peer: Option<RedisReport>,
         by_policy: bool,
         by_operator: bool,
     ) -> String {
@@ -106,8 +106,8 @@ mod tests {
         }
     }
 
-    fn demoted(end: Option<Position>) -> Option<RedisWord> {
-        Some(RedisWord { demoted: end, timeline: end?.timeline, ..RedisWord::default() })
+    fn demoted(end: Option<Position>) -> Option<RedisReport> {
+        Some(RedisReport { demoted: end, timeline: end?.timeline, ..RedisReport::default() })
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn an_empty_or_restarted_server_does_not_replace_data() {
-        let empty = Some(RedisWord { is_empty: true, ..RedisWord::default() });
+        let empty = Some(RedisReport { is_empty: true, ..RedisReport::default() });
         assert_eq!(verdict(&Resource::default(), empty, false, false), "bootstrap");
         assert_eq!(verdict(&Resource::default(), None, true, true), "withheld");
         assert_eq!(verdict(&Resource::default(), demoted(at(5, 1)), true, true), "withheld");

@@ -210,7 +210,7 @@ async fn session(
                     }
                 };
                 let (answer, wait) = oneshot::channel();
-                if requests.send(Inward::Order(command, answer)).await.is_err() { return Ok(()); }
+                if requests.send(Inward::Instruction(command, answer)).await.is_err() { return Ok(()); }
                 let up = up.clone();
                 quorate_os::tasks::spawn(async move {
                     if let Ok(reply) = wait.await {

@@ -174,15 +174,15 @@ pub(super) fn start(
 }
 
 impl Shown {
-    fn reports(&self, now: quorate_model::Timestamp) -> Vec<without_plane::Heard> {
+    fn reports(&self, now: quorate_model::Timestamp) -> Vec<without_plane::LastSeen> {
         let own = self
             .report
             .iter()
-            .map(|r| without_plane::Heard { report: r.clone(), age: quorate_model::Span::ZERO });
+            .map(|r| without_plane::LastSeen { report: r.clone(), age: quorate_model::Span::ZERO });
         let peers = self
             .peers
             .values()
-            .map(|(r, at)| without_plane::Heard { report: r.clone(), age: now.since(*at) });
+            .map(|(r, at)| without_plane::LastSeen { report: r.clone(), age: now.since(*at) });
         own.chain(peers).collect()
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_config::AgentConfig;
 use quorate_fencing::copies;
 use quorate_fencing::managed_server::ManagedServer;
-use quorate_model::observation::Room;
+use quorate_model::observation::DiskSpace;
 use quorate_os as os;
 use quorate_os::FolderId;
 use quorate_wire::tls::Credentials;
@@ -20,8 +20,8 @@ const COPIES_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The latest results of the host checks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rooms {
-    rooms: Arc<Mutex<Vec<Room>>>,
+pub(crate) struct DiskSpaces {
+    disks: Arc<Mutex<Vec<DiskSpace>>>,
     copies: Arc<Mutex<Vec<String>>>,
     stale: Arc<Mutex<Vec<String>>>,
 }
@@ -30,7 +30,7 @@ fn locked<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Rooms {
+impl DiskSpaces {
     /// Starts the threads, which exit when the last clone of the result is dropped.
     pub(super) fn watching(
         running: watch::Receiver<Arc<AgentConfig>>,
@@ -42,7 +42,7 @@ impl Rooms {
         let data_dir = config.data_dir().map(Path::to_owned);
         let (cluster, me) = (config.cluster.clone(), config.node.clone());
         let disks = Self {
-            rooms: Arc::new(Mutex::new(look(&state_dir, data_dir.as_deref()))),
+            disks: Arc::new(Mutex::new(observe(&state_dir, data_dir.as_deref()))),
             copies: Arc::default(),
             stale: Arc::default(),
         };
@@ -60,11 +60,11 @@ impl Rooms {
                 }
             })?;
         }
-        let (shared, stale) = (Arc::downgrade(&disks.rooms), Arc::downgrade(&disks.stale));
+        let (shared, stale) = (Arc::downgrade(&disks.disks), Arc::downgrade(&disks.stale));
         os::threads::named("rooms").spawn(move || {
             loop {
                 std::thread::sleep(CHECK_INTERVAL);
-                credentials.look();
+                credentials.observe();
                 if let Some(stale) = stale.upgrade() {
                     let config = Arc::clone(&running.borrow());
                     let mut changed = config.sources.changed();
@@ -72,7 +72,7 @@ impl Rooms {
                         .extend(config.sources.overridden().map(|path| path.display().to_string()));
                     *locked(&stale) = changed;
                 }
-                let found = look(&state_dir, data_dir.as_deref());
+                let found = observe(&state_dir, data_dir.as_deref());
                 let Some(shared) = shared.upgrade() else { return };
                 *locked(&shared) = found;
             }
@@ -81,8 +81,8 @@ impl Rooms {
     }
 
     /// Disk space at the last check.
-    pub(crate) fn found(&self) -> Vec<Room> {
-        locked(&self.rooms).clone()
+    pub(crate) fn found(&self) -> Vec<DiskSpace> {
+        locked(&self.disks).clone()
     }
 
     /// Configuration files that have changed and were not reloaded.
@@ -98,7 +98,7 @@ impl Rooms {
 
 /// Disk space for the state directory, the data directory, and any WAL or tablespace directory on
 /// another device.
-pub fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
+pub fn observe(state_dir: &Path, data_dir: Option<&Path>) -> Vec<DiskSpace> {
     let mut found = vec![disk_usage("state", state_dir)];
     let Some(data_dir) = data_dir else { return found };
     found.push(disk_usage("data", data_dir));
@@ -124,8 +124,8 @@ pub fn look(state_dir: &Path, data_dir: Option<&Path>) -> Vec<Room> {
     found
 }
 
-fn disk_usage(what: &str, path: &Path) -> Room {
-    Room::new(what, path.display(), os::disk(path))
+fn disk_usage(what: &str, path: &Path) -> DiskSpace {
+    DiskSpace::new(what, path.display(), os::disk(path))
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
         std::os::unix::fs::symlink("/proc", data.join("pg_wal")).unwrap();
         std::os::unix::fs::symlink("/proc", data.join("pg_tblspc/16384")).unwrap();
         std::os::unix::fs::symlink("/dev", data.join("pg_tblspc/16385")).unwrap();
-        let found = look(top.path(), Some(&data));
+        let found = observe(top.path(), Some(&data));
         let words: Vec<_> = found.iter().map(|r| (r.what.as_str(), r.path.as_str())).collect();
         assert_eq!(words[2..], [("wal", "/proc"), ("tablespace", "/dev")]);
         assert_eq!([&found[2].tablespaces, &found[3].tablespaces], [&["16384"], &["16385"]]);

@@ -3,10 +3,10 @@
 
 use quorate_access as access;
 use quorate_adapter::acceptance::Acceptance;
-use quorate_adapter::{Seen, Word};
+use quorate_adapter::{PeerReport, Seen};
 use quorate_messages::{PeerMessage, PeerReply};
 use quorate_model::Timestamp;
-use quorate_model::command::{CommandReply, Order};
+use quorate_model::command::{CommandReply, Instruction};
 use quorate_model::database::Companion;
 use quorate_model::observation::{NodeReport, Pids, VoteFacts};
 use quorate_os as os;
@@ -19,9 +19,11 @@ use crate::unmanaged::UnmanagedServer;
 /// Asks the main loop to restart the server, and returns whether it agreed.
 pub(super) async fn restart_standby(requests: &tokio::sync::mpsc::Sender<Request>) -> bool {
     let (answer, reply) = tokio::sync::oneshot::channel();
-    let command =
-        quorate_model::command::Command { id: "maintenance".into(), order: Order::Restart };
-    let _ = requests.send(Request::Order(command, answer)).await;
+    let command = quorate_model::command::Command {
+        id: "maintenance".into(),
+        instruction: Instruction::Restart,
+    };
+    let _ = requests.send(Request::Instruction(command, answer)).await;
     reply.await.is_ok_and(|reply| reply.outcome.is_ok())
 }
 
@@ -64,28 +66,29 @@ impl Agent {
                 self.machine.note_sending(now);
                 self.leaving.iter_mut().for_each(Leaving::extend_grace);
             }
-            Request::Order(command, answer) => {
+            Request::Instruction(command, answer) => {
                 self.asked.clone_from(&command.id);
-                let authority = self.authority(&command.order);
+                let authority = self.authority(&command.instruction);
                 let outcome = self
-                    .backup_command(&command.id, &command.order, &authority)
-                    .or_else(|| self.logical.command(&command.order, &authority));
+                    .backup_command(&command.id, &command.instruction, &authority)
+                    .or_else(|| self.logical.command(&command.instruction, &authority));
                 if let Some(outcome) =
-                    outcome.or_else(|| self.maintainer.command(&command.order, &authority))
+                    outcome.or_else(|| self.maintainer.command(&command.instruction, &authority))
                 {
                     let _ = answer.send(CommandReply { id: command.id, outcome });
                     return;
                 }
-                if let Order::Demote { plan, .. } = &command.order {
+                if let Instruction::Demote { plan, .. } = &command.instruction {
                     let kills =
                         authority.is_ok() && Acceptance::allows_kill(plan, &self.config.policy);
                     self.adapter.acceptance.send_modify(|accepted| accepted.kills = kills);
                 }
-                if let Order::Drain { is_drained } = command.order {
+                if let Instruction::Drain { is_drained } = command.instruction {
                     self.routers.send_modify(|facts| facts.is_drained = is_drained);
                 }
-                let pause = self.routing.request(&command.order);
-                let (output, outcome) = self.machine.order(now, command.order, authority);
+                let pause = self.routing.request(&command.instruction);
+                let (output, outcome) =
+                    self.machine.receive_instruction(now, command.instruction, authority);
                 if let Some(request) = pause.filter(|_| outcome.is_ok()) {
                     self.routing.obey(request);
                 }
@@ -117,21 +120,21 @@ impl Agent {
         )
     }
 
-    fn authority(&self, order: &Order) -> Result<(), String> {
+    fn authority(&self, instruction: &Instruction) -> Result<(), String> {
         // It needs no signature, so this agent's own probe has to agree.
-        if matches!(order, Order::EndLease { .. }) {
+        if matches!(instruction, Instruction::EndLease { .. }) {
             let shown = self.shown.borrow();
             let frozen = shown.report.as_ref().and_then(|own| own.resource.strain.frozen_volume());
             return frozen.map(drop).ok_or_else(|| "no volume of this node is frozen".into());
         }
         let policy = &self.config.policy;
         if let Some(verdict) =
-            access::check_accepted_by_policy(order, policy, self.config.cluster.engine)
+            access::check_accepted_by_policy(instruction, policy, self.config.cluster.engine)
         {
             return verdict;
         }
         access::check_order(
-            order,
+            instruction,
             (policy.strategy, policy.max_loss_bytes),
             &self.config.allowlist,
             os::wall(),
@@ -164,7 +167,7 @@ impl Agent {
             supervisor.nothing_writes();
         }
         let now = os::now();
-        self.routers.send_modify(|facts| facts.looked = now);
+        self.routers.send_modify(|facts| facts.checked = now);
         self.machine.note_late_poll(self.facts.strain.late_poll);
         let output = self.machine.observed(now, resource);
         self.perform(output);
@@ -190,8 +193,10 @@ impl Agent {
                 .for_each(|its| self.maintainer.offer(its, answered.from.as_str()));
             report.logical.iter().for_each(|its| self.logical.offer(&its.diversion));
             let asked = Timestamp(now.0.saturating_sub(answered.took.0));
-            let word = Word::of(&report, asked, &self.setup.me.node);
-            self.adapter.words.send_modify(|words| _ = words.insert(answered.from.clone(), word));
+            let word = PeerReport::of(&report, asked, &self.setup.me.node);
+            self.adapter
+                .peer_reports
+                .send_modify(|peer_reports| _ = peer_reports.insert(answered.from.clone(), word));
             self.database.note_peer(&report);
             self.routers.send_modify(|facts| facts.receive(now, &report));
             self.shown.send_modify(|s| _ = s.peers.insert(answered.from.clone(), (report, now)));
@@ -223,7 +228,7 @@ impl Agent {
         let mut resource = self.facts.clone();
         self.database.add_writes(&mut resource);
         self.vitals.add_to(&mut resource);
-        let disks = self.rooms.found();
+        let disks = self.disks.found();
         let (runs, has_postgres) = (self.server_pid.is_some(), self.config.resource.has_postgres());
         resource.strain.volumes = has_postgres.then(|| self.volumes.faults(&disks, runs)).flatten();
         let runs_redis = (!has_postgres && self.config.redis.is_some()).then_some(runs);
@@ -249,10 +254,10 @@ impl Agent {
             peers: self.peers.probes(),
             armed: self.machine.armed(),
             shares: self.machine.shares().cloned(),
-            rooms: disks,
+            disks,
             unguarded: self.unguarded.clone(),
-            copies: self.rooms.copies(),
-            stale: self.rooms.stale(),
+            copies: self.disks.copies(),
+            stale: self.disks.stale(),
             workflows: self.config.allowlist.workflow_digest().to_owned(),
             resolver: quorate_wire::resolver::system().problem(),
             certificates: {

@@ -9,11 +9,11 @@ use quorate_config::agent::PostgresConfig;
 use quorate_fencing::managed_server::has_ever_run;
 use quorate_model::Timestamp;
 use quorate_model::link::sql::literal;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os as os;
 use quorate_pgclient::lookups;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use quorate_pgdata::directory::STANDBY_SIGNAL;
 use tokio::sync::watch;
 
@@ -30,7 +30,7 @@ async fn round(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     checked: &mut Checked,
-) -> Result<Broken, LookError> {
+) -> Result<Broken, QueryError> {
     let needs = lookups::needs(&config.cluster);
     let cases = needs
         .iter()

@@ -75,7 +75,7 @@ use crate::start_error::other;
 use crate::unmanaged::{BEGUN, UNMANAGED_POLL_INTERVAL, UnmanagedServer, was_adopted_alone};
 use crate::{databases, encryption};
 use endpoints::{Endpoint, bind};
-use host_checks::Rooms;
+use host_checks::DiskSpaces;
 use peers::Peers;
 use reload::Reloader;
 use shutdown::Leaving;
@@ -93,7 +93,7 @@ pub(crate) enum Request {
     /// A peer's message.
     Peer(PeerMessage, oneshot::Sender<PeerReply>),
     /// A command from the plane.
-    Order(Command, oneshot::Sender<CommandReply>),
+    Instruction(Command, oneshot::Sender<CommandReply>),
     /// The successor is fetching this node's unlogged tables.
     SendsUnlogged,
     /// What the plane knows about earlier primaries.
@@ -119,7 +119,7 @@ struct Agent {
     /// The guard's supervisor and the self-fence; `None` on a witness, which has nothing to fence.
     guard_supervisor: Option<Keeper>,
     fence: Option<Fence>,
-    rooms: Rooms,
+    disks: DiskSpaces,
     volumes: volumes::Volumes,
     credentials: Credentials,
     peers: Peers,
@@ -243,9 +243,12 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         );
     }
     let reloader = Reloader::new(&config, &credentials);
-    let disks =
-        Rooms::watching(reloader.running(), credentials.clone(), database.searched_for_copies())
-            .map_err(|e| other("cannot start the agent's threads", e))?;
+    let disks = DiskSpaces::watching(
+        reloader.running(),
+        credentials.clone(),
+        database.searched_for_copies(),
+    )
+    .map_err(|e| other("cannot start the agent's threads", e))?;
     let mut setup = setup(&config, record.saved());
     setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
     let (mut machine, output) =
@@ -343,7 +346,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         record,
         guard_supervisor: supervisor,
         fence,
-        rooms: disks,
+        disks,
         volumes,
         credentials,
         peers,
@@ -523,7 +526,7 @@ impl Agent {
     /// effects that depend on it are skipped or held back. Returns false if the reply must not be
     /// sent.
     fn perform(&mut self, output: Output) -> bool {
-        let rests = output.persist.is_some();
+        let is_idle = output.persist.is_some();
         if let Some(record) = output.persist {
             let kept = self.record.keep(record);
             self.note_broken(kept);
@@ -546,7 +549,7 @@ impl Agent {
             }
         }
         self.machine.note_done();
-        self.record.is_saved() || !rests
+        self.record.is_saved() || !is_idle
     }
 
     fn note_broken(&mut self, kept: Result<(), quorate_store::StoreError>) {
@@ -582,7 +585,7 @@ impl Agent {
                     self.fence.as_ref().zip(self.guard_supervisor.as_mut())
                 {
                     fence.arm(until);
-                    supervisor.order(Some(until));
+                    supervisor.set_deadline(Some(until));
                 }
             }
             Effect::StandDown => {
@@ -590,7 +593,7 @@ impl Agent {
                     self.fence.as_ref().zip(self.guard_supervisor.as_mut())
                 {
                     fence.stand_down();
-                    supervisor.order(None);
+                    supervisor.set_deadline(None);
                 }
             }
             Effect::Report => self.report_due = true,
@@ -702,9 +705,9 @@ impl Agent {
         {
             match self.machine.tenure() {
                 LeaseState::Ending { why, .. } if goal == Goal::Stopped(Manner::Kill) => {
-                    tracing::warn!("the server will {}: {why}", goal.words());
+                    tracing::warn!("the server will {}: {why}", goal.describe());
                 }
-                _ => tracing::info!("the server will {}", goal.words()),
+                _ => tracing::info!("the server will {}", goal.describe()),
             }
             self.adapter.goal.send_replace((id, goal));
         }
@@ -757,7 +760,7 @@ impl Agent {
         self.note_broken(kept);
         self.sync_store_status();
         self.sync_guard_status();
-        let at_rest = self.adapter.rest.is_on() && self.machine.is_steady(os::now());
+        let at_rest = self.adapter.idle.is_on() && self.machine.is_steady(os::now());
         self.peers.probe(at_rest, self.beats.until_next_renewal());
         self.report_due = true;
     }
@@ -769,7 +772,7 @@ pub const ATTACH_RETRY: Duration = Duration::from_millis(500);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_model::{LogPrint, Lsn, Position};
+    use quorate_model::{Lsn, Position, WalFingerprint};
 
     /// The adapter must compare data with the current mark, not the one from the agent's start.
     #[test]
@@ -778,7 +781,7 @@ mod tests {
         let at = Position { timeline: 1, lsn: Lsn(9) };
         let moved = DataMark {
             high: Some(at),
-            print: Some(LogPrint { at, hash: 7 }),
+            print: Some(WalFingerprint { at, hash: 7 }),
             ..DataMark::default()
         };
         publish_mark(&told, &moved);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::{Plan, PlanKind};
 use quorate_model::restore::{RestoreStage, RestoreStep};
@@ -33,28 +33,30 @@ impl Agent {
     pub(super) fn backup_command(
         &mut self,
         id: &str,
-        order: &Order,
+        instruction: &Instruction,
         authority: &Result<(), String>,
     ) -> Option<Result<(), String>> {
         let backups = &self.restoring.backups;
-        Some(match order {
-            Order::Backup { .. } | Order::Copy { to_time: Some(_) } | Order::Restore { .. }
+        Some(match instruction {
+            Instruction::Backup { .. }
+            | Instruction::Copy { to_time: Some(_) }
+            | Instruction::Restore { .. }
                 if self.config.cluster.backup.is_none() =>
             {
                 Err("this node's cluster.yaml has no backup section".into())
             }
-            Order::Copy { to_time } => {
+            Instruction::Copy { to_time } => {
                 backups.want_copy(id, *to_time);
                 Ok(())
             }
-            Order::Backup { task } => {
+            Instruction::Backup { task } => {
                 backups.busy().map(|busy| Err(format!("busy with {busy}"))).unwrap_or_else(|| {
                     backups.run_task(id.to_owned(), *task);
                     Ok(())
                 })
             }
-            Order::Restore { plan, step, .. } => self.restore_step(plan, *step, authority),
-            Order::CancelRestore { plan } => match backups
+            Instruction::Restore { plan, step, .. } => self.restore_step(plan, *step, authority),
+            Instruction::CancelRestore { plan } => match backups
                 .marker()
                 .filter(|marker| marker.plan == *plan && marker.stage < RestoreStage::Stopping)
             {

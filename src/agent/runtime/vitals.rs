@@ -179,7 +179,7 @@ fn of_host(report: &NodeReport) -> Vitals {
     let mut devices = std::collections::BTreeSet::new();
     let (mut bytes, mut inodes) = (vec![], vec![]);
     // The state directory comes first, and names a volume only if it has its own.
-    for path in report.rooms.iter().rev().map(|room| &room.path) {
+    for path in report.disks.iter().rev().map(|width_left| &width_left.path) {
         let is_new = FolderId::of(Path::new(path)).is_ok_and(|id| devices.insert(id.dev));
         if let Some((space, files)) = load::volume(path.as_ref()).filter(|_| is_new) {
             bytes.push((path, space));

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::Thread;
 
-use quorate_model::observation::Room;
+use quorate_model::observation::DiskSpace;
 use quorate_model::strain::{VolumeFault, VolumeState};
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
@@ -99,7 +99,11 @@ impl Volumes {
     }
 
     /// Probes PostgreSQL's volumes from now on, if it runs, and returns their faults.
-    pub(super) fn faults(&mut self, disks: &[Room], is_running: bool) -> Option<Vec<VolumeFault>> {
+    pub(super) fn faults(
+        &mut self,
+        disks: &[DiskSpace],
+        is_running: bool,
+    ) -> Option<Vec<VolumeFault>> {
         self.probes.retain(|path, _| disks.iter().any(|disk| disk.path == *path));
         let mut faults = vec![];
         let mut is_known = is_running;
@@ -115,17 +119,22 @@ impl Volumes {
     /// The same for the agent's state, and for the files of a Redis. `runs_redis` is `None` without one.
     pub(super) fn other_faults(
         &mut self,
-        disks: &[Room],
+        disks: &[DiskSpace],
         runs_redis: Option<bool>,
     ) -> Vec<VolumeFault> {
-        let fault = |disk: &Room| {
+        let fault = |disk: &DiskSpace| {
             let is_wanted = if disk.what == "state" { true } else { runs_redis? };
             self.probe(disk, disk.path.clone().into(), is_wanted)
         };
         disks.iter().filter_map(fault).collect()
     }
 
-    fn probe(&mut self, disk: &Room, directory: PathBuf, is_wanted: bool) -> Option<VolumeFault> {
+    fn probe(
+        &mut self,
+        disk: &DiskSpace,
+        directory: PathBuf,
+        is_wanted: bool,
+    ) -> Option<VolumeFault> {
         if is_wanted && !self.probes.contains_key(&disk.path) {
             self.probes.insert(disk.path.clone(), start(directory).ok()?);
         }
@@ -144,7 +153,7 @@ impl Volumes {
 }
 
 /// Where to write. A write in the data directory itself, or in `pg_wal`, would wake the idle adapter.
-fn directory_of(disk: &Room) -> Option<PathBuf> {
+fn directory_of(disk: &DiskSpace) -> Option<PathBuf> {
     let path = Path::new(&disk.path);
     match disk.what.as_str() {
         "data" => Some(path.join("base")),

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 /// The limit for each part of a reading.
 const PART_MAX: Duration = Duration::from_secs(2);
 /// Measuring the size takes at most one part in this many of the time that a plan is pending.
-const REST_FACTOR: u32 = 500;
+const PAUSE_FACTOR: u32 = 500;
 
 type Requests = watch::Receiver<Option<(WorkloadRequest, Arc<AgentConfig>)>>;
 
@@ -85,7 +85,7 @@ async fn read(
             if request.has_size {
                 bytes = timeout(PART_MAX, workload::size(postgres)).await.ok().flatten();
             }
-            let until = began + began.elapsed() * REST_FACTOR;
+            let until = began + began.elapsed() * PAUSE_FACTOR;
             Size { request: request.clone(), until, bytes }
         }
     };

@@ -118,17 +118,17 @@ impl Topology {
     }
 
     fn answer(&self, command: &str, name: Option<&String>) -> Reply {
-        let is_ours = name == Some(&self.name);
+        let is_managed = name == Some(&self.name);
         let unknown = || Reply::Error("ERR No such master with that name".into());
         match command {
             "MASTERS" => Reply::List(self.master().into_iter().collect()),
             "GET-MASTER-ADDR-BY-NAME" => {
-                match self.primary.as_ref().filter(|_| is_ours && self.is_serving) {
+                match self.primary.as_ref().filter(|_| is_managed && self.is_serving) {
                     Some((host, port)) => Reply::List(vec![text(host), text(port)]),
                     None => Reply::Null,
                 }
             }
-            "MASTER" | "REPLICAS" | "SLAVES" | "SENTINELS" | "CKQUORUM" if !is_ours => unknown(),
+            "MASTER" | "REPLICAS" | "SLAVES" | "SENTINELS" | "CKQUORUM" if !is_managed => unknown(),
             "MASTER" => self.master().unwrap_or_else(unknown),
             "REPLICAS" | "SLAVES" => {
                 Reply::List(self.replicas.iter().map(|r| self.replica(r)).collect())

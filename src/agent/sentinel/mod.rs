@@ -226,7 +226,7 @@ async fn accept(
         os::tasks::spawn(async move {
             let _place = place;
             let Some(tls) = tls else { return endpoint.serve(stream).await };
-            tls.look();
+            tls.observe();
             endpoint
                 .serve(tokio::time::timeout(CLIENT_MAX, tls.accept_https(stream)).await.ok()?.ok()?)
                 .await

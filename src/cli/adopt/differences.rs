@@ -11,7 +11,7 @@ use quorate_os as os;
 use quorate_os::processes;
 use quorate_pgclient::secrets::without_secrets;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use quorate_pgdata::conf::users_value;
 use quorate_pgdata::environment::ServerEnvironment;
 use quorate_pgdata::programs::Programs;
@@ -45,7 +45,7 @@ pub(super) async fn lags_on_purpose(postgres: &PostgresConfig) -> Option<String>
 /// Unusable programs or files are left to `doctor`.
 pub(super) async fn given_at_its_start(
     postgres: &PostgresConfig,
-) -> Result<Vec<String>, LookError> {
+) -> Result<Vec<String>, QueryError> {
     let Ok(programs) = Programs::of(postgres) else { return Ok(vec![]) };
     // `pg_settings` does not show whether the file locations came from the command line.
     let asked = "SELECT name, setting, current_setting(name), source <> 'command line' \

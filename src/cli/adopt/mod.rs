@@ -110,20 +110,20 @@ fn run_with(config: AgentConfig, arguments: &Arguments) -> Result<Outcome> {
             errln!("the adoption has already begun; waiting for the primary");
             return Ok(wait_until_adopted(&config, None).await);
         }
-        let mut look = inspect(&config, &arguments.losses.accept_loss).await;
-        if arguments.begin.is_some() && !look.missing.is_empty() {
+        let mut appearance = inspect(&config, &arguments.losses.accept_loss).await;
+        if arguments.begin.is_some() && !appearance.missing.is_empty() {
             tokio::time::sleep(REPORT_DELAY).await;
-            look = inspect(&config, &arguments.losses.accept_loss).await;
+            appearance = inspect(&config, &arguments.losses.accept_loss).await;
         }
         match Format::or_default(arguments.output) {
-            Format::Json => output::json(&look),
-            Format::Table => table(&config, &look),
+            Format::Json => output::json(&appearance),
+            Format::Table => table(&config, &appearance),
         }
-        if !look.missing.is_empty() {
+        if !appearance.missing.is_empty() {
             return Ok(Outcome::Refused);
         }
         match arguments.begin {
-            Some(_) => Box::pin(begin(&config, &look, arguments.at_next_stop)).await,
+            Some(_) => Box::pin(begin(&config, &appearance, arguments.at_next_stop)).await,
             None => Ok(Outcome::Done),
         }
     })
@@ -251,32 +251,32 @@ fn describe_agent(report: &NodeReport) -> String {
     }
 }
 
-fn table(config: &AgentConfig, look: &Preflight) {
-    let server = if look.server.is_empty() { "not running" } else { look.server };
+fn table(config: &AgentConfig, appearance: &Preflight) {
+    let server = if appearance.server.is_empty() { "not running" } else { appearance.server };
     let product = config.cluster.engine.vocabulary().product;
-    say!("{}  {product}: {server}  (cluster {})", look.node, config.cluster.cluster_id);
-    for stream in &look.streams {
+    say!("{}  {product}: {server}  (cluster {})", appearance.node, config.cluster.cluster_id);
+    for stream in &appearance.streams {
         say!("  streams to  {stream}");
     }
-    for agent in &look.agents {
+    for agent in &appearance.agents {
         say!("  agent of    {agent}");
     }
     say!("");
     say!("host checks; settings marked \"fixed\" are enforced from the next server start:");
-    doctor::table(&look.findings);
+    doctor::table(&appearance.findings);
     say!("");
-    for missing in &look.missing {
+    for missing in &appearance.missing {
         say!("missing: {missing}");
     }
-    for beware in &look.beware {
+    for beware in &appearance.beware {
         say!("warning: {beware}");
     }
-    if look.missing.is_empty() {
+    if appearance.missing.is_empty() {
         match config.node.role {
             Role::Primary => say!(
                 "ready to adopt. To start, repeat this command with --begin {}\n  (restarts \
                  each server once, the primary first; writes pause briefly)",
-                look.node
+                appearance.node
             ),
             Role::Secondary | Role::Witness => {
                 say!("this node is ready. Start the adoption on the primary's host");
@@ -296,7 +296,7 @@ async fn is_under_way(config: &AgentConfig) -> bool {
 
 pub(super) async fn begin(
     config: &AgentConfig,
-    look: &Preflight,
+    appearance: &Preflight,
     at_next_stop: bool,
 ) -> Result<Outcome> {
     if config.node.role != Role::Primary {
@@ -315,7 +315,7 @@ pub(super) async fn begin(
     }
     // Once the marker file exists, the agent takes over after any kind of stop.
     let marker = config.state_dir.join(BEGUN);
-    let contents = if look.alone { ALONE } else { "" };
+    let contents = if appearance.alone { ALONE } else { "" };
     let write =
         || os::write_durably(&marker, contents).map_err(|e| eyre!("{}: {e}", marker.display()));
     if at_next_stop {

@@ -79,7 +79,7 @@ pub(super) async fn inspect(
             }
             streams
         }
-        Err(sql::LookError::Answered { code, message })
+        Err(sql::QueryError::Answered { code, message })
             if server == "standby" && code == sql::CANNOT_CONNECT_NOW =>
         {
             beware.push(format!(
@@ -205,7 +205,7 @@ fn whoami() -> String {
     format!("this user (id {})", rustix::process::geteuid().as_raw())
 }
 
-async fn streams(postgres: &PostgresConfig) -> Result<Vec<String>, sql::LookError> {
+async fn streams(postgres: &PostgresConfig) -> Result<Vec<String>, sql::QueryError> {
     let client = Session::connect(postgres).await?;
     let asked = "SELECT concat_ws(' ', application_name, host(client_addr), state, sync_state) \
                  FROM pg_stat_replication r WHERE state IS NOT NULL AND NOT EXISTS (SELECT FROM \

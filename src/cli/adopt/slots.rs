@@ -5,7 +5,7 @@ use color_eyre::eyre::eyre;
 use quorate_config::AgentConfig;
 use quorate_model::NotDone;
 use quorate_model::supervised::patroni_slot;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_pgclient::session::Session;
 use quorate_postgres::conninfo::query_peer;
 

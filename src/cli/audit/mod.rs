@@ -23,7 +23,7 @@ const PAGE: usize = 1_000;
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Start at this record number; default: the first record, or with --limit the newest records.
     #[arg(long)]
     first: Option<u64>,
@@ -85,7 +85,7 @@ fn verified(passed: Result<bool>, lines: &[String]) -> Result<Outcome> {
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let mut lines = vec![];
     if let Some(Command::Verify { file: Some(file), ca, chain_only }) = &arguments.command {
-        let own = || arguments.person.identity().map(|identity| identity.tls.ca);
+        let own = || arguments.operator.identity().map(|identity| identity.tls.ca);
         let ca = match (!chain_only).then(|| ca.clone().map_or_else(own, Ok)).transpose() {
             Ok(ca) => ca,
             Err(why) => {
@@ -95,7 +95,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         };
         return verified(verify::file(file, ca.as_deref(), &mut lines), &lines);
     }
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let ended = crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let page = async |first, limit| {

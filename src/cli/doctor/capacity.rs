@@ -4,7 +4,7 @@ use quorate_config::AgentConfig;
 use quorate_config::agent::PostgresConfig;
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use quorate_postgres::replication::slots;
 
 use super::{Finding, Verdict};
@@ -14,7 +14,7 @@ pub(super) async fn check(
     config: &AgentConfig,
     postgres: &PostgresConfig,
     findings: &mut Vec<Finding>,
-) -> Result<(), LookError> {
+) -> Result<(), QueryError> {
     let sql = "SELECT pg_size_bytes(current_setting('wal_keep_size')), \
         pg_size_bytes(current_setting('max_wal_size')), \
         (SELECT coalesce(sum(size), 0)::bigint FROM pg_ls_waldir()), \

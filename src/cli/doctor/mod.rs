@@ -26,9 +26,9 @@ use quorate_engine::evidence::disk_space::{SEGMENT_BYTES, is_low_on_space};
 use quorate_fencing::managed_server;
 use quorate_health::NEARLY_FULL;
 use quorate_model::Span;
-use quorate_model::observation::Room;
+use quorate_model::observation::DiskSpace;
 use quorate_model::readiness::Slot;
-use quorate_model::reason::Chore;
+use quorate_model::reason::NodeWarning;
 use quorate_model::vitals::percent;
 use quorate_os as os;
 use quorate_pgclient::secrets::without_secrets;
@@ -317,7 +317,7 @@ async fn running(
     postgres: &PostgresConfig,
     major: u32,
     findings: &mut Vec<Finding>,
-) -> Result<(), sql::LookError> {
+) -> Result<(), sql::QueryError> {
     let text = |row: &Row, column: &str| {
         row.try_get::<_, Option<String>>(column).ok().flatten().unwrap_or_default()
     };
@@ -407,7 +407,7 @@ async fn running(
     let mut finding = Finding::new("archive", "archive_command", text_of("archive_command"));
     finding.source = format!("archive_mode {}", text_of("archive_mode"));
     if let Some(fails) = archiver.and_then(|a| a.trouble(&postgres.data_dir)) {
-        finding = finding.but(Verdict::Mind, Chore::Archive(fails).to_string());
+        finding = finding.but(Verdict::Mind, NodeWarning::Archive(fails).to_string());
     }
     findings.push(finding);
     check_log_and_clone_space(client, config, findings).await?;
@@ -429,7 +429,7 @@ async fn check_log_and_clone_space(
     client: &Session,
     config: &AgentConfig,
     findings: &mut Vec<Finding>,
-) -> Result<(), sql::LookError> {
+) -> Result<(), sql::QueryError> {
     let destination = sql::logging(client).await?.destination;
     let finding = Finding::new("log", "log_destination", destination.clone());
     let readable = ["stderr", "csvlog", "jsonlog"].iter().any(|d| destination.contains(d));
@@ -468,7 +468,7 @@ async fn waits_for_standbys(
     client: &Session,
     config: &AgentConfig,
     findings: &mut [Finding],
-) -> Result<(), sql::LookError> {
+) -> Result<(), sql::QueryError> {
     let recovery = client.query_one("SELECT pg_is_in_recovery() AS recovery", &[]).await?;
     let names = findings.iter_mut().find(|f| f.name == "synchronous_standby_names");
     let wanted = config.cluster.synchronous_standbys;
@@ -490,7 +490,7 @@ async fn check_commit_overrides(
     client: &Session,
     config: &AgentConfig,
     findings: &mut Vec<Finding>,
-) -> Result<(), sql::LookError> {
+) -> Result<(), sql::QueryError> {
     let listed = &config.policy.unsynchronised;
     let waits = config.cluster.synchronous_standbys > 0;
     let fine =
@@ -539,7 +539,7 @@ fn slot(slot: Slot) -> Finding {
     let finding =
         Finding::new("slots", &slot.name, format!("retains {} MiB of WAL", slot.holds >> 20));
     if slot.is_left() {
-        return finding.but(Verdict::Mind, Chore::Slot(slot).to_string());
+        return finding.but(Verdict::Mind, NodeWarning::Slot(slot).to_string());
     }
     finding
 }
@@ -547,11 +547,11 @@ fn slot(slot: Slot) -> Finding {
 /// Checks the failover of logical slots. The setup in PostgreSQL's manual enables
 /// `sync_replication_slots` only on standbys, and waits for user-created physical slots, which no
 /// standby uses under an agent.
-async fn consumers(client: &Session, findings: &mut Vec<Finding>) -> Result<(), sql::LookError> {
+async fn consumers(client: &Session, findings: &mut Vec<Finding>) -> Result<(), sql::QueryError> {
     let waited_for = sql::waited_for(client).await?;
     let asked = "SELECT EXISTS (SELECT FROM pg_replication_slots WHERE failover)";
     let carried: bool = client.query_one(asked, &[]).await?.get(0);
-    let waits = !waited_for.is_empty() && !slots::are_ours(&waited_for);
+    let waits = !waited_for.is_empty() && !slots::are_managed(&waited_for);
     if (carried || waits) && !sql::carries_slots(client).await? {
         let (verdict, what) = match waits {
             true => {
@@ -586,24 +586,24 @@ fn disk_usage(config: &AgentConfig, findings: &mut Vec<Finding>) {
         let log = p.log_file.as_ref().and_then(|file| file.parent());
         let both = [("socket", Some(p.socket_dir.as_path())), ("server's log", log)];
         both.into_iter().filter_map(|(what, directory)| {
-            Some(Room::new(what, directory?.display(), os::disk(directory?)))
+            Some(DiskSpace::new(what, directory?.display(), os::disk(directory?)))
         })
     });
-    let disks = host_checks::look(&config.state_dir, data).into_iter().chain(besides);
+    let disks = host_checks::observe(&config.state_dir, data).into_iter().chain(besides);
     let least = config.policy.constraints.disk_free_min;
-    findings.extend(disks.map(|room| disk(&room, least)));
+    findings.extend(disks.map(|space| disk(&space, least)));
 }
 
 /// Judges a directory by the limits of the findings `disk_full`, `disk_low` and `disk_filling`.
-fn disk(room: &Room, least: u64) -> Finding {
-    let Room { what, path, free, total, .. } = room;
+fn disk(space: &DiskSpace, least: u64) -> Finding {
+    let DiskSpace { what, path, free, total, .. } = space;
     let found = format!("{} MiB of {} MiB free", free >> 20, total >> 20);
     let finding = Finding { source: path.clone(), ..Finding::new("room", what, found) };
     if *total == 0 {
         finding.but(Verdict::Unknown, "the directory was not found")
-    } else if is_low_on_space(room, SEGMENT_BYTES) {
+    } else if is_low_on_space(space, SEGMENT_BYTES) {
         finding.but(Verdict::Wrong, "the disk is full; hint: free disk space before anything else")
-    } else if is_low_on_space(room, least) {
+    } else if is_low_on_space(space, least) {
         finding.but(Verdict::Mind, "less is free than the policy's min_disk_free_mb asks for")
     } else if percent(total.saturating_sub(*free), *total) >= NEARLY_FULL {
         finding.but(Verdict::Mind, format!("the disk is at least {NEARLY_FULL}% full"))
@@ -691,7 +691,7 @@ mod tests {
         use Verdict::*;
         let verdict = |(what, free, total): (&str, u64, u64)| {
             let (free, total) = (free << 20, total << 20);
-            disk(&Room::new(what, "", (free, total)), 512 << 20).verdict
+            disk(&DiskSpace::new(what, "", (free, total)), 512 << 20).verdict
         };
         let disks = [("data", 8, 999), ("wal", 500, 999), ("data", 600, 9_999), ("data", 600, 999)];
         assert_eq!(disks.map(verdict), [Wrong, Mind, Mind, Right]);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_config::AgentConfig;
 use quorate_config::agent::PostgresConfig;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use quorate_postgres::conninfo::peer_options;
 
 use super::{Finding, Verdict};
@@ -17,7 +17,7 @@ pub(super) async fn check(
     client: &Session,
     postgres: &PostgresConfig,
     findings: &mut Vec<Finding>,
-) -> Result<(), LookError> {
+) -> Result<(), QueryError> {
     let present = client.values("SHOW primary_conninfo").await?.concat();
     let owners = postgres.replication_options.as_deref().unwrap_or_default();
     let dropped = dropped(&present, &format!("{owners}{}", peer_options(postgres)));

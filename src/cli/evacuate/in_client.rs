@@ -7,7 +7,7 @@ use quorate_client::node_changes::GOOD_FOR_MS;
 use quorate_config::Identity;
 use quorate_engine::evacuation::{self, FleetPlan, FleetRun, Move};
 use quorate_messages::{CallReply, CallRequest};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::{ClusterId, Digest, WallTime};
 use quorate_os as os;
 use quorate_os::errln;
@@ -18,7 +18,7 @@ use crate::submission::PATIENCE;
 /// Executes the waves in order. If this process exits, running role changes continue and no new
 /// ones start.
 pub(super) async fn carry_out(
-    doors: &[PlaneConnection],
+    endpoints: &[PlaneConnection],
     plan: FleetPlan,
     identity: &Identity,
     key: &ApprovalKey,
@@ -28,10 +28,12 @@ pub(super) async fn carry_out(
     let mut running: Vec<(ClusterId, Digest, Instant)> = vec![];
     while !run.is_over() {
         for m in run.due() {
-            let Some(door) = doors.iter().find(|d| d.view.cluster == m.cluster) else { continue };
+            let Some(endpoint) = endpoints.iter().find(|d| d.view.cluster == m.cluster) else {
+                continue;
+            };
             run.began(&m.cluster);
             errln!("quorate: {}: {}", m.cluster, m.summary);
-            match begin(door, &m, identity, key, reason).await {
+            match begin(endpoint, &m, identity, key, reason).await {
                 Ok(digest) => running.push((m.cluster.clone(), digest, Instant::now())),
                 Err(why) => {
                     errln!("quorate: {}: {}", m.cluster, crate::output::text(&why.to_string()));
@@ -41,9 +43,11 @@ pub(super) async fn carry_out(
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
         for (cluster, digest, since) in std::mem::take(&mut running) {
-            let Some(door) = doors.iter().find(|d| d.view.cluster == cluster) else { continue };
+            let Some(endpoint) = endpoints.iter().find(|d| d.view.cluster == cluster) else {
+                continue;
+            };
             // Keep waiting if a plane is briefly unreachable: its agents continue.
-            let seen = match door.client.call(&CallRequest::View).await {
+            let seen = match endpoint.client.call(&CallRequest::View).await {
                 Ok(CallReply::View(view)) => view.run.filter(|r| r.plan == digest),
                 _ => None,
             };
@@ -66,13 +70,14 @@ pub(super) async fn carry_out(
 /// Requests a plan from the cluster's plane, and executes it if it still matches the role change
 /// that was shown.
 async fn begin(
-    door: &PlaneConnection,
+    endpoint: &PlaneConnection,
     m: &Move,
     identity: &Identity,
     key: &ApprovalKey,
     reason: &str,
 ) -> std::result::Result<Digest, String> {
-    let (plan, digest) = match door.client.call(&CallRequest::Order(m.order(reason))).await {
+    let (plan, digest) = match endpoint.client.call(&CallRequest::Operate(m.request(reason))).await
+    {
         Ok(CallReply::Plan { plan, digest }) => (plan, digest),
         Ok(CallReply::Refused(refused)) => return Err(refused.to_string()),
         Ok(other) => return Err(format!("unexpected answer: {other:?}")),
@@ -84,12 +89,12 @@ async fn begin(
     let approval = key
         .approve(digest.clone(), &identity.name, reason, expires)
         .map_err(|e| format!("signing: {e}"))?;
-    let order = PersonOrder::Execute {
+    let instruction = OperatorRequest::Execute {
         plan: digest.clone(),
         demoted: demoted.as_str().to_owned(),
         approval,
     };
-    match door.client.call(&CallRequest::Order(order)).await {
+    match endpoint.client.call(&CallRequest::Operate(instruction)).await {
         Ok(CallReply::Accepted { .. }) => Ok(digest),
         Ok(CallReply::Refused(refused)) => Err(refused.to_string()),
         Ok(other) => Err(format!("unexpected answer: {other:?}")),

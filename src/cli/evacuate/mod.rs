@@ -354,7 +354,12 @@ fn show(plan: &FleetPlan, format: Option<Format>) {
     let terms = &plan.terms;
     let whither =
         terms.to.as_ref().map_or("each policy's preferred region".to_owned(), Clone::clone);
-    say!("{} of {} → {whither}   plan {}", terms.kind.words(), terms.leave, plan.digest().short());
+    say!(
+        "{} of {} → {whither}   plan {}",
+        terms.kind.describe(),
+        terms.leave,
+        plan.digest().short()
+    );
     for (i, wave) in plan.waves.iter().enumerate() {
         for (j, m) in wave.iter().enumerate() {
             let label = if j == 0 { format!("wave {}", i + 1) } else { String::new() };

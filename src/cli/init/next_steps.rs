@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_setup::Deployment;
 use quorate_setup::deployment::Member;
 use quorate_setup::installation::Installation;

@@ -114,7 +114,7 @@ fn restore(
     }
     let needs = needs::read(node)?.unwrap_or_default();
     if !has_begun {
-        postgres::make_room(node, server, plan);
+        postgres::make_space(node, server, plan);
         needs::check(node, &needs, data_dir, plan)?;
     }
     let copies = node.directory.join(bundle::POSTGRES);

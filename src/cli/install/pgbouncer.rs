@@ -8,7 +8,7 @@ use color_eyre::Result;
 use quorate_model::link::sql::identifier;
 use quorate_model::pooler_access::Gap;
 use quorate_model::route::{AccessRules, Login, Pooler, Route};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os as os;
 use quorate_pgclient::lookups::LOOKUP;
 use quorate_routing::pooler_files::{self, CLIENTS_MAX, Features};

@@ -10,7 +10,7 @@ use quorate_model::link::sql::literal;
 use quorate_model::route::Method;
 use quorate_model::text::{counted, visible};
 use quorate_model::topology::Role;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os as os;
 use quorate_pgclient::session::Session;
 use quorate_pgdata::directory::{self, STANDBY_SIGNAL};
@@ -39,7 +39,7 @@ pub(super) fn plan(node: &Node, plan: &mut Plan) -> Result<()> {
     // The files that the server will read, where they are now.
     let mut future = postgres.clone();
     if is_cloned {
-        make_room(node, postgres, plan);
+        make_space(node, postgres, plan);
         let copies = node.directory.join(bundle::POSTGRES);
         if !plan.moved.is_empty() || !Path::new(host::AGENT).exists() {
             super::needs::plan(node, data_dir, plan)?;
@@ -91,7 +91,7 @@ pub(super) fn disable_units(node: &Node, postgres: &PostgresConfig, plan: &mut P
     Ok(())
 }
 
-pub(super) fn make_room(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) {
+pub(super) fn make_space(node: &Node, postgres: &PostgresConfig, plan: &mut Plan) {
     let (data_dir, shown) = (&postgres.data_dir, postgres.data_dir.display());
     let inside = |name: &str| data_dir.join(name).read_dir().into_iter().flatten().flatten();
     if !directory::has_data(data_dir) {

@@ -6,7 +6,7 @@ use color_eyre::Result;
 use quorate_config::hba::looked_up_databases;
 use quorate_model::route::{Backend, Method, VirtualIp};
 use quorate_model::topology::Role;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_routing::virtual_ip;
 
 use super::node::Node;

@@ -46,7 +46,7 @@ enum Command {
         /// Name of a link; default: all.
         name: Option<String>,
         #[command(flatten)]
-        person: IdentityArguments,
+        operator: IdentityArguments,
         /// Output format; default: a table on a terminal, otherwise JSON.
         #[arg(long, value_enum)]
         output: Option<Format>,
@@ -101,7 +101,7 @@ struct Named {
     /// Name of the link in cluster.yaml.
     name: String,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
@@ -110,8 +110,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
         Command::Create { link, dry_run, no_copy } => {
             runtime.block_on(setup::create(link, *dry_run, *no_copy))
         }
-        Command::Status { name, person, output } => {
-            runtime.block_on(status(name.as_deref(), person, *output))
+        Command::Status { name, operator, output } => {
+            runtime.block_on(status(name.as_deref(), operator, *output))
         }
         Command::Remove { link, confirm, local } => {
             runtime.block_on(setup::remove(link, confirm, *local))
@@ -167,7 +167,7 @@ async fn open(identity: &Identity, name: &str) -> Result<Side> {
 impl Named {
     /// Every pair of the link, or only the one with `peer`. The cluster that was named comes first.
     async fn pairs(&self, peer: Option<&str>) -> Result<Vec<[Side; 2]>> {
-        let identity = self.person.identity()?;
+        let identity = self.operator.identity()?;
         let other =
             async |id: &ClusterId| open(&identity.for_cluster(id.clone()), &self.name).await;
         Box::pin(pairs(open(&identity, &self.name).await?, peer, other)).await
@@ -191,10 +191,10 @@ fn directions<'a>(
 
 async fn status(
     name: Option<&str>,
-    person: &IdentityArguments,
+    operator: &IdentityArguments,
     format: Option<Format>,
 ) -> Result<Outcome> {
-    let view = IdentityArguments::view(&IdentityArguments::client(&person.identity()?)?).await?;
+    let view = IdentityArguments::view(&IdentityArguments::client(&operator.identity()?)?).await?;
     let found = directions(&view, name)?;
     match Format::or_default(format) {
         Format::Json => output::json(&found),

@@ -78,7 +78,7 @@ pub(super) async fn create(link: &Named, is_dry_run: bool, no_copy: bool) -> Res
         side.ask(Action::Subscribe { copies, is_exact }).await?;
         say!("{} subscribes to {publisher}.", side.view.cluster);
     }
-    let plane = IdentityArguments::client(&link.person.identity()?)?;
+    let plane = IdentityArguments::client(&link.operator.identity()?)?;
     let began = Instant::now();
     loop {
         // Long enough for the plane to hear of the change.
@@ -103,7 +103,7 @@ pub(super) async fn remove(link: &Named, confirmed: &str, is_local: bool) -> Res
     }
     let sides: Vec<Side> = match is_local {
         true => {
-            let own = super::open(&link.person.identity()?, &link.name).await?;
+            let own = super::open(&link.operator.identity()?, &link.name).await?;
             own.peers().into_iter().map(|peer| own.toward(peer)).collect()
         }
         false => link.pairs(None).await?.into_flattened(),

@@ -15,7 +15,7 @@ use quorate_messages::{CallReply, CallRequest};
 use quorate_model::reload::SignOff;
 use quorate_model::seal::Seal;
 use quorate_model::view::ClusterView;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Digest, NotDone, WallTime};
 use quorate_os as os;
 use quorate_os::errln;
@@ -333,7 +333,7 @@ fn print_effects(change: &CertificateChange, leader: &Description, print: fn(&st
 
 pub(crate) fn run(dir: &Path, task: Task<'_>, delivery: &Delivery) -> Result<Outcome> {
     let mut pki = Pki::open(dir)?;
-    let identity = delivery.person.identity()?;
+    let identity = delivery.operator.identity()?;
     let done = crate::runtime()?.block_on(deliver(&mut pki, &identity, task, delivery))?;
     Ok(done.unwrap_or_else(|why| refused(&why)))
 }
@@ -415,9 +415,9 @@ fn spare_planes(
     }
     let is_used = |entry: &Entry| services.iter().any(|service| service.may_use_as_plane(entry));
     let mut left = Vec::from_iter(chosen.extract_if(.., |entry| is_used(entry)));
-    let is_stray =
+    let is_rogue =
         |entry: &&Entry| entry.name == "plane" && entry.host.is_none() && !is_used(entry);
-    left.extend(issued.iter().filter(is_stray).cloned());
+    left.extend(issued.iter().filter(is_rogue).cloned());
     left.retain(|entry| entry.state == "valid");
     left
 }

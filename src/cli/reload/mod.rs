@@ -29,7 +29,7 @@ use report::{Report, ask};
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Validate the files and show the diff and the back-test, without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -64,7 +64,7 @@ pub(super) fn processes(identity: &Identity) -> Result<Vec<(String, Client)>> {
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let signatures = arguments.signatures.iter().map(|file| config::read_json(file));
     let signatures: Vec<Approval> = signatures.collect::<Result<_, _>>()?;
     let request = ReloadRequest {

@@ -21,7 +21,7 @@ use crate::output::{self, Format, say, text};
 /// The plane's reply; `None` with `--dir`, or if it cannot be asked, which is then reported.
 fn ask_plane(dir: Option<&Path>, common: &Common, request: CallRequest) -> Option<CallReply> {
     let ask = || {
-        let identity = common.person.identity()?;
+        let identity = common.operator.identity()?;
         let call = async {
             IdentityArguments::call(&IdentityArguments::client(&identity)?, request).await
         };

@@ -35,7 +35,7 @@ pub(super) struct Arguments {
 #[derive(Debug, Args)]
 struct Common {
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
     /// Output format; default: `table` on a terminal, otherwise `json`.
     #[arg(long, value_enum)]
     output: Option<Format>,
@@ -292,7 +292,7 @@ fn send(
     common: &Common,
     make: impl FnOnce(&RunbooksView) -> Result<RunbookRequest, NotDone>,
 ) -> Result<Outcome> {
-    let identity = common.person.identity()?;
+    let identity = common.operator.identity()?;
     crate::runtime()?.block_on(async {
         let client = IdentityArguments::client(&identity)?;
         let request = match make(&fetch(&client).await?) {

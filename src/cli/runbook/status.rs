@@ -13,7 +13,7 @@ use crate::output::{self, Format, say, text};
 use crate::{Outcome, submission};
 
 pub(super) fn run(name: Option<&str>, common: &Common) -> Result<Outcome> {
-    let identity = common.person.identity()?;
+    let identity = common.operator.identity()?;
     let runtime = crate::runtime()?;
     let client = runtime.block_on(async { IdentityArguments::client(&identity) })?;
     let all = runtime.block_on(fetch(&client))?;
@@ -98,7 +98,7 @@ pub(super) fn print(run: &RunbookRun, warnings: &[Warning]) {
             let ids = (1..=current.options.len()).map(|number| {
                 current.option_ids.get(number - 1).cloned().flatten().unwrap_or(number.to_string())
             });
-            say!("Next: {} {}", on("answer"), quorate_model::words::joined(ids, "|"))
+            say!("Next: {} {}", on("answer"), quorate_model::wording::joined(ids, "|"))
         }
         Awaits::Request => say!("Next: {} [--reason TEXT]", on("request")),
         Awaits::Simulation => say!("To continue without it: {} --reason TEXT", on("waive")),

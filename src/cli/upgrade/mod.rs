@@ -92,7 +92,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 async fn survey(arguments: &Arguments) -> Result<(Upgrade, Vec<Obstacle>)> {
-    let identity = arguments.submission.person.identity()?;
+    let identity = arguments.submission.operator.identity()?;
     let plane = IdentityArguments::client(&identity)?;
     let view = IdentityArguments::view(&plane).await?;
     let mut wanted = Upgrade {

@@ -160,7 +160,7 @@ async fn watch(
     .await
     {
         Ok(Ok(answer)) => answer,
-        Ok(Err(status)) => return broke(false, words(&status)),
+        Ok(Err(status)) => return broke(false, describe(&status)),
         Err(_) => return broke(false, "did not answer within 2 s".into()),
     };
     let may = answer.metadata().get(MAY).and_then(|may| may.to_str().ok());
@@ -197,7 +197,7 @@ async fn watch(
                         return broke(true, why.into());
                     }
                     Ok(None) => return broke(true, "closed the stream".into()),
-                    Ok(Some(Err(status))) => return broke(true, words(&status)),
+                    Ok(Some(Err(status))) => return broke(true, describe(&status)),
                     Ok(Some(Ok(event))) => event,
                 };
                 // Only a snapshot resets the delay. Resumed changes date from while the console was
@@ -275,7 +275,7 @@ pub(crate) async fn records(
     let _ = events.send(Event::Records(cluster, records)).await;
 }
 
-fn words(status: &tonic::Status) -> String {
+fn describe(status: &tonic::Status) -> String {
     match not_connected(status) {
         Some(silent @ NotConnected::Silent) => silent.to_string(),
         Some(NotConnected::Failed(_) | NotConnected::Closed(_)) => "cannot be reached".into(),

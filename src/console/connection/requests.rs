@@ -10,7 +10,7 @@ use quorate_messages::{CallReply, CallRequest};
 use quorate_model::approval::ApprovalRequest;
 use quorate_model::message::message;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::{NodeId, NotDone, WallTime};
 use quorate_os as os;
 use quorate_wire::{Client, Refused};
@@ -36,14 +36,14 @@ impl CommandExecutor {
 
     /// Sends a change to the plane. Writes are never retried automatically.
     pub(crate) fn carry_out(&self, change: Change) {
-        let order = match change {
+        let instruction = match change {
             Change::Propose(Proposal { maintenance: Some(wanted), reason, .. }) => {
                 let identity = self.identity.clone();
                 return self.ask(|client| async move {
                     match client.settings_proposal(&identity, wanted.changes).await? {
                         Ok(checked) => {
                             client
-                                .call(&CallRequest::Order(PersonOrder::Propose(Proposal {
+                                .call(&CallRequest::Operate(OperatorRequest::Propose(Proposal {
                                     reason,
                                     ..checked
                                 })))
@@ -53,11 +53,11 @@ impl CommandExecutor {
                     }
                 });
             }
-            Change::Propose(what) => PersonOrder::Propose(what),
-            Change::Acknowledge(reason) => PersonOrder::Acknowledge { reason },
-            Change::Hold(lasts, reason) => PersonOrder::Hold { lasts, reason },
+            Change::Propose(what) => OperatorRequest::Propose(what),
+            Change::Acknowledge(reason) => OperatorRequest::Acknowledge { reason },
+            Change::Hold(lasts, reason) => OperatorRequest::Hold { lasts, reason },
             Change::Dismiss(plan) => {
-                PersonOrder::Dismiss { plan, reason: "dismissed in the console".into() }
+                OperatorRequest::Dismiss { plan, reason: "dismissed in the console".into() }
             }
             Change::Verify => {
                 return self.ask(|client| async move {
@@ -66,7 +66,9 @@ impl CommandExecutor {
             }
             Change::Node(change, node, reason) => return self.change_node(change, node, reason),
             Change::Evacuation(change) => return self.evacuate(change),
-            Change::Execute(proof) => return self.send(self.sign(&proof).map(CallRequest::Order)),
+            Change::Execute(proof) => {
+                return self.send(self.sign(&proof).map(CallRequest::Operate));
+            }
             Change::Call(request) => return self.send(Ok(*request)),
             Change::Runbook(request) => return self.send(Ok(CallRequest::Runbook(request))),
             Change::Incident(request) => return self.send(Ok(CallRequest::Incident(request))),
@@ -82,7 +84,7 @@ impl CommandExecutor {
                 return self.send(Ok(CallRequest::Approval(request)));
             }
         };
-        self.send(Ok(CallRequest::Order(order)));
+        self.send(Ok(CallRequest::Operate(instruction)));
     }
 
     /// Sends a request, or reports why it could not be signed.
@@ -107,12 +109,12 @@ impl CommandExecutor {
         ApprovalKey::of(&self.identity)
     }
 
-    fn sign(&self, proof: &TypedProof) -> Result<PersonOrder, String> {
+    fn sign(&self, proof: &TypedProof) -> Result<OperatorRequest, String> {
         let expires = WallTime(os::wall().0 + GOOD_FOR_MS);
         let signed = proof.signed_digest();
         let name = &self.identity.name;
         let approval = self.approval_key()?.approve(signed, name, proof.reason(), expires)?;
-        Ok(PersonOrder::Execute {
+        Ok(OperatorRequest::Execute {
             plan: proof.plan().clone(),
             demoted: proof.demoted().as_str().to_owned(),
             approval,

@@ -139,7 +139,7 @@ impl Confirm {
         };
         // Another tool's switchover is not known to lose anything; it only offers no proof.
         let unknown = self.plan.supervised.is_none()
-            && matches!(loss, quorate_model::loss::LossAccount::Unknown { .. });
+            && matches!(loss, quorate_model::loss::LossAssessment::Unknown { .. });
         self.field = match () {
             () if self.reason.is_empty() => Field::Reason,
             () if unknown => Field::Loss,

@@ -5,7 +5,7 @@ use quorate_messages::CallRequest;
 use quorate_model::NodeId;
 use quorate_model::incident::IncidentRequest;
 use quorate_model::remedy::{Intervention, Remedy};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_presentation::next_step::{Offer, Target};
 
 use super::command::Action;
@@ -60,7 +60,7 @@ impl Request {
     pub(super) fn text(&mut self) -> Option<(&'static str, &mut String)> {
         match &mut self.call {
             CallRequest::Intervene(asked) => Some(("Reason", &mut asked.reason)),
-            CallRequest::Order(PersonOrder::Propose(proposal)) => {
+            CallRequest::Operate(OperatorRequest::Propose(proposal)) => {
                 Some(("Reason", &mut proposal.reason))
             }
             CallRequest::Incident(IncidentRequest::Declare { title }) => Some(("Title", title)),

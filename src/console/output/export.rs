@@ -117,21 +117,21 @@ pub(crate) fn svg(buffer: &Buffer, theme: &Theme) -> String {
          <g font-family=\"DejaVu Sans Mono, Menlo, Consolas, monospace\" font-size=\"15\">\n"
     );
     for y in 0..area.height {
-        let looks: Vec<CellStyle> =
+        let polls: Vec<CellStyle> =
             (0..area.width).map(|x| style_of(&buffer[(x, y)], &ground, &ink)).collect();
-        grounds(&looks, y, &mut out);
-        words(buffer, &looks, y, &mut out);
+        grounds(&polls, y, &mut out);
+        describe(buffer, &polls, y, &mut out);
     }
     out.push_str("</g>\n</svg>\n");
     out
 }
 
 /// Writes one rectangle for each run of cells with the same background.
-fn grounds(looks: &[CellStyle], y: u16, out: &mut String) {
+fn grounds(polls: &[CellStyle], y: u16, out: &mut String) {
     let mut from = 0;
-    while from < looks.len() {
-        let ground = &looks[from].ground;
-        let to = (from..looks.len()).find(|i| looks[*i].ground != *ground).unwrap_or(looks.len());
+    while from < polls.len() {
+        let ground = &polls[from].ground;
+        let to = (from..polls.len()).find(|i| polls[*i].ground != *ground).unwrap_or(polls.len());
         if let Some(fill) = ground {
             // Writing to a String does not fail.
             let _ = writeln!(
@@ -148,7 +148,7 @@ fn grounds(looks: &[CellStyle], y: u16, out: &mut String) {
 }
 
 /// Writes one element per word, with the position of each character.
-fn words(buffer: &Buffer, looks: &[CellStyle], y: u16, out: &mut String) {
+fn describe(buffer: &Buffer, polls: &[CellStyle], y: u16, out: &mut String) {
     let mut places: Vec<String> = vec![];
     let mut word = String::new();
     let mut begun: Option<&CellStyle> = None;
@@ -170,7 +170,7 @@ fn words(buffer: &Buffer, looks: &[CellStyle], y: u16, out: &mut String) {
         word.clear();
     };
     let mut skip = 0;
-    for (x, look) in looks.iter().enumerate() {
+    for (x, look) in polls.iter().enumerate() {
         // The second cell of a wide character.
         if skip > 0 {
             skip -= 1;

@@ -2,9 +2,9 @@
 
 use quorate_messages::CallRequest;
 use quorate_model::backup::{Backup, BackupTask};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said, applications, number};
+use quorate_presentation::{Ink, Sentence, applications, number};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
@@ -48,10 +48,14 @@ impl Noun for Backups {
         )
     }
 
-    fn headline(view: &ClusterView) -> Said {
-        let Some(status) = &view.backup else { return Said::text("Not configured") };
+    fn headline(view: &ClusterView) -> Sentence {
+        let Some(status) = &view.backup else { return Sentence::text("Not configured") };
         let row = applications::backup(status, view.made);
-        Said::new().say(row.ink, row.state).and(0, ": ", Said::from_words(&row.details, Ink::Text))
+        Sentence::new().say(row.ink, row.state).and(
+            0,
+            ": ",
+            Sentence::from_text(&row.details, Ink::Text),
+        )
     }
 
     fn details(model: &Model, view: &ClusterView, one: &Backup) -> Vec<Line<'static>> {
@@ -66,11 +70,11 @@ impl Noun for Backups {
 
     fn actions(view: &ClusterView, _: Option<&Backup>) -> Vec<Item> {
         let task = |label: &str, task: BackupTask| {
-            let effect = format!("This starts {} now.", task.words());
-            let order = PersonOrder::Backup { task, node: None };
+            let effect = format!("This starts {} now.", task.describe());
+            let request = OperatorRequest::Backup { task, node: None };
             item(
                 format!("{label}…"),
-                Action::RunBackup.asking(label, effect, CallRequest::Order(order)),
+                Action::RunBackup.asking(label, effect, CallRequest::Operate(request)),
             )
         };
         let items = [

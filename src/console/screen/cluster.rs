@@ -5,7 +5,7 @@ use quorate_model::DatabaseKind;
 use quorate_model::view::{ClusterView, Maker};
 use quorate_presentation::next_step::{self, NextStep, Target};
 use quorate_presentation::write_path::Kind;
-use quorate_presentation::{Ink, SPARE, Said, number};
+use quorate_presentation::{Ink, SPARE, Sentence, number};
 
 use super::node::Tab;
 use super::{Component, Done, Selection};
@@ -65,10 +65,12 @@ impl Component for ClusterScreen {
             (has_space || is_in_past || model.size.1 >= view::ROOMY_ROWS)
                 .then(|| events.most(most)),
         );
-        let last_change = quorate_presentation::role_change::last_change(view, model.since())
-            .map(|line| Said::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.said));
+        let last_change =
+            quorate_presentation::role_change::last_change(view, model.since()).map(|line| {
+                Sentence::new().say(Ink::Muted, line.label.word()).and(0, ": ", line.reported)
+            });
         let findings =
-            view.findings.iter().map(|one| Said::text(format!("{}: {}", one.code, one.detail)));
+            view.findings.iter().map(|one| Sentence::text(format!("{}: {}", one.code, one.detail)));
         page.detail = findings.chain(last_change).collect();
         page
     }
@@ -218,9 +220,9 @@ fn add_nodes<'a>(model: &'a Model, view: &'a ClusterView, page: &mut Page<'a>, h
 }
 
 /// The footer: the age of the view, and its source if that is not a plane.
-pub(crate) fn view_age(model: &Model, view: &ClusterView) -> Said {
+pub(crate) fn view_age(model: &Model, view: &ClusterView) -> Sentence {
     let age = model.age().map_or("unknown".into(), number::age);
-    let sentence = Said::new().say(Ink::Muted, format!("updated {age} ago"));
+    let sentence = Sentence::new().say(Ink::Muted, format!("updated {age} ago"));
     let sentence = match view.outlook.plan_news.as_str() {
         "" => sentence,
         news => sentence.then(0, " · ").say(Ink::Warn, news),
@@ -232,7 +234,7 @@ pub(crate) fn view_age(model: &Model, view: &ClusterView) -> Said {
 }
 
 /// The keys that the bar has no space for, then the epoch and the policy.
-fn foot(model: &Model, view: &ClusterView) -> Said {
+fn foot(model: &Model, view: &ClusterView) -> Sentence {
     use Action::*;
     if model.charts.is_in_use() && model.place() == Screen::Cluster {
         return view::hints(

@@ -3,8 +3,8 @@
 use quorate_model::reload::FileChange;
 use quorate_model::revision::Revision;
 use quorate_model::view::ClusterView;
-use quorate_model::words::joined;
-use quorate_presentation::{Ink, Said};
+use quorate_model::wording::joined;
+use quorate_presentation::{Ink, Sentence};
 use ratatui::text::Line;
 
 use super::listing::{Noun, of_plane};
@@ -51,12 +51,13 @@ impl Noun for Config {
         )
     }
 
-    fn headline(view: &ClusterView) -> Said {
+    fn headline(view: &ClusterView) -> Sentence {
         let Some(running) = &view.revision else {
-            return Said::text("The plane does not use revisions");
+            return Sentence::text("The plane does not use revisions");
         };
         let problem = running.problem.as_ref().map(|why| format!("; {why}")).unwrap_or_default();
-        Said::text(format!("The plane runs revision {}", running.number)).say(Ink::Warn, problem)
+        Sentence::text(format!("The plane runs revision {}", running.number))
+            .say(Ink::Warn, problem)
     }
 
     fn details(model: &Model, _: &ClusterView, one: &Revised) -> Vec<Line<'static>> {

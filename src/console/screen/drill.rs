@@ -5,7 +5,7 @@ use quorate_model::view::ClusterView;
 use quorate_presentation::drill::{clock, columns, load, mark, score};
 use quorate_presentation::headline::{self, Mark};
 use quorate_presentation::next_step::NextStep;
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
@@ -30,7 +30,7 @@ impl Component for DrillScreen {
 
     fn page<'a>(&self, model: &'a Model, _: &'a ClusterView) -> Page<'a> {
         let (width, _) = view::widths_at(model.size.0, 0);
-        let prose = |text: &str| parts::said(model, &with_commands(text, Ink::Text), 1, width);
+        let prose = |text: &str| parts::reported(model, &with_commands(text, Ink::Text), 1, width);
         let Some(progress) = &model.screens.drill else { return Page::new(vec![]) };
         let report = &progress.report;
         let mut panels = vec![];
@@ -41,7 +41,7 @@ impl Component for DrillScreen {
                     model,
                     &format!("  {number}"),
                     Ink::Muted,
-                    &Said::text(option),
+                    &Sentence::text(option),
                     6,
                     width,
                 )
@@ -81,7 +81,7 @@ impl Component for DrillScreen {
         }
         let mut page = Page::new(panels);
         page.foot = match (ended, progress.hints_left) {
-            (true, _) => Said::text(
+            (true, _) => Sentence::text(
                 "Quitting prints this report, and removes the lab unless --keep was given",
             ),
             (false, 0) => with_commands(":end stops the drill", Ink::Muted),
@@ -102,7 +102,7 @@ impl Component for DrillScreen {
                 Some(active) => format!("{} is playing {}", active.by, active.title),
                 None => "None is running".into(),
             };
-            return vec![headline::Line::quiet("drill", Said::text(sentence)), cluster];
+            return vec![headline::Line::quiet("drill", Sentence::text(sentence)), cluster];
         };
         let report = &progress.report;
         let first = match (report.ending.is_empty(), report.passed) {
@@ -118,17 +118,20 @@ impl Component for DrillScreen {
                     with_commands(instruction, Ink::Strong),
                 )
             }
-            (_, true) => {
-                headline::Line::badge(Mark::Holds, Ink::Good, "PASSED", Said::text(&report.title))
-            }
+            (_, true) => headline::Line::badge(
+                Mark::Holds,
+                Ink::Good,
+                "PASSED",
+                Sentence::text(&report.title),
+            ),
             (_, false) => headline::Line::badge(
                 Mark::Critical,
                 Ink::Bad,
                 "FAILED",
-                Said::text(report.failures.join("; ")),
+                Sentence::text(report.failures.join("; ")),
             ),
         };
-        let score = Said::new()
+        let score = Sentence::new()
             .say(Ink::Strong, score(report))
             .then(1, " · ")
             .say(Ink::Text, format!("clock {}", time(progress)));
@@ -166,11 +169,11 @@ impl Component for DrillScreen {
 }
 
 /// Text in which each `:command` is drawn as something to type.
-fn with_commands(text: &str, ink: Ink) -> Said {
-    let word = |sentence: Said, word: &str| {
+fn with_commands(text: &str, ink: Ink) -> Sentence {
+    let word = |sentence: Sentence, word: &str| {
         sentence.say(if word.starts_with(':') { Ink::Key } else { ink }, word)
     };
-    text.split_inclusive(' ').fold(Said::new(), word)
+    text.split_inclusive(' ').fold(Sentence::new(), word)
 }
 
 fn time(progress: &DrillProgress) -> String {
@@ -179,12 +182,12 @@ fn time(progress: &DrillProgress) -> String {
 }
 
 /// The line in the bottom border of every other screen.
-pub(crate) fn foot(progress: &DrillProgress) -> Said {
+pub(crate) fn foot(progress: &DrillProgress) -> Sentence {
     if !progress.report.ending.is_empty() {
         return with_commands("The drill has ended; :drill shows the debrief", Ink::Unreal);
     }
     let clock = progress.report.clock_ms.map(|ms| format!("{} ", clock(ms))).unwrap_or_default();
-    let sentence = Said::new().say(Ink::Unreal, format!("DRILL {clock}"));
+    let sentence = Sentence::new().say(Ink::Unreal, format!("DRILL {clock}"));
     let sentence = sentence.and(0, "", with_commands(&progress.instruction, Ink::Text));
     sentence.then(1, " · ").say(Ink::Muted, format!("score {}", progress.report.score))
 }
@@ -203,9 +206,9 @@ fn objectives(model: &Model, report: &DrillReport, width: usize) -> Panel<'stati
             piece(model, Ink::Text, cells(figures.each_ref().map(String::as_str))),
         ]));
         if !objective.detail.is_empty() {
-            lines.extend(parts::said(
+            lines.extend(parts::reported(
                 model,
-                &Said::new().say(Ink::Bad, &objective.detail),
+                &Sentence::new().say(Ink::Bad, &objective.detail),
                 5,
                 width,
             ));
@@ -221,7 +224,7 @@ fn objectives(model: &Model, report: &DrillReport, width: usize) -> Panel<'stati
 
 fn debrief(model: &Model, report: &DrillReport, width: usize) -> Panel<'static> {
     let row = |label: &str, ink, text: String| {
-        parts::labelled(model, label, Ink::Muted, &Said::new().say(ink, text), 9, width)
+        parts::labelled(model, label, Ink::Muted, &Sentence::new().say(ink, text), 9, width)
     };
     let mut lines = row("ended", Ink::Text, format!("because {}", report.ending));
     lines.extend(report.left.iter().flat_map(|what| row("left", Ink::Bad, what.clone())));
@@ -333,7 +336,7 @@ pub(crate) fn hide_cause(view: &mut ClusterView) {
         finding.remedy = "find the cause".into();
     }
     view.why = HIDDEN.into();
-    view.phase.ways_out.clear();
+    view.phase.recovery_options.clear();
     view.incidents.recent.iter_mut().for_each(|incident| incident.title = HIDDEN.into());
     view.records.clear();
     view.plan = None;

@@ -5,7 +5,7 @@ use quorate_model::incident::{Incident, IncidentRequest, IncidentStatus};
 use quorate_model::record::ChainedRecord;
 use quorate_model::view::ClusterView;
 use quorate_presentation::headline::{self, Mark};
-use quorate_presentation::{Ink, Said, events};
+use quorate_presentation::{Ink, Sentence, events};
 
 use super::{Component, Done, Selection};
 use crate::event::{Change, Command, Proof, Reading};
@@ -34,16 +34,20 @@ impl Component for IncidentScreen {
         page.foot = super::cluster::view_age(model, view);
         page.keys = vec![Action::NextPanel, Action::Replay, Action::WarRoom, Action::Back];
         let Some((incident, records)) = model.incident() else {
-            let lines = parts::said(model, &Said::text(model.unread()), 1, width);
+            let lines = parts::reported(model, &Sentence::text(model.unread()), 1, width);
             page.panels.push(Panel::lines("unread", "INCIDENT", lines));
             return page;
         };
         let facts = postmortem::facts(incident, view.made).into_iter().skip(1);
         let facts = facts.flat_map(|(label, value)| {
-            parts::labelled(model, label, Ink::Muted, &Said::text(value), 15, width)
+            parts::labelled(model, label, Ink::Muted, &Sentence::text(value), 15, width)
         });
-        let summary =
-            parts::said(model, &Said::text(postmortem::summary(incident, view.made)), 1, width);
+        let summary = parts::reported(
+            model,
+            &Sentence::text(postmortem::summary(incident, view.made)),
+            1,
+            width,
+        );
         page.panels.push(Panel::lines("summary", "SUMMARY", summary).least(4).before(3));
         page.panels.extend(chart::panel(model, view, width).map(|panel| panel.before(2)));
         let is_main = |one: &&ChainedRecord| !events::is_routine(&one.record);
@@ -67,23 +71,26 @@ impl Component for IncidentScreen {
     fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         let cluster = super::runbook::cluster_line(view);
         let Some((incident, _)) = model.incident() else {
-            return vec![headline::Line::quiet("incident", Said::text(model.unread())), cluster];
+            return vec![
+                headline::Line::quiet("incident", Sentence::text(model.unread())),
+                cluster,
+            ];
         };
         let (mark, ink) = match incident.status {
             IncidentStatus::Open => (Mark::Critical, Ink::Bad),
             IncidentStatus::Resolved => (Mark::Degraded, Ink::Warn),
             IncidentStatus::Closed => (Mark::Holds, Ink::Good),
         };
-        let title = Said::new().say(Ink::Strong, &incident.id).and(
+        let title = Sentence::new().say(Ink::Strong, &incident.id).and(
             0,
             " ",
-            Said::from_words(&incident.title, Ink::Text),
+            Sentence::from_text(&incident.title, Ink::Text),
         );
         let mut lines =
             vec![headline::Line::badge(mark, ink, &incident.status.word().to_uppercase(), title)];
         if incident.status == IncidentStatus::Resolved && model.door().access != Access::ReadOnly {
             let command = format!("quorate incident close {} --cause TEXT", incident.id);
-            lines.push(headline::Line::quiet("review", Said::new().say(Ink::Key, command)));
+            lines.push(headline::Line::quiet("review", Sentence::new().say(Ink::Key, command)));
         }
         lines.push(cluster);
         lines
@@ -182,7 +189,8 @@ fn selected_incident(model: &Model) -> Option<String> {
 /// hides a real incident.
 pub(crate) fn replay_line(model: &Model, replay: &Replay) -> headline::Line {
     let ((step, steps), at) = (replay.position(), model.clock(replay.record().record.wall));
-    let mut sentence = Said::text(format!("{} at {at}, step {step} of {steps}", replay.incident));
+    let mut sentence =
+        Sentence::text(format!("{} at {at}, step {step} of {steps}", replay.incident));
     if let Some(live) = model.seen() {
         let state = if model.stale().is_some() { Default::default() } else { live.view.state };
         sentence = sentence

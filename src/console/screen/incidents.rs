@@ -4,7 +4,7 @@ use quorate_incident::postmortem;
 use quorate_messages::CallRequest;
 use quorate_model::incident::{Findings, Incident, IncidentRequest, IncidentStatus};
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts};
@@ -59,9 +59,9 @@ impl Noun for Incidents {
         )
     }
 
-    fn headline(view: &ClusterView) -> Said {
+    fn headline(view: &ClusterView) -> Sentence {
         let open = view.incidents.open().map_or("None", |open| &open.id);
-        Said::text(format!("{open} is open; {} to review", view.incidents.unreviewed))
+        Sentence::text(format!("{open} is open; {} to review", view.incidents.unreviewed))
     }
 
     fn details(model: &Model, view: &ClusterView, one: &Incident) -> Vec<Line<'static>> {

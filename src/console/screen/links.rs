@@ -3,10 +3,10 @@
 use quorate_messages::CallRequest;
 use quorate_model::link::{Divert, LinkStatus};
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::text::counted;
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said, links, number};
+use quorate_presentation::{Ink, Sentence, links, number};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
@@ -34,10 +34,10 @@ impl Noun for Links {
         (row.ink, vec![row.name, row.state.into(), links::lag(one)])
     }
 
-    fn headline(view: &ClusterView) -> Said {
+    fn headline(view: &ClusterView) -> Sentence {
         match view.links.iter().find_map(LinkStatus::problem) {
-            Some(problem) => Said::from_words(&problem, Ink::Warn),
-            None => Said::text(counted(view.links.len(), "direction")),
+            Some(problem) => Sentence::from_text(&problem, Ink::Warn),
+            None => Sentence::text(counted(view.links.len(), "direction")),
         }
     }
 
@@ -71,7 +71,7 @@ impl Noun for Links {
             true => format!("Bring back the clients of {own}"),
             false => format!("Divert the clients of {own} to {peer}"),
         };
-        let order = PersonOrder::Propose(Proposal {
+        let request = OperatorRequest::Propose(Proposal {
             divert: Some(Divert { back, skips_drain: false }),
             divert_to: (!back).then(|| peer.clone()),
             ..Proposal::default()
@@ -79,7 +79,7 @@ impl Noun for Links {
         vec![
             item(
                 format!("{title}…"),
-                Action::Divert.asking(title, form::ONLY_PLANS, CallRequest::Order(order)),
+                Action::Divert.asking(title, form::ONLY_PLANS, CallRequest::Operate(request)),
             )
             .unless(!link.active_active, "the link is one-way"),
         ]

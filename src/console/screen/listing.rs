@@ -2,7 +2,7 @@
 //! and that row's actions on Enter.
 
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said, headline};
+use quorate_presentation::{Ink, Sentence, headline};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
@@ -36,7 +36,7 @@ pub(super) trait Noun: 'static {
     fn entries<'a>(model: &'a Model, view: &'a ClusterView) -> Result<&'a [Self::Entry], &'a str>;
     /// The first cell identifies the entry.
     fn row(view: &ClusterView, entry: &Self::Entry) -> (Ink, Vec<String>);
-    fn headline(view: &ClusterView) -> Said;
+    fn headline(view: &ClusterView) -> Sentence;
     fn details(model: &Model, view: &ClusterView, entry: &Self::Entry) -> Vec<Line<'static>>;
     fn actions(view: &ClusterView, selected: Option<&Self::Entry>) -> Vec<Item>;
 }
@@ -60,7 +60,7 @@ pub(super) fn facts<'a>(
         .into_iter()
         .filter(|(_, text)| !text.is_empty())
         .flat_map(|(label, text)| {
-            parts::labelled(model, label, Ink::Muted, &Said::text(text), 15, list::width(model))
+            parts::labelled(model, label, Ink::Muted, &Sentence::text(text), 15, list::width(model))
         })
         .collect()
 }
@@ -109,7 +109,7 @@ impl<N: Noun> Component for N {
     }
 
     fn summary(&self, _: &Model, view: &ClusterView) -> Vec<headline::Line> {
-        let own = of_plane::<()>(view, &[]).map_or_else(Said::text, |_| N::headline(view));
+        let own = of_plane::<()>(view, &[]).map_or_else(Sentence::text, |_| N::headline(view));
         vec![headline::Line::quiet(self.name(), own), super::runbook::cluster_line(view)]
     }
 

@@ -1,7 +1,7 @@
 //! The Messages screen, which lists the console's last fifty messages.
 
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 
 use super::Component;
 use crate::input::command::Action;
@@ -32,11 +32,16 @@ impl Component for MessagesScreen {
             let (mark, ink) = model.glyphs.held(!told.bad);
             let label = format!("{} {mark}", left(&model.clock(told.wall), cells));
             let sentence =
-                Said::new().say(if told.bad { ink } else { Ink::Text }, told.text.clone());
+                Sentence::new().say(if told.bad { ink } else { Ink::Text }, told.text.clone());
             lines.extend(parts::labelled(model, &label, Ink::Muted, &sentence, cells + 5, width));
         }
         if lines.is_empty() {
-            lines = parts::said(model, &Said::new().say(Ink::Muted, "No messages yet."), 1, width);
+            lines = parts::reported(
+                model,
+                &Sentence::new().say(Ink::Muted, "No messages yet."),
+                1,
+                width,
+            );
         }
         let mut tries = vec![];
         for (at, what) in model.door().tries.iter().rev() {
@@ -44,7 +49,7 @@ impl Component for MessagesScreen {
                 model,
                 &model.clock(*at),
                 Ink::Muted,
-                &Said::text(what.clone()),
+                &Sentence::text(what.clone()),
                 14,
                 width,
             ));

@@ -4,7 +4,7 @@ use quorate_model::notification::{ChannelState, ChannelStatus};
 use quorate_model::text::counted;
 use quorate_model::view::{ClusterView, Maker};
 use quorate_presentation::headline::{Line, Mark};
-use quorate_presentation::{Ink, Said, channels};
+use quorate_presentation::{Ink, Sentence, channels};
 
 use super::Component;
 use crate::input::command::Action;
@@ -31,12 +31,12 @@ impl Component for NotificationsScreen {
 
     fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         let (width, _) = view::widths(model);
-        let lines = |sentence: &Said| parts::said(model, sentence, 1, width);
+        let lines = |sentence: &Sentence| parts::reported(model, sentence, 1, width);
         let table: Vec<_> = match view.channels.as_slice() {
             _ if view.source != Maker::Plane => {
-                lines(&Said::text("The control plane is unreachable."))
+                lines(&Sentence::text("The control plane is unreachable."))
             }
-            [] => lines(&Said::text(channels::NONE)),
+            [] => lines(&Sentence::text(channels::NONE)),
             all => {
                 let head = cells(model, &channels::COLUMNS, [Ink::Muted; 7], width);
                 [head]
@@ -49,7 +49,7 @@ impl Component for NotificationsScreen {
         let mut page = Page::new(vec![Panel::lines("channels", "CHANNELS", table).least(least)]);
         let failures = channels::failures(&view.channels);
         if !failures.is_empty() {
-            let dated = |(at, text)| parts::dated(model, at, &Said::text(text), width);
+            let dated = |(at, text)| parts::dated(model, at, &Sentence::text(text), width);
             let lines = failures.into_iter().flat_map(dated).collect();
             page.panels.push(Panel::lines("failures", "FAILED DELIVERIES", lines));
         }
@@ -61,7 +61,7 @@ impl Component for NotificationsScreen {
     fn summary(&self, _: &Model, view: &ClusterView) -> Vec<Line> {
         let down = view.channels.iter().filter(|channel| channel.state.is_down());
         let down: Vec<&str> = down.map(|channel| channel.name.as_str()).collect();
-        let quiet = |text: String| Line::quiet("channels", Said::text(text));
+        let quiet = |text: String| Line::quiet("channels", Sentence::text(text));
         let first = match view.channels.len() {
             _ if view.source != Maker::Plane => {
                 quiet("Unknown: only the control plane notifies".into())
@@ -72,7 +72,7 @@ impl Component for NotificationsScreen {
             }
             _ => {
                 let text = format!("Notifications do not reach {}", down.join(", "));
-                Line::badge(Mark::Yours, Ink::Bad, "FAILING", Said::text(text))
+                Line::badge(Mark::Yours, Ink::Bad, "FAILING", Sentence::text(text))
             }
         };
         vec![first, super::runbook::cluster_line(view)]

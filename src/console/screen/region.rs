@@ -13,7 +13,7 @@ use quorate_model::resilience::DomainLoss;
 use quorate_model::text::counted;
 use quorate_model::view::{ClusterView, Maker};
 use quorate_presentation::headline::{self, Line, Mark};
-use quorate_presentation::{Ink, Said, region};
+use quorate_presentation::{Ink, Sentence, region};
 use ratatui::text::Line as Row;
 
 use super::{Component, Done, Selection};
@@ -47,7 +47,7 @@ impl Component for RegionScreen {
         let lines = |texts: Vec<String>| -> Vec<_> {
             texts
                 .into_iter()
-                .flat_map(|text| parts::said(model, &Said::text(text), 1, width))
+                .flat_map(|text| parts::reported(model, &Sentence::text(text), 1, width))
                 .collect()
         };
         let problems = all
@@ -64,7 +64,8 @@ impl Component for RegionScreen {
             !model.is_old() && shown.insert(members.min().cloned())
         });
         let writers = writers.flat_map(|view| quorate_presentation::links::writers(view));
-        let writers = Vec::from_iter(writers.flat_map(|line| parts::said(model, &line, 1, width)));
+        let writers =
+            Vec::from_iter(writers.flat_map(|line| parts::reported(model, &line, 1, width)));
         page.panels.extend(
             (!writers.is_empty())
                 .then(|| Panel::lines("writers", "ACTIVE-ACTIVE WRITERS", writers).least(2)),
@@ -110,14 +111,15 @@ impl Component for RegionScreen {
         else {
             return vec![Line::quiet(
                 "region",
-                Said::text(format!("No cluster has a node in {name}")),
+                Sentence::text(format!("No cluster has a node in {name}")),
             )];
         };
         if let Some(view) = views.iter().find(|view| view.source != Maker::Plane) {
-            let what = Said::text("A region's health and its evacuation need the control plane");
+            let what =
+                Sentence::text("A region's health and its evacuation need the control plane");
             return vec![
                 Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", what),
-                Line::quiet("cause", Said::text(view.why.clone())),
+                Line::quiet("cause", Sentence::text(view.why.clone())),
             ];
         }
         let (mark, ink, word) = state(&health);
@@ -127,26 +129,26 @@ impl Component for RegionScreen {
                 mark,
                 ink,
                 word,
-                Said::text(format!("{name} has health {score}; {nodes} nodes are healthy")),
+                Sentence::text(format!("{name} has health {score}; {nodes} nodes are healthy")),
             ),
-            Line::quiet(health.plan.decision.word(), Said::text(region::advice(&health.plan))),
+            Line::quiet(health.plan.decision.word(), Sentence::text(region::advice(&health.plan))),
         ];
         let parts = evacuation::newest(views.iter().copied(), &name);
         if let Some(summary) = region::summary(&parts) {
-            lines.push(Line::quiet("evacuation", Said::text(summary)));
+            lines.push(Line::quiet("evacuation", Sentence::text(summary)));
         }
         if !evacuation::is_in_progress(&parts) {
             let plan = model.evacuation_plan(&name, "");
             let (moves, waves) =
                 (counted(plan.moves().count(), "cluster"), counted(plan.waves.len(), "wave"));
             let sentence = match (plan.waves.len(), plan.cannot.len()) {
-                (0, 0) => Said::text("no cluster has to leave"),
-                (_, 0) => Said::text(format!("{moves} would leave in {waves}")),
-                (_, cannot) => Said::text(format!("{moves} would leave in {waves}; "))
+                (0, 0) => Sentence::text("no cluster has to leave"),
+                (_, 0) => Sentence::text(format!("{moves} would leave in {waves}")),
+                (_, cannot) => Sentence::text(format!("{moves} would leave in {waves}; "))
                     .say(Ink::Bad, format!("{cannot} cannot")),
             };
             let offers = !plan.waves.is_empty() && Action::Evacuate.is_offered(model);
-            let offer = offers.then(|| Said::new().say(Ink::Key, format!(":evacuate {name}")));
+            let offer = offers.then(|| Sentence::new().say(Ink::Key, format!(":evacuate {name}")));
             lines.push(Line::quiet(
                 "to evacuate",
                 sentence.and(1, " · ", offer.unwrap_or_default()),

@@ -3,7 +3,7 @@
 use quorate_model::text::visible;
 use quorate_model::view::ClusterView;
 use quorate_presentation::headline::{self, Mark};
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::text::Line;
 
 use super::Component;
@@ -53,14 +53,15 @@ impl Component for RunbooksScreen {
         let about = Panel::lines(
             "about",
             "WHEN TO USE IT",
-            parts::said(model, &Said::text(about), 1, width),
+            parts::reported(model, &Sentence::text(about), 1, width),
         );
         let mut page = Page::new(vec![all, about.least(2)]);
         let (mut lines, mut marks) = (vec![], vec![]);
         for run in runbooks.runs.iter().rev() {
             marks.push((lines.len(), run.run.to_string()));
             let (state, by) = (run.state.word(), run.participants.join(", "));
-            let sentence = Said::text(format!("run {} of {}: {state}; {by}", run.run, run.runbook));
+            let sentence =
+                Sentence::text(format!("run {} of {}: {state}; {by}", run.run, run.runbook));
             lines.extend(parts::dated(model, run.started, &sentence, width));
         }
         if !lines.is_empty() {
@@ -74,16 +75,16 @@ impl Component for RunbooksScreen {
     fn summary(&self, _: &Model, view: &ClusterView) -> Vec<headline::Line> {
         let first = match view.runbooks.suggested().next() {
             Some(runbook) => {
-                let sentence = Said::new().say(Ink::Strong, &runbook.title);
+                let sentence = Sentence::new().say(Ink::Strong, &runbook.title);
                 headline::Line::badge(Mark::Yours, Ink::Warn, "SUGGESTED", sentence)
             }
             None if view.drill.is_some() => headline::Line::quiet(
                 "drill",
-                Said::text("Choose the runbook that fits. A wrong one costs points."),
+                Sentence::text("Choose the runbook that fits. A wrong one costs points."),
             ),
-            None => headline::Line::quiet("runbooks", Said::text("None is suggested now")),
+            None => headline::Line::quiet("runbooks", Sentence::text("None is suggested now")),
         };
-        let how = Said::text("Select one and press Enter. Starting a runbook changes nothing.");
+        let how = Sentence::text("Select one and press Enter. Starting a runbook changes nothing.");
         vec![first, headline::Line::quiet("to start", how), cluster_line(view)]
     }
 }

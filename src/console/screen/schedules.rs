@@ -4,7 +4,7 @@ use quorate_messages::CallRequest;
 use quorate_model::schedule::JobStatus;
 use quorate_model::text::counted;
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said, jobs};
+use quorate_presentation::{Ink, Sentence, jobs};
 use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
@@ -33,15 +33,17 @@ impl Noun for Jobs {
         )
     }
 
-    fn headline(view: &ClusterView) -> Said {
+    fn headline(view: &ClusterView) -> Sentence {
         let problems = view
             .jobs
             .iter()
             .filter_map(|job| Some(format!("{} {}", job.name, job.problem()?.state.word())));
         match (view.jobs.len(), &Vec::from_iter(problems)[..]) {
-            (0, _) => Said::text("None is scheduled"),
-            (count, []) => Said::text(format!("{}, none failed or overdue", counted(count, "job"))),
-            (_, problems) => Said::new().say(Ink::Bad, problems.join(", ")),
+            (0, _) => Sentence::text("None is scheduled"),
+            (count, []) => {
+                Sentence::text(format!("{}, none failed or overdue", counted(count, "job")))
+            }
+            (_, problems) => Sentence::new().say(Ink::Bad, problems.join(", ")),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use quorate_model::view::ClusterView;
 use quorate_presentation::headline::{self, Mark};
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 
 use super::{Component, Selection};
 use crate::event::Command;
@@ -33,7 +33,7 @@ impl Component for SettingsScreen {
         let (mut lines, mut marks) = (vec![], vec![]);
         for (name, values, at) in choices(model) {
             marks.push((lines.len(), name.to_owned()));
-            let mut sentence = Said::new();
+            let mut sentence = Sentence::new();
             for (i, value) in values.iter().enumerate() {
                 sentence = if i == at {
                     sentence.say(Ink::Key, format!("[{value}] "))
@@ -49,8 +49,8 @@ impl Component for SettingsScreen {
                 17,
                 usize::from(model.size.0).saturating_sub(2),
             ));
-            let words = Said::new().say(Ink::Muted, doc(name));
-            lines.extend(parts::said(
+            let words = Sentence::new().say(Ink::Muted, doc(name));
+            lines.extend(parts::reported(
                 model,
                 &words,
                 17,
@@ -58,21 +58,22 @@ impl Component for SettingsScreen {
             ));
         }
         let mut page = Page::new(vec![Panel::marked("settings", "SETTINGS", lines, marks)]);
-        page.foot = Said::new().say(Ink::Muted, "changes are saved automatically");
+        page.foot = Sentence::new().say(Ink::Muted, "changes are saved automatically");
         page.keys = vec![Action::Open, Action::Next, Action::Previous, Action::Back];
         page
     }
 
     fn summary(&self, _: &Model, _: &ClusterView) -> Vec<headline::Line> {
-        let sentence = Said::text("saved for your user on this machine; no cluster is affected");
+        let sentence =
+            Sentence::text("saved for your user on this machine; no cluster is affected");
         let file = crate::settings::Settings::path()
             .map_or("none: there is no home directory".to_owned(), |p| at_home(&p));
         vec![
             headline::Line::badge(Mark::None, Ink::Key, "SETTINGS", sentence),
-            headline::Line::quiet("file", Said::text(file)),
+            headline::Line::quiet("file", Sentence::text(file)),
             headline::Line::quiet(
                 "change",
-                Said::new()
+                Sentence::new()
                     .say(Ink::Key, "⏎")
                     .say(Ink::Text, " selects the next value and applies it"),
             ),

@@ -9,12 +9,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::resilience::{Lost, Returns};
 use quorate_model::text::counted;
 use quorate_model::view::ClusterView;
 use quorate_model::{ClusterId, Span, Timestamp};
-use quorate_presentation::{Ink, Said, answers, events, number, summary};
+use quorate_presentation::{Ink, Sentence, answers, events, number, summary};
 use quorate_sim::recording::{Failure, Recording, Step};
 use ratatui::Frame;
 use ratatui::layout::Rect;
@@ -81,8 +81,8 @@ fn played(model: &Model) -> Option<(&Recording, &[Step])> {
 /// Where the real plane expects worse than this one run gave, its assessment counts.
 fn outcome(
     Recording { outcome, assessed, runbook, has_operator, steps }: &Recording,
-) -> Vec<(&'static str, Said)> {
-    let say = |ink, text: String| Said::new().say(ink, text);
+) -> Vec<(&'static str, Sentence)> {
+    let say = |ink, text: String| Sentence::new().say(ink, text);
     let real = assessed.as_ref();
     // The list's figure stands unless this run contradicts it.
     let listed = real
@@ -116,7 +116,7 @@ fn outcome(
         outage = outage.say(Ink::Warn, format!("; the plane expects {}", Span::millis(ms)));
     }
     let is_unproved =
-        outcome.account.as_ref().is_some_and(|loss| !matches!(loss, LossAccount::None { .. }));
+        outcome.account.as_ref().is_some_and(|loss| !matches!(loss, LossAssessment::None { .. }));
     let loss = match real.map(|real| real.loss) {
         Some(Lost::All) => say(Ink::Bad, "All data".into()),
         _ if !outcome.lost.is_empty() => say(
@@ -132,9 +132,9 @@ fn outcome(
     let mut rows = vec![
         ("OUTAGE", outage),
         ("DATA LOSS", loss),
-        ("RUNBOOK", Said::text(runbook.as_deref().unwrap_or("None would be suggested"))),
+        ("RUNBOOK", Sentence::text(runbook.as_deref().unwrap_or("None would be suggested"))),
     ];
-    rows.extend(advice.map(|advice| ("HINT", Said::text(advice))));
+    rows.extend(advice.map(|advice| ("HINT", Sentence::text(advice))));
     rows
 }
 
@@ -143,17 +143,17 @@ fn is_undetected(step: &Step) -> bool {
     !step.writes && step.view.writes() == quorate_model::writes::Writes::Yes
 }
 
-fn state(step: &Step) -> Vec<(&'static str, Said)> {
+fn state(step: &Step) -> Vec<(&'static str, Sentence)> {
     let (ink, writes) =
         if step.writes { (Ink::Good, "would be acknowledged") } else { (Ink::Bad, "would stop") };
     let cause = if step.has_plane && is_undetected(step) {
-        Said::text("Not detected yet")
+        Sentence::text("Not detected yet")
     } else if step.has_plane {
         answers::cause(&step.view)
     } else {
-        Said::text("No control plane is running")
+        Sentence::text("No control plane is running")
     };
-    vec![("WRITES", Said::new().say(ink, writes)), ("CAUSE", cause)]
+    vec![("WRITES", Sentence::new().say(ink, writes)), ("CAUSE", cause)]
 }
 
 fn panels(model: &Model, title: &str) -> Option<Vec<Panel<'static>>> {
@@ -231,8 +231,12 @@ impl Component for SimulationScreen {
             (key(Action::Last), "outcome"),
             (key(Action::Back), "leave"),
         ];
-        let foot = hints.into_iter().fold(Said::new(), |foot, (key, what)| {
-            foot.and(0, " · ", Said::new().say(Ink::Key, key).say(Ink::Muted, format!(" {what}")))
+        let foot = hints.into_iter().fold(Sentence::new(), |foot, (key, what)| {
+            foot.and(
+                0,
+                " · ",
+                Sentence::new().say(Ink::Key, key).say(Ink::Muted, format!(" {what}")),
+            )
         });
         Page { foot, keys: vec![Action::Back], ..Page::new(vec![]) }
     }
@@ -256,7 +260,7 @@ impl Component for SimulationScreen {
                 .unwrap_or_default()
         );
         let panels = panels(model, &title).unwrap_or_else(|| {
-            vec![list::text(model, "unread", &title, &[Said::text(model.unread())])]
+            vec![list::text(model, "unread", &title, &[Sentence::text(model.unread())])]
         });
         let panels = Vec::from_iter(panels.into_iter().map(|panel| panel.ink(Ink::Unreal)));
         let manner = Manner { border: Border::Double, role: Role::Unreal, muted: false };

@@ -1,7 +1,7 @@
 //! The six screens in the row of tabs, and the pages that each has.
 
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 
 use super::Done;
 use crate::input::command::Action;
@@ -111,13 +111,13 @@ fn current(model: &Model) -> Screen {
 }
 
 /// The key that turns the pages, and their names; empty if there is only one.
-pub(crate) fn strip(model: &Model) -> Said {
+pub(crate) fn strip(model: &Model) -> Sentence {
     let all = model.view().map_or(vec![], |view| pages(model, view));
     if all.len() < 2 || model.place() == Screen::Simulation {
-        return Said::new();
+        return Sentence::new();
     }
     let key = view::keys_of(model, Action::NextPage).into_iter().next().unwrap_or(":page".into());
-    all.into_iter().fold(Said::new().say(Ink::Key, key), |strip, (screen, name)| {
+    all.into_iter().fold(Sentence::new().say(Ink::Key, key), |strip, (screen, name)| {
         let name = name.replace(' ', "\u{a0}");
         match screen == current(model) {
             true => strip.say(Ink::Strong, format!(" [{name}]")),

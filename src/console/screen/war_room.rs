@@ -10,7 +10,7 @@ use quorate_model::writes::Writes;
 use quorate_model::{Span, WallTime};
 use quorate_presentation::next_step::{self, User};
 use quorate_presentation::story::{self, Milestone};
-use quorate_presentation::{Gauge, Ink, Said, answers, drill, headline, line_of};
+use quorate_presentation::{Gauge, Ink, Sentence, answers, drill, headline, line_of};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
@@ -76,8 +76,8 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     let now = view.made + model.since();
     let width = usize::from(area.width);
     // The clock of a resolved incident says nothing about a problem that came after it.
-    let is_calm = view.writes() == Writes::Yes;
-    let recent = |i: &&Incident| i.resolved.is_none_or(|at| is_calm && at.until(now) < SHOWN_FOR);
+    let is_steady = view.writes() == Writes::Yes;
+    let recent = |i: &&Incident| i.resolved.is_none_or(|at| is_steady && at.until(now) < SHOWN_FOR);
     let shown = view.incidents.recent.first().filter(recent);
     let state = if model.is_old() { ClusterState::Unknown } else { view.state };
     let writes = if model.is_old() { Writes::Unknown } else { view.writes() };
@@ -113,15 +113,16 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
     }
     for (label, sentence) in facts(model, view, shown, now) {
         if label == "CAUSE" && view.cause().is_some_and(|cause| cause.finding.degrades()) {
-            let cause = Said::text(names.hide(&sentence.to_string()));
+            let cause = Sentence::text(names.hide(&sentence.to_string()));
             lines.splice(1..1, banner(model, &cause, word.1, (width, roomy)));
             continue;
         }
         // Each clause keeps its colour, unless it names a user.
         let plain = sentence.to_string();
         let hidden = names.hide(&sentence.to_string());
-        let text = if plain == hidden { sentence } else { Said::from_words(&hidden, Ink::Strong) };
-        let mut rows = parts::said(model, &text, LABEL, width);
+        let text =
+            if plain == hidden { sentence } else { Sentence::from_text(&hidden, Ink::Strong) };
+        let mut rows = parts::reported(model, &text, LABEL, width);
         if rows.len() > 2 && !roomy {
             let fitted = text.fit(width - LABEL - 1, 2).into_iter();
             rows = fitted
@@ -160,7 +161,7 @@ fn draw(model: &Model, view: &ClusterView, frame: &mut Frame<'_>, area: Rect) {
 /// The cause, across the screen on the colour of the state.
 fn banner(
     model: &Model,
-    cause: &Said,
+    cause: &Sentence,
     ink: Ink,
     (width, is_roomy): (usize, bool),
 ) -> Vec<Line<'static>> {
@@ -349,9 +350,10 @@ fn facts(
     view: &ClusterView,
     shown: Option<&Incident>,
     now: WallTime,
-) -> Vec<(&'static str, Said)> {
+) -> Vec<(&'static str, Sentence)> {
     if let Some(why) = model.stale().filter(|_| model.is_old()) {
-        let was = Said::text(format!("Unknown: {why}. The last state was {}", view.state.word()));
+        let was =
+            Sentence::text(format!("Unknown: {why}. The last state was {}", view.state.word()));
         return vec![("WRITES", was), ("NEXT", view::zones::tries(model, model.door()))];
     }
     let run = view.runbooks.joinable().next_back();
@@ -362,17 +364,17 @@ fn facts(
         ("WRITES", answers::writes(view, model.since())),
         ("CAUSE", answers::cause(view)),
         ("DATA", answers::data(view)),
-        ("NEXT", Said::new().say(Ink::Strong, next.text)),
+        ("NEXT", Sentence::new().say(Ink::Strong, next.text)),
     ];
     let is_operators =
         next_step::of_cluster(view, User::ANY, model.since()).is_yours && !view.is_attached();
     let awaited = story::awaited(view, is_operators, model.screens.war_room.names_shown, now);
-    facts.extend(awaited.map(|who| ("AWAITED", Said::new().say(Ink::Warn, who))));
+    facts.extend(awaited.map(|who| ("AWAITED", Sentence::new().say(Ink::Warn, who))));
     facts.extend(["WRITERS", "", ""].into_iter().zip(quorate_presentation::links::writers(view)));
     let commander = shown
         .and_then(|incident| incident.commander.as_ref())
         .filter(|_| model.screens.war_room.names_shown);
-    facts.extend(commander.map(|name| ("COMMANDER", Said::text(name))));
+    facts.extend(commander.map(|name| ("COMMANDER", Sentence::text(name))));
     if let Some((run, (current, step))) = run.and_then(|run| Some((run, run.at()?))) {
         let text = format!(
             "{}, step {} of {}: {}",
@@ -382,7 +384,7 @@ fn facts(
             step.title
         );
         let done = Gauge::of(current.number as u64 - 1, run.steps.len() as u64, 10);
-        facts.push(("RUNBOOK", Said::text(text + " ").gauge(Ink::Text, done)));
+        facts.push(("RUNBOOK", Sentence::text(text + " ").gauge(Ink::Text, done)));
     }
     let notes = shown.into_iter().flat_map(|incident| story::notes(view, incident));
     let labels = ["NOTES", "", ""].into_iter().take(if model.size.1 >= 30 { 3 } else { 1 });
@@ -390,7 +392,7 @@ fn facts(
         let origin = format!("{} {} ", model.clock(record.wall), record.actor);
         (
             label,
-            Said::new()
+            Sentence::new()
                 .say(Ink::Muted, origin)
                 .say(Ink::Text, quorate_model::text::shortened(text, 200)),
         )

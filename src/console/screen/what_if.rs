@@ -6,7 +6,7 @@ use quorate_model::protection::Domain;
 use quorate_model::resilience::{DomainLoss, Lost};
 use quorate_model::view::ClusterView;
 use quorate_presentation::headline::{self, Mark};
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use quorate_sim::recording::{self, Failure};
 use quorate_sim::scenario;
 
@@ -89,7 +89,7 @@ impl Component for WhatIfScreen {
             Some(loss) => loss.sentence(),
             None => story.map(|(_, story)| story.clone()).unwrap_or_default(),
         };
-        let about = list::text(model, "about", "SELECTED", &[Said::text(about)]).least(4);
+        let about = list::text(model, "about", "SELECTED", &[Sentence::text(about)]).least(4);
         let now = (model.size.1 >= chart::ROWS && view.nodes.len() <= NODES_MAX).then(|| {
             let picture = Picture::of(model, view, list::width(model), 7);
             node_table::with_state(Panel::lines("now", "NOW", picture.lines).whole(), model, view)
@@ -107,7 +107,7 @@ impl Component for WhatIfScreen {
                 format!("Nothing can be played: {why}")
             });
         vec![
-            headline::Line::badge(Mark::None, Ink::Unreal, "WHAT IF", Said::text(how)),
+            headline::Line::badge(Mark::None, Ink::Unreal, "WHAT IF", Sentence::text(how)),
             super::runbook::cluster_line(view),
         ]
     }

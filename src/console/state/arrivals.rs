@@ -8,7 +8,7 @@ use quorate_health::Assessed as _;
 use quorate_messages::CallReply;
 use quorate_model::remedy::Intervened;
 use quorate_model::view::{ClusterState, Maker, NodeView};
-use quorate_model::words::PartName;
+use quorate_model::wording::PartName;
 use quorate_model::{NodeId, NotDone, Span};
 use quorate_presentation::summary::calls;
 

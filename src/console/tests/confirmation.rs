@@ -2,7 +2,7 @@
 
 use crossterm::event::{KeyEventKind, KeyEventState};
 use quorate_health::Assessed as _;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 
 use super::*;
 use crate::model::{Model, Screen};
@@ -158,7 +158,7 @@ fn a_change_invalidates_the_dialog_and_is_named_in_it() {
 fn unknown_data_loss_must_be_accepted_before_the_name_is_typed() {
     let mut view = fixtures::ledger_us();
     let plan = view.plan.as_mut().unwrap();
-    plan.loss = LossAccount::unknown("pg-iad-1 cannot be asked");
+    plan.loss = LossAssessment::unknown("pg-iad-1 cannot be asked");
     plan.accept_unknown_loss = true;
     let mut m = model((80, 24), &[view]);
     m.screen = Screen::Plan;

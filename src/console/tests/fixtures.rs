@@ -2,7 +2,7 @@
 //! operator, and `ledger-us` has a pending plan.
 
 use quorate_audit as audit;
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::message::Message;
 use quorate_model::observation::{
     HoldingFacts, NodeReport, Pids, ResourceFacts, ResourceState, VoteFacts,
@@ -11,7 +11,7 @@ use quorate_model::outlook::{Answer, Death, ForecastView, IfDied, Next, Outlook,
 use quorate_model::plan::{Candidate, Check, Plan, PlanKind, Proposal, Step, StepKind};
 use quorate_model::reason::{LastLease, NodeReason, Problem, StateReason};
 use quorate_model::record::{ChainVerdict, ChainedRecord, Record};
-use quorate_model::recovery::{Act, Brings, Ground, Keeps, WayOut};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, RecoveryOption};
 use quorate_model::topology::{Role, Strategy};
 use quorate_model::view::{
     AtDeadline, ClusterState, ClusterView, HealthPart, HealthView, LayerView, Maker, NodeView,
@@ -175,7 +175,7 @@ fn report(name: &str, role: Role) -> NodeReport {
         peers: vec![],
         armed: None,
         shares: None,
-        rooms: vec![],
+        disks: vec![],
         certificates: vec![],
         beside: String::new(),
         other_manager: None,
@@ -210,14 +210,14 @@ fn seen(nodes: &mut [NodeView]) {
     }
 }
 
-fn silent(nodes: &[&str], brings: Brings) -> WayOut {
+fn silent(nodes: &[&str], brings: Brings) -> RecoveryOption {
     let nodes: Vec<NodeId> = nodes.iter().map(|n| NodeId::new(*n)).collect();
     let (closed, dark, brings) = (vec![], nodes.clone(), vec![brings]);
-    WayOut::new(Act::Start { nodes }, Ground::Silent { closed, dark, brings })
+    RecoveryOption::new(Act::Start { nodes }, Ground::Silent { closed, dark, brings })
 }
 
-fn proved() -> LossAccount {
-    LossAccount::None {
+fn proved() -> LossAssessment {
+    LossAssessment::None {
         proof: "both synchronous members hold 7/39FFFFD8".into(),
         by: vec!["pg-dub-2".into(), "pg-fra-1".into()],
         excluded: vec![],
@@ -295,7 +295,7 @@ pub(super) fn pay_ledger() -> ClusterView {
                     .collect(),
                 k: 1,
             },
-            doubt: quorate_model::loss::Doubt::default(),
+            durability_warning: quorate_model::loss::DurabilityWarning::default(),
         });
     }
     ClusterView {
@@ -533,7 +533,10 @@ pub(super) fn failing_over() -> ClusterView {
         deadline: Some(Span::millis(11_200)),
         then: Some(AtDeadline::Stops),
         at_deadline: String::new(),
-        ways_out: vec![WayOut::new(Act::Wait, Ground::Runs { kind: PlanKind::Failover })],
+        recovery_options: vec![RecoveryOption::new(
+            Act::Wait,
+            Ground::Runs { kind: PlanKind::Failover },
+        )],
     };
     view.run = Some(RunView {
         late_transfer: None,
@@ -611,7 +614,7 @@ pub(super) fn verified() -> ClusterView {
         deadline: Some(Span::secs(26)),
         then: Some(AtDeadline::Settles),
         at_deadline: String::new(),
-        ways_out: vec![],
+        recovery_options: vec![],
     };
     if let Some(run) = &mut view.run {
         run.outcome = Some(Outcome::Verified);
@@ -639,7 +642,7 @@ pub(super) fn one_away() -> ClusterView {
         phase: Phase::Steady,
         owner: Owner::Nobody,
         age: Span::secs(35),
-        ways_out: vec![silent(&["pg-dub-1"], Brings::Rejoins)],
+        recovery_options: vec![silent(&["pg-dub-1"], Brings::Rejoins)],
         ..PhaseView::default()
     };
     if let Some(run) = &mut view.run {
@@ -677,7 +680,7 @@ pub(super) fn no_plane() -> ClusterView {
     let holder = Some("pg-dub-1".into());
     view.say(ClusterState::Degraded, StateReason::NoPlane { holder, takes_writes: true });
     view.phase.owner = Owner::NoPlane;
-    view.phase.ways_out = vec![WayOut::new(Act::StartPlane, Ground::NoPlane)];
+    view.phase.recovery_options = vec![RecoveryOption::new(Act::StartPlane, Ground::NoPlane)];
     view.outlook = Outlook {
         rehearsed: None,
         next: Next::NoPlane { held: true },
@@ -724,19 +727,19 @@ pub(super) fn orders_eu() -> ClusterView {
     view.phase = PhaseView {
         obstacle: None,
         at_deadline: String::new(),
-        phase: Phase::NeedsPerson,
-        owner: Owner::Person,
+        phase: Phase::NeedsOperator,
+        owner: Owner::Operator,
         age: Span::secs(378),
         deadline: None,
         then: None,
-        ways_out: vec![
-            WayOut {
+        recovery_options: vec![
+            RecoveryOption {
                 keeps: Some(Keeps::All),
                 ..silent(&["ord-fra-1", "ord-dub-1"], Brings::Holder { all: true })
             },
-            WayOut {
-                loss: Some(LossAccount::unknown("ord-fra-1 cannot be asked")),
-                ..WayOut::new(
+            RecoveryOption {
+                loss: Some(LossAssessment::unknown("ord-fra-1 cannot be asked")),
+                ..RecoveryOption::new(
                     Act::Propose(Proposal {
                         to: Some("ord-fra-2".into()),
                         accept_unknown_loss: true,
@@ -837,20 +840,20 @@ pub(super) fn ledger_us() -> ClusterView {
     view.phase = PhaseView {
         obstacle: None,
         phase: Phase::AwaitingApproval,
-        owner: Owner::Person,
+        owner: Owner::Operator,
         age: Span::secs(439),
         deadline: Some(Span::secs(161)),
         then: Some(AtDeadline::Drops),
         at_deadline: String::new(),
-        ways_out: vec![
-            WayOut {
+        recovery_options: vec![
+            RecoveryOption {
                 loss: Some(plan.loss.clone()),
-                ..WayOut::new(
+                ..RecoveryOption::new(
                     Act::Execute { plan: plan.digest(), demoted: "pg-iad-1".into() },
                     Ground::Plan { what: "switchover pg-iad-1 → pg-iad-2".into() },
                 )
             },
-            WayOut::new(Act::Dismiss { plan: plan.digest() }, Ground::Dismissed),
+            RecoveryOption::new(Act::Dismiss { plan: plan.digest() }, Ground::Dismissed),
         ],
     };
     view.outlook.next = Next::Waits { by_itself: true, left: Some(Span::secs(161)) };

@@ -3,7 +3,7 @@
 use crossterm::event::KeyCode::{Enter, Right};
 use quorate_messages::CallRequest;
 use quorate_model::backup::BackupTask;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::seal::Filter;
 
 use super::*;
@@ -43,8 +43,11 @@ fn a_first_backup_is_taken_from_the_empty_list_with_consent() {
     keys(&mut m, &[Enter]);
     choose(&mut m, "Take a full");
     assert_eq!(keys(&mut m, &[Enter]), []);
-    let order = PersonOrder::Backup { task: BackupTask::Full, node: None };
-    assert_eq!(sent(keys(&mut m, &[Right, Enter])), Change::Call(CallRequest::Order(order).into()));
+    let request = OperatorRequest::Backup { task: BackupTask::Full, node: None };
+    assert_eq!(
+        sent(keys(&mut m, &[Right, Enter])),
+        Change::Call(CallRequest::Operate(request).into())
+    );
 }
 
 #[test]

@@ -322,7 +322,7 @@ fn outcomes_are_done_refused_or_unknown() {
 fn the_bell_rings_once_when_action_is_needed() {
     let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     let mut yours = fixtures::pay_ledger();
-    yours.phase.phase = quorate_model::view::Phase::NeedsPerson;
+    yours.phase.phase = quorate_model::view::Phase::NeedsOperator;
     yours.state = quorate_model::view::ClusterState::Critical;
     assert_eq!(feed(&mut m, 0, Event::View(0, Box::new(yours.clone()))), [Command::Bell]);
     assert_eq!(feed(&mut m, 10, Event::View(0, Box::new(yours))), []);

@@ -19,36 +19,36 @@ fn two() -> Model {
     m
 }
 
-fn looked_at(m: &Model) -> &str {
+fn require_recent_check(m: &Model) -> &str {
     m.seen().unwrap().view.cluster.as_str()
 }
 
 #[test]
 fn no_change_is_requested_from_a_list_of_several_clusters() {
     let mut m = two();
-    let first = looked_at(&m).to_owned();
+    let first = require_recent_check(&m).to_owned();
     m.screen = Screen::Fleet;
     press(&mut m, 10, KeyCode::Down);
     assert_eq!(command(&mut m, 100, "drain pg-dub-2"), []);
     assert!(m.told.as_ref().unwrap().text.contains("open a cluster first"), "{:?}", m.told);
-    assert_eq!(looked_at(&m), first);
+    assert_eq!(require_recent_check(&m), first);
 }
 
 /// A silent plane comes back while the user is typing a command for another plane's cluster.
 #[test]
 fn an_incoming_view_does_not_replace_the_selected_cluster() {
     let mut m = two();
-    let first = looked_at(&m).to_owned();
+    let first = require_recent_check(&m).to_owned();
     m.wanted = Some("ledger-eu".into());
     press(&mut m, 10, KeyCode::Char(':'));
     let mut other = fixtures::orders_eu();
     other.name = "ledger-eu".into();
     feed(&mut m, 5_000, Event::View(1, Box::new(other)));
-    assert_eq!(looked_at(&m), first, "a stale cluster stays selected");
+    assert_eq!(require_recent_check(&m), first, "a stale cluster stays selected");
     press(&mut m, 5_100, KeyCode::Esc);
     command(&mut m, 5_200, &format!("cluster {first}"));
     feed(&mut m, 7_000, Event::View(1, Box::new(fixtures::orders_eu())));
-    assert_eq!(looked_at(&m), first, "the user selected it");
+    assert_eq!(require_recent_check(&m), first, "the user selected it");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn two_clusters_of_one_name_are_told_apart() {
         "{told}"
     );
     command(&mut m, 900, &format!("cluster staging/{name}"));
-    assert_eq!(looked_at(&m), "another");
+    assert_eq!(require_recent_check(&m), "another");
 }
 
 /// With a copied `cluster.yaml`, the copy's plane must not replace production's, even when that is

@@ -1,7 +1,7 @@
 //! The summary's four answers, and what turns each good one bad.
 
 use quorate_model::approval::Remark;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::message::Message;
 use quorate_model::route::{RouteState, RouteStatus};
 use quorate_model::view::{ClusterState, Maker};
@@ -99,7 +99,7 @@ fn an_unknown_loss_stays_in_the_summary_after_the_failover() {
     let run = view.run.as_mut().unwrap();
     run.ended = Some(view.made);
     assert_shows(&model((80, 24), std::slice::from_ref(&view)), "None lost in the failover");
-    view.run.as_mut().unwrap().rpo = Some(LossAccount::unknown("asynchronous"));
+    view.run.as_mut().unwrap().rpo = Some(LossAssessment::unknown("asynchronous"));
     assert_shows(&model((80, 24), &[view]), "The last writes before the failover may be lost");
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_messages::CallRequest;
 use quorate_model::incident::IncidentRequest;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 
 use super::*;
 use crate::input::command::Action;
@@ -73,13 +73,13 @@ fn starts() -> Vec<Model> {
     write(&mut sure, 300, "pg-dub-");
     all.push(sure);
     let mut risky = fixtures::ledger_us();
-    risky.plan.as_mut().unwrap().loss = quorate_model::words::Basis::NoVoterHeard.unknown();
+    risky.plan.as_mut().unwrap().loss = quorate_model::wording::Basis::NoVoterSeen.unknown();
     let mut dialog = model((80, 24), &[risky]);
     open_confirmation(&mut dialog, 0);
     write(&mut dialog, 300, "unknow");
     all.push(dialog);
     for answer in [
-        Overlay::Refused(quorate_model::words::Refusal::NoHolder.into()),
+        Overlay::Refused(quorate_model::wording::Refusal::NoHolder.into()),
         Overlay::Unknown("the plane broke off".into()),
         Overlay::Verified(Verified { at: "03:12:49Z".into(), parts: vec![] }),
     ] {
@@ -92,7 +92,7 @@ fn changes_no_database(call: &CallRequest) -> bool {
     matches!(
         call,
         CallRequest::Incident(IncidentRequest::Declare { .. })
-            | CallRequest::Order(PersonOrder::Propose(_))
+            | CallRequest::Operate(OperatorRequest::Propose(_))
     )
 }
 

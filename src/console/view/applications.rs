@@ -2,7 +2,7 @@
 
 use quorate_model::view::ClusterView;
 use quorate_presentation::applications::{self, Row};
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 
 use super::page::{Panel, beginning};
 use super::parts;
@@ -20,7 +20,7 @@ pub(crate) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
         let is_brief = width < super::list::width(model) && model.focus() != Some("applications");
         let cells =
             if is_brief { width.saturating_sub(indent + row.state.len() + 2) } else { usize::MAX };
-        let text = Said::new()
+        let text = Sentence::new()
             .say(row.ink, format!("{} ", row.state))
             .say(Ink::Text, beginning(&row.details, cells.max(12)));
         parts::labelled(model, &label(row), Ink::Text, &text, indent, width)
@@ -35,7 +35,7 @@ pub(crate) fn panel<'a>(model: &Model, view: &ClusterView, width: usize) -> Opti
         ("job", "JOBS"),
     ];
     let titles = titles.iter().filter(|(what, _)| rows.iter().any(|row| row.what == *what));
-    let title = quorate_model::words::joined(titles.map(|(_, title)| title), ", ");
+    let title = quorate_model::wording::joined(titles.map(|(_, title)| title), ", ");
     let (mut lines, mut marks) = (vec![], vec![]);
     for row in &rows {
         marks.push((lines.len(), format!("{} {}", label(row), row.state)));

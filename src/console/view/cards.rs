@@ -11,7 +11,7 @@ use quorate_model::view::ClusterView;
 use quorate_model::{NodeId, Span};
 use quorate_presentation::cards::{self, Choice};
 use quorate_presentation::{
-    Ink, Said, answers, before, check, events, number, outlook, statements,
+    Ink, Sentence, answers, before, check, events, number, outlook, statements,
 };
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
@@ -125,7 +125,7 @@ struct Cards<'a> {
 }
 
 impl Cards<'_> {
-    fn row(&mut self, label: &str, text: &Said) {
+    fn row(&mut self, label: &str, text: &Sentence) {
         self.lines.extend(parts::labelled(
             self.model,
             &format!("  {label}"),
@@ -139,7 +139,7 @@ impl Cards<'_> {
     fn short_row(&mut self, label: &str, text: &str) {
         let lines = if self.model.size.1 >= chart::ROWS { 2 } else { 1 };
         let cells = if self.is_full { usize::MAX } else { lines * (self.width - INDENT - 1) };
-        self.row(label, &Said::text(beginning(text, cells)));
+        self.row(label, &Sentence::text(beginning(text, cells)));
     }
 
     fn title(&mut self, key: String, (mark, ink): (&str, Ink), text: &str, age: &str) {
@@ -215,7 +215,7 @@ impl Cards<'_> {
     fn texts(&mut self, finding: &Finding) {
         let reason = finding.error.as_ref().map(|error| &error.reason);
         if let Some(reason) = reason.filter(|reason| !finding.summary.contains(*reason)) {
-            self.row("Error", &Said::text(reason));
+            self.row("Error", &Sentence::text(reason));
         }
         for (label, text) in texts(self.model, finding) {
             self.short_row(label, &text);
@@ -248,7 +248,7 @@ impl Cards<'_> {
                     true => (Ink::Bad, reply.text.clone()),
                     false => (Ink::Warn, format!("Not solved yet, {since} after the request")),
                 };
-                self.row("Result", &Said::new().say(ink, text));
+                self.row("Result", &Sentence::new().say(ink, text));
             }
             _ => {}
         }
@@ -274,7 +274,7 @@ impl Cards<'_> {
             _ => "",
         };
         let detail = (!detail.is_empty()).then(|| detail.to_owned());
-        let text = quorate_model::words::joined(trend.into_iter().chain(detail), " · ");
+        let text = quorate_model::wording::joined(trend.into_iter().chain(detail), " · ");
         if !text.is_empty() {
             self.short_row("Evidence", &text);
         }
@@ -291,7 +291,9 @@ impl Cards<'_> {
         let Self { model, view, .. } = *self;
         match before::change(view, finding, |at| model.clock(at)).filter(|_| finding.degrades()) {
             Some(Ok(line)) => self.short_row("Before", &line),
-            Some(Err(none)) if has_space => self.row("Before", &Said::new().say(Ink::Muted, none)),
+            Some(Err(none)) if has_space => {
+                self.row("Before", &Sentence::new().say(Ink::Muted, none))
+            }
             _ => {}
         }
     }
@@ -307,9 +309,9 @@ impl Cards<'_> {
                 .target
                 .is_some_and(|to| Intent::from(to).action.unavailable(model).is_none())
             {
-                true => Said::new().say(Ink::Key, format!("[{}]", choice.label)),
+                true => Sentence::new().say(Ink::Key, format!("[{}]", choice.label)),
                 false => {
-                    Said::new().say(if at == 0 { Ink::Strong } else { Ink::Text }, choice.label)
+                    Sentence::new().say(if at == 0 { Ink::Strong } else { Ink::Text }, choice.label)
                 }
             };
             let is_part_of_fix = ["look", "shell"].contains(&&*choice.key);

@@ -2,12 +2,12 @@
 //! confirmation is valid for, and one input field. No other dialog has a thick border.
 
 use quorate_model::ability::NO_RETURN;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::maintenance::Task;
 use quorate_model::plan::{Plan, PlanKind};
 use quorate_model::view::ClusterView;
-use quorate_model::words::joined;
-use quorate_presentation::{Ink, Said, costs, number, recovery_options};
+use quorate_model::wording::joined;
+use quorate_presentation::{Ink, Sentence, costs, number, recovery_options};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Text};
@@ -96,12 +96,12 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
     // Repeat the cluster name if it does not fit in the title.
     let long = model.view().filter(|v| title(confirm, &v.environment, &v.name).width() + 4 > width);
     if let Some(view) = long {
-        let name = Said::new().say(Ink::Strong, view.name.clone());
+        let name = Sentence::new().say(Ink::Strong, view.name.clone());
         lines.extend(parts::labelled(model, " cluster", Ink::Muted, &name, 13, width));
     }
-    let demoted = Said::new().say(Ink::Strong, confirm.demoted().as_str());
+    let demoted = Sentence::new().say(Ink::Strong, confirm.demoted().as_str());
     let moves = if plan.restore.is_some() {
-        Said::new().say(Ink::Bad, format!("{}: a new cluster replaces this one", plan.title()))
+        Sentence::new().say(Ink::Bad, format!("{}: a new cluster replaces this one", plan.title()))
     } else if plan.upgrade.is_some() {
         demoted.say(Ink::Text, format!(" stops for the {}", plan.title()))
     } else if !plan.shares.is_empty() {
@@ -116,24 +116,24 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
             .say(Ink::Strong, plan.to.node.as_str())
             .say(Ink::Text, " becomes primary")
     };
-    lines.extend(parts::said(model, &moves, 2, width));
+    lines.extend(parts::reported(model, &moves, 2, width));
     lines.push(Line::default());
-    let row = |label, text: &Said| parts::labelled(model, label, Ink::Strong, text, 13, width);
+    let row = |label, text: &Sentence| parts::labelled(model, label, Ink::Strong, text, 13, width);
     let (blocked, impacts): (Vec<_>, Vec<_>) =
         plan.blast_radius.iter().partition(|line| line.starts_with(NO_RETURN));
     lines
         .extend(model.view().iter().flat_map(|view| row(" WRITES", &writes(view, plan, &blocked))));
     let expected = plan.overall_loss();
-    let mut loss = Said::text("loss: ").and(0, "", recovery_options::loss(&expected));
+    let mut loss = Sentence::text("loss: ").and(0, "", recovery_options::loss(&expected));
     // The Change screen has the proof that nothing is lost.
-    if !expected.reason().is_empty() && !matches!(expected, LossAccount::None { .. }) {
+    if !expected.reason().is_empty() && !matches!(expected, LossAssessment::None { .. }) {
         loss = loss.then(1, ": ").say(Ink::Text, expected.reason());
     }
     lines.extend(row(" DATA", &loss));
     lines.extend(model.view().iter().flat_map(|view| row(" CLIENTS", &clients(view, plan))));
     let (others, usual) = recovery_options::excluded(expected.excluded());
-    let usual = Some(usual).filter(|usual| !usual.is_empty()).map(Said::text);
-    for text in others.into_iter().map(|text| Said::new().say(Ink::Warn, text)).chain(usual) {
+    let usual = Some(usual).filter(|usual| !usual.is_empty()).map(Sentence::text);
+    for text in others.into_iter().map(|text| Sentence::new().say(Ink::Warn, text)).chain(usual) {
         lines.extend(parts::labelled(model, " except", Ink::Muted, &text, 13, width));
     }
     if let Some(sentence) = model.view().and_then(|view| recovery_options::instead(view, plan)) {
@@ -148,11 +148,11 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
     };
     for (i, words) in impacts.into_iter().filter(|line| !is_usual(line)).enumerate() {
         let label = if i == 0 { " impact" } else { "" };
-        let sentence = Said::text(words.clone());
+        let sentence = Sentence::text(words.clone());
         lines.extend(parts::labelled(model, label, Ink::Muted, &sentence, 13, width));
     }
     if !plan.way_back.is_empty() {
-        let sentence = Said::text(plan.way_back.clone());
+        let sentence = Sentence::text(plan.way_back.clone());
         lines.extend(parts::labelled(model, " rollback", Ink::Muted, &sentence, 13, width));
     }
     lines.push(Line::default());
@@ -160,16 +160,16 @@ fn what(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
 }
 
 /// `blocked` has the plan's own statement that writes will not return.
-fn writes(view: &ClusterView, plan: &Plan, blocked: &[&String]) -> Said {
+fn writes(view: &ClusterView, plan: &Plan, blocked: &[&String]) -> Sentence {
     if let Some(words) = blocked.first() {
-        return Said::new().say(Ink::Bad, words.trim_start_matches("writes "));
+        return Sentence::new().say(Ink::Bad, words.trim_start_matches("writes "));
     }
     let pause = if view.primary.is_some() { "pause: " } else { "return after: " };
-    Said::text(pause).and(0, "", crate::screen::change::expected_pause(view, plan))
+    Sentence::text(pause).and(0, "", crate::screen::change::expected_pause(view, plan))
 }
 
 /// Who is disconnected.
-fn clients(view: &ClusterView, plan: &Plan) -> Said {
+fn clients(view: &ClusterView, plan: &Plan) -> Sentence {
     let warnings = view.warnings(&plan.digest());
     let of_routes =
         warnings.iter().filter(|one| one.topic == costs::CLIENTS).map(|one| one.text.clone());
@@ -177,19 +177,23 @@ fn clients(view: &ClusterView, plan: &Plan) -> Said {
     let restarts = plan.maintenance.iter().flat_map(|wanted| &wanted.restarts).chain(rebuilt);
     let stopped = match plan.kind {
         PlanKind::Settings => joined(restarts, ", "),
-        PlanKind::Diversion => return Said::text("the poolers' clients go to the other cluster"),
-        PlanKind::Restore | PlanKind::Upgrade => {
-            return Said::text("those of every node are disconnected");
+        PlanKind::Diversion => {
+            return Sentence::text("the poolers' clients go to the other cluster");
         }
-        _ if !plan.shares.is_empty() => return Said::text("some of them move to another node"),
+        PlanKind::Restore | PlanKind::Upgrade => {
+            return Sentence::text("those of every node are disconnected");
+        }
+        _ if !plan.shares.is_empty() => return Sentence::text("some of them move to another node"),
         _ => view.primary.as_ref().map(ToString::to_string).unwrap_or_default(),
     };
     let direct = (!stopped.is_empty())
         .then(|| format!("those that connect directly to {stopped} are disconnected"));
     match joined(of_routes.chain(direct), "; ") {
-        none if none.is_empty() && plan.kind.keeps_primary() => Said::text("none is disconnected"),
-        none if none.is_empty() => Said::text("they have to connect to the new primary"),
-        all => Said::text(all),
+        none if none.is_empty() && plan.kind.keeps_primary() => {
+            Sentence::text("none is disconnected")
+        }
+        none if none.is_empty() => Sentence::text("they have to connect to the new primary"),
+        all => Sentence::text(all),
     }
 }
 
@@ -198,7 +202,7 @@ fn warnings(model: &Model, confirm: &Confirm, width: usize, height: usize) -> Ve
     let all = model.view().map_or(&[][..], |view| view.warnings(confirm.digest()));
     let all = &Vec::from_iter(all.iter().filter(|one| one.topic != costs::CLIENTS).cloned());
     let row = |label, text: String| {
-        parts::labelled(model, label, Ink::Warn, &Said::new().say(Ink::Warn, text), 13, width)
+        parts::labelled(model, label, Ink::Warn, &Sentence::new().say(Ink::Warn, text), 13, width)
     };
     let labels = std::iter::once(" warning").chain(std::iter::repeat(""));
     let mut lines =
@@ -212,66 +216,66 @@ fn warnings(model: &Model, confirm: &Confirm, width: usize, height: usize) -> Ve
 
 fn field(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
     if let Some(broken) = &confirm.broken {
-        let sentence = Said::new()
+        let sentence = Sentence::new()
             .say(Ink::Bad, format!("No longer valid: {}.", broken.why))
             .say(Ink::Text, " Nothing was done. Press Esc and review the plan.");
-        return parts::said(model, &sentence, 2, width);
+        return parts::reported(model, &sentence, 2, width);
     }
     let (prompt, label) = match confirm.field {
-        Field::Reason => (Said::text("Type your reason, for the audit log:"), " reason "),
+        Field::Reason => (Sentence::text("Type your reason, for the audit log:"), " reason "),
         Field::Loss => (
-            Said::text("Data loss is ")
+            Sentence::text("Data loss is ")
                 .say(Ink::Bad, "unknown")
                 .say(Ink::Text, ". Type that word to accept it, then the node name:"),
             " loss ",
         ),
         Field::Name if confirm.plan.repair().is_some() => (
-            Said::text("Type the name of the node that is ")
+            Sentence::text("Type the name of the node that is ")
                 .say(Ink::Strong, "changed")
                 .say(Ink::Text, ":"),
             " node ",
         ),
         Field::Name if !confirm.plan.kind.is_role_change() => (
-            Said::text("Type the name of the ").say(Ink::Strong, "primary").say(Ink::Text, ":"),
+            Sentence::text("Type the name of the ").say(Ink::Strong, "primary").say(Ink::Text, ":"),
             " primary ",
         ),
         Field::Name if confirm.plan.kind == PlanKind::Resume => (
-            Said::text("Type the name of the node that ")
+            Sentence::text("Type the name of the node that ")
                 .say(Ink::Strong, "resumes")
                 .say(Ink::Text, " as primary:"),
             " resume ",
         ),
         Field::Name if !confirm.plan.shares.is_empty() => (
-            Said::text("Type the name of the node that ")
+            Sentence::text("Type the name of the node that ")
                 .say(Ink::Strong, "loses traffic")
                 .say(Ink::Text, ":"),
             " node ",
         ),
         Field::Name => (
-            Said::text("Type the name of the node to ")
+            Sentence::text("Type the name of the node to ")
                 .say(Ink::Strong, "demote")
                 .say(Ink::Text, ":"),
             " demote ",
         ),
     };
-    let mut lines = parts::said(model, &prompt, 2, width);
+    let mut lines = parts::reported(model, &prompt, 2, width);
     let label =
         Line::from(vec![Text::raw("  "), Text::styled(label, model.theme.style(Role::BadBadge))]);
     lines.push(parts::typed(model, label, &confirm.typed, width));
     let (same, of) = confirm.matching();
     let sentence = if !confirm.hint.is_empty() {
-        Said::new().say(Ink::Bad, confirm.hint.clone()).say(Ink::Text, ". Nothing was changed.")
+        Sentence::new().say(Ink::Bad, confirm.hint.clone()).say(Ink::Text, ". Nothing was changed.")
     } else if confirm.field == Field::Reason {
-        Said::new().say(Ink::Muted, "Confirmation follows · Esc or an empty line cancels")
+        Sentence::new().say(Ink::Muted, "Confirmation follows · Esc or an empty line cancels")
     } else if same == of && model.moment.now >= confirm.ready_at() {
-        Said::new().say(Ink::Warn, "Enter executes the plan").say(Ink::Muted, " · Esc cancels")
+        Sentence::new().say(Ink::Warn, "Enter executes the plan").say(Ink::Muted, " · Esc cancels")
     } else {
-        Said::new().say(
+        Sentence::new().say(
             Ink::Muted,
             format!("{same} of {of} characters match · no pasting · Esc or an empty line cancels"),
         )
     };
-    lines.extend(parts::said(model, &sentence, 2, width));
+    lines.extend(parts::reported(model, &sentence, 2, width));
     lines
 }
 
@@ -284,7 +288,7 @@ fn armed(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         ("plan", confirm.digest().short().to_owned()),
         ("picture", format!("updated {age} ago")),
     ];
-    let mut sentence = Said::new();
+    let mut sentence = Sentence::new();
     for (part, words) in parts_of {
         let (mark, ink) = model.glyphs.held(broken != Some(part));
         sentence = sentence.say(ink, format!("{mark}\u{a0}{} ", words.replace(' ', "\u{a0}")));
@@ -298,5 +302,5 @@ fn armed(model: &Model, confirm: &Confirm, width: usize) -> Vec<Line<'static>> {
         let (mark, ink) = model.glyphs.held(request.is_some_and(|r| r.missing() == 0));
         sentence = sentence.say(ink, format!("{mark}\u{a0}approved"));
     }
-    parts::said(model, &sentence, 2, width)
+    parts::reported(model, &sentence, 2, width)
 }

@@ -1,6 +1,6 @@
 //! Menus and forms. They are drawn below what they are about, so that it stays visible.
 
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Text};
@@ -51,18 +51,19 @@ pub(crate) fn menu(model: &Model, frame: &mut Frame<'_>, area: Rect, below: u16,
     let mut lines: Vec<_> = menu
         .question
         .lines()
-        .flat_map(|text| parts::said(model, &Said::text(text), 1, width))
+        .flat_map(|text| parts::reported(model, &Sentence::text(text), 1, width))
         .collect();
     let mut shown = 0;
     for (at, item) in menu.items.iter().enumerate() {
         let is_selected = menu.at == Some(at);
         let sentence = match item.unavailable(model) {
-            Some(why) => {
-                Said::new().say(Ink::Muted, format!("{} ({why})", item.label.trim_end_matches('…')))
+            Some(why) => Sentence::new()
+                .say(Ink::Muted, format!("{} ({why})", item.label.trim_end_matches('…'))),
+            None => {
+                Sentence::new().say(if is_selected { Ink::Strong } else { Ink::Text }, &item.label)
             }
-            None => Said::new().say(if is_selected { Ink::Strong } else { Ink::Text }, &item.label),
         };
-        let mut rows = parts::said(model, &sentence, 2, width);
+        let mut rows = parts::reported(model, &sentence, 2, width);
         if let Some(first) = rows.first_mut() {
             first.spans[0] = cursor(model, is_selected);
         }
@@ -110,10 +111,10 @@ pub(crate) fn form(model: &Model, frame: &mut Frame<'_>, area: Rect, below: u16,
         model.theme.style(if on_button { Role::badge(Ink::Warn) } else { Role::Muted }),
     );
     let sentence = match form.hint.as_str() {
-        "" => Said::new().say(Ink::Muted, &form.effect),
-        hint => Said::new().say(Ink::Bad, hint),
+        "" => Sentence::new().say(Ink::Muted, &form.effect),
+        hint => Sentence::new().say(Ink::Bad, hint),
     };
-    let mut last = parts::said(model, &sentence, 12, width);
+    let mut last = parts::reported(model, &sentence, 12, width);
     if let Some(first) = last.first_mut() {
         first.spans.splice(..1, [cursor(model, on_button), button, Text::raw("  ")]);
     }

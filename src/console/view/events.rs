@@ -5,7 +5,7 @@ use quorate_model::charts::STEP_MS;
 use quorate_model::record::{ChainVerdict, ChainedRecord};
 use quorate_model::view::{ClusterView, Maker};
 use quorate_presentation::events::{event, is_routine};
-use quorate_presentation::{Ink, Said, number};
+use quorate_presentation::{Ink, Sentence, number};
 use ratatui::text::Line;
 
 use super::page::{Panel, beginning, left};
@@ -87,12 +87,12 @@ pub(crate) fn panel<'a>(
     let elsewhere = view.chain == ChainVerdict::Elsewhere;
     let kept = match elsewhere {
         true => "stored on the plane".to_owned(),
-        false if matches!(view.source, Maker::Words(_)) => "since attaching; not stored".to_owned(),
+        false if matches!(view.source, Maker::Text(_)) => "since attaching; not stored".to_owned(),
         false => format!("{} in the audit log", number::count(view.record_count)),
     };
     if lines.is_empty() && elsewhere {
         let missing = "the audit log is unavailable until a control plane is reachable";
-        lines = parts::said(model, &Said::new().say(Ink::Muted, missing), 1, width);
+        lines = parts::reported(model, &Sentence::new().say(Ink::Muted, missing), 1, width);
     }
     let title = end.map_or("EVENTS".into(), |end| format!("EVENTS BEFORE {}", model.clock(end)));
     Panel::marked("facts", title, lines, marks).first(None).fact(Ink::Muted, kept)

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use quorate_model::text::{has_words, visible};
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::text::Line;
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
@@ -32,9 +32,10 @@ pub(crate) fn text(
     model: &Model,
     id: &'static str,
     title: &str,
-    sentences: &[Said],
+    sentences: &[Sentence],
 ) -> Panel<'static> {
-    let lines = sentences.iter().flat_map(|sentence| parts::said(model, sentence, 1, width(model)));
+    let lines =
+        sentences.iter().flat_map(|sentence| parts::reported(model, sentence, 1, width(model)));
     Panel::lines(id, visible(title), lines.collect())
 }
 
@@ -71,7 +72,7 @@ impl List<'_> {
         let filter = model.filter();
         let total = items.len();
         if total == 0 {
-            return (text(model, self.id, self.title, &[Said::text(self.none)]), None);
+            return (text(model, self.id, self.title, &[Sentence::text(self.none)]), None);
         }
         items
             .retain(|item| filter.is_empty() || has_words(&row(item).1.as_ref().join(" "), filter));

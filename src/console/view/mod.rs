@@ -26,7 +26,7 @@ pub(super) mod supervised;
 pub(super) mod write_path;
 pub(super) mod zones;
 
-use quorate_presentation::{Ink, SIMULATED, Said};
+use quorate_presentation::{Ink, SIMULATED, Sentence};
 use ratatui::Frame;
 use ratatui::buffer::Cell;
 use ratatui::layout::{Position, Rect};
@@ -124,7 +124,7 @@ fn draw(model: &Model, frame: &mut Frame<'_>, area: Rect) {
         let manner = manner(model);
         let focus = page.focused(model).map(|p| p.id);
         let foot = foot(model, &page);
-        let none = Said::new();
+        let none = Sentence::new();
         for (i, (panels, area)) in sheets(&page, panel_area).into_iter().enumerate() {
             let foot = if i == 0 { &foot } else { &none };
             page::draw_panels(model, panels, focus, foot, manner, area, frame.buffer_mut());
@@ -261,31 +261,31 @@ fn manner(model: &Model) -> page::Manner {
 }
 
 /// The footer in the bottom border: the latest message, or else the page's own footer.
-pub(super) fn foot(model: &Model, page: &Page<'_>) -> Said {
+pub(super) fn foot(model: &Model, page: &Page<'_>) -> Sentence {
     if let Some(told) = &model.told {
         let (mark, ink) = if told.bad {
             (model.glyphs.held(false).0, Ink::Bad)
         } else {
             (model.glyphs.held(true).0, Ink::Good)
         };
-        return Said::new().say(ink, format!("{mark} ")).and(
+        return Sentence::new().say(ink, format!("{mark} ")).and(
             0,
             "",
-            Said::from_words(&told.text, if told.bad { Ink::Bad } else { Ink::Text }),
+            Sentence::from_text(&told.text, if told.bad { Ink::Bad } else { Ink::Text }),
         );
     }
     if let Some(since) = model.calling {
         let waits = quorate_presentation::number::since(model.moment.now.since(since));
-        return Said::new().say(Ink::Warn, format!("waiting for the plane to reply ({waits})"));
+        return Sentence::new().say(Ink::Warn, format!("waiting for the plane to reply ({waits})"));
     }
     if let Link::Lost { why, .. } = &model.door().link {
-        return Said::new()
+        return Sentence::new()
             .say(Ink::Text, "changes disabled")
             .then(0, " · ")
             .say(Ink::Bad, why.clone());
     }
     if let Some(replay) = &model.replay {
-        return Said::from_words(&replay.record().record.text, Ink::Unreal);
+        return Sentence::from_text(&replay.record().record.text, Ink::Unreal);
     }
     if let Some(progress) = model.screens.drill.as_ref().filter(|_| model.place() != Screen::Drill)
     {
@@ -296,23 +296,26 @@ pub(super) fn foot(model: &Model, page: &Page<'_>) -> Said {
         strip => strip.and(1, " · ", page.foot.clone()),
     };
     if model.view().is_some_and(|v| v.simulated) {
-        let simulated = Said::new().say(Ink::Muted, SIMULATED);
+        let simulated = Sentence::new().say(Ink::Muted, SIMULATED);
         return simulated.and(1, " · ", own);
     }
     own
 }
 
 /// The keys of these commands, each with its label. Later ones are dropped first.
-pub(super) fn hints<'a>(model: &Model, all: impl IntoIterator<Item = (Action, &'a str)>) -> Said {
+pub(super) fn hints<'a>(
+    model: &Model,
+    all: impl IntoIterator<Item = (Action, &'a str)>,
+) -> Sentence {
     let offered = all.into_iter().filter(|(action, _)| action.is_offered(model));
     let keyed = offered
         .filter_map(|(action, label)| Some((keys_of(model, action).into_iter().next()?, label)));
-    keyed.fold(Said::new(), |hints, (key, label)| {
+    keyed.fold(Sentence::new(), |hints, (key, label)| {
         let rank = (!hints.is_empty()).into();
         hints.and(
             rank,
             " · ",
-            Said::new().say(Ink::Key, key).say(Ink::Muted, format!("\u{a0}{label}")),
+            Sentence::new().say(Ink::Key, key).say(Ink::Muted, format!("\u{a0}{label}")),
         )
     })
 }

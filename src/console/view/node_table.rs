@@ -4,7 +4,7 @@ use quorate_model::Span;
 use quorate_model::supervised::Tool;
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterState, ClusterView, NodeView, Verdict};
-use quorate_presentation::votes::{HEARD, votes};
+use quorate_presentation::votes::{SEEN_WITHIN, votes};
 use quorate_presentation::{Ink, nodes, number};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
@@ -174,7 +174,7 @@ fn row(
     name: usize,
     columns: &[Placed],
 ) -> Line<'static> {
-    let silent = node.heartbeat_age.is_none_or(|age| age >= HEARD);
+    let silent = node.heartbeat_age.is_none_or(|age| age >= SEEN_WITHIN);
     let gone = silent || node.verdict == Verdict::Failed;
     let glyph = if gone { " " } else { model.glyphs.role(node.role) };
     let ink = if view.primary.as_ref() == Some(&node.node) { Ink::Strong } else { Ink::Text };
@@ -242,7 +242,7 @@ fn cell(
         }
         Column::Seen => match node.heartbeat_age.map(|age| age + since) {
             None => (Ink::Unknown, "never".into()),
-            Some(age) if age >= HEARD => (Ink::Bad, format!("{}!", number::age(age))),
+            Some(age) if age >= SEEN_WITHIN => (Ink::Bad, format!("{}!", number::age(age))),
             Some(age) => (Ink::Text, number::age(age)),
         },
         Column::Vote => vote(model, view, node),

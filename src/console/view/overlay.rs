@@ -2,7 +2,7 @@
 //! confirmations and key hints.
 
 use quorate_model::{NotDone, Span};
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
@@ -156,19 +156,19 @@ fn first_page(model: &Model, width: usize) -> Vec<Line<'static>> {
             model,
             &format!(" {own} {other}"),
             Ink::Key,
-            &Said::text(doc),
+            &Sentence::text(doc),
             12,
             width,
         ));
     }
     let screens = Tab::ALL.map(|tab| (tab.actions()[0], tab.name()));
-    let rest = Said::new()
+    let rest = Sentence::new()
         .say(Ink::Muted, "Type to search all commands and terms, or press Space to list them.");
     lines.push(Line::default());
     lines.extend(
         [super::hints(model, screens), rest]
             .iter()
-            .flat_map(|text| parts::said(model, text, 2, width)),
+            .flat_map(|text| parts::reported(model, text, 2, width)),
     );
     lines
 }
@@ -206,11 +206,12 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
         let of_several =
             |why: &&String| reasons.iter().flatten().filter(|other| other == why).count() > 2;
         let common = reasons.iter().flatten().find(of_several).cloned();
-        let not_now =
-            || Said::new().say(Ink::Bad, format!("{} unavailable: ", model.glyphs.held(false).0));
+        let not_now = || {
+            Sentence::new().say(Ink::Bad, format!("{} unavailable: ", model.glyphs.held(false).0))
+        };
         if let Some(why) = &common {
             let sentence = not_now().say(Ink::Text, why.clone());
-            lines.extend(parts::said(model, &sentence, 3, width));
+            lines.extend(parts::reported(model, &sentence, 3, width));
         }
         let both = |(one, other, _): &&(Action, Action, &str)| {
             actions.contains(one) && actions.contains(other)
@@ -228,7 +229,7 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
                     model,
                     &label,
                     Ink::Key,
-                    &Said::text(*doc),
+                    &Sentence::text(*doc),
                     18,
                     width,
                 ));
@@ -243,9 +244,9 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
             let twin =
                 action.twin().filter(|_| !wanted.is_empty()).map(|twin| format!(" · CLI: {twin}"));
             let sentence = match action.unavailable(model) {
-                None => Said::text(action.doc()).say(Ink::Muted, twin.unwrap_or_default()),
+                None => Sentence::text(action.doc()).say(Ink::Muted, twin.unwrap_or_default()),
                 Some(why) if Some(&why) == common.as_ref() => {
-                    Said::new().say(Ink::Muted, action.doc())
+                    Sentence::new().say(Ink::Muted, action.doc())
                 }
                 Some(why) => {
                     not_now().say(Ink::Text, why).say(Ink::Muted, format!(" · {}", action.doc()))
@@ -271,7 +272,7 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
         lines.push(Line::from(piece(model, Ink::Strong, " GLOSSARY")));
     }
     for (word, text) in words {
-        let sentence = Said::text(*text);
+        let sentence = Sentence::text(*text);
         lines.extend(parts::labelled(
             model,
             &format!("  {word}"),
@@ -282,8 +283,8 @@ fn help_lines(model: &Model, width: usize, filter: &str) -> Vec<Line<'static>> {
         ));
     }
     if lines.is_empty() {
-        let sentence = Said::text(format!("no match for {filter:?}"));
-        lines.extend(parts::said(model, &sentence, 1, width));
+        let sentence = Sentence::text(format!("no match for {filter:?}"));
+        lines.extend(parts::reported(model, &sentence, 1, width));
     }
     lines
 }
@@ -377,14 +378,14 @@ pub(crate) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'
                 model,
                 line.label.word(),
                 Ink::Muted,
-                &line.said,
+                &line.reported,
                 13,
                 width,
             ));
         }
     }
     for sentence in &page.detail {
-        lines.extend(parts::said(model, sentence, 1, width));
+        lines.extend(parts::reported(model, sentence, 1, width));
     }
     if let Some(panel) = page.focused(model) {
         if panel.id == "nodes" {
@@ -394,7 +395,7 @@ pub(crate) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'
             });
             if let Some((view, node)) = node {
                 for sentence in screen::node::in_words(view, node) {
-                    lines.extend(parts::said(model, &sentence, 1, width));
+                    lines.extend(parts::reported(model, &sentence, 1, width));
                 }
             }
         }
@@ -402,12 +403,27 @@ pub(crate) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'
             let chosen = panel.selected(model).and_then(|k| k.parse::<u64>().ok());
             let records = model.records();
             if let Some(r) = records.iter().find(|r| Some(r.number) == chosen) {
-                lines.extend(parts::said(model, &Said::text(r.record.text.clone()), 1, width));
+                lines.extend(parts::reported(
+                    model,
+                    &Sentence::text(r.record.text.clone()),
+                    1,
+                    width,
+                ));
                 let data = serde_json::to_string_pretty(&r.record.data).unwrap_or_default();
                 for line in data.lines() {
-                    lines.extend(parts::said(model, &Said::text(line.to_owned()), 1, width));
+                    lines.extend(parts::reported(
+                        model,
+                        &Sentence::text(line.to_owned()),
+                        1,
+                        width,
+                    ));
                 }
-                lines.extend(parts::said(model, &Said::text(format!("hash {}", r.hash)), 1, width));
+                lines.extend(parts::reported(
+                    model,
+                    &Sentence::text(format!("hash {}", r.hash)),
+                    1,
+                    width,
+                ));
             }
         } else {
             lines.extend(panel.all_lines());
@@ -419,7 +435,7 @@ pub(crate) fn all_of(model: &Model, page: &Page<'_>, width: usize) -> Vec<Line<'
             model,
             "message",
             Ink::Muted,
-            &Said::text(told.text.clone()),
+            &Sentence::text(told.text.clone()),
             13,
             width,
         ));
@@ -450,17 +466,17 @@ fn read_all(model: &Model, page: &Page<'_>, frame: &mut Frame<'_>, area: Rect, s
 fn refused(model: &Model, frame: &mut Frame<'_>, area: Rect, refused: &NotDone) {
     let width = usize::from(area.width.min(78)).saturating_sub(4);
     let mut lines = vec![Line::default()];
-    lines.extend(parts::said(model, &Said::from_words(&refused.why, Ink::Text), 2, width));
+    lines.extend(parts::reported(model, &Sentence::from_text(&refused.why, Ink::Text), 2, width));
     if let Some(other) = &refused.instead {
-        let sentence = Said::new()
+        let sentence = Sentence::new()
             .say(Ink::Key, format!(":{} {other}", Action::Switchover.name()))
             .say(Ink::Text, " passes every check");
         lines.extend(parts::labelled(model, "  instead", Ink::Good, &sentence, 11, width));
     }
     lines.push(Line::default());
-    lines.extend(parts::said(
+    lines.extend(parts::reported(
         model,
-        &Said::new().say(Ink::Muted, "Nothing was changed. Press w to see all checks."),
+        &Sentence::new().say(Ink::Muted, "Nothing was changed. Press w to see all checks."),
         2,
         width,
     ));
@@ -472,16 +488,16 @@ fn refused(model: &Model, frame: &mut Frame<'_>, area: Rect, refused: &NotDone) 
 fn unknown(model: &Model, frame: &mut Frame<'_>, area: Rect, what: &str) {
     let width = usize::from(area.width.min(78)).saturating_sub(4);
     let mut lines = vec![Line::default()];
-    lines.extend(parts::said(model, &Said::from_words(what, Ink::Text), 2, width));
+    lines.extend(parts::reported(model, &Sentence::from_text(what, Ink::Text), 2, width));
     lines.push(Line::default());
     let key = |action| super::keys_of(model, action).into_iter().next().unwrap_or_default();
     let look =
-        Said::text("The request may have completed or may still be running. Check the run (")
+        Sentence::text("The request may have completed or may still be running. Check the run (")
             .say(Ink::Key, key(Action::Plan))
             .say(Ink::Text, ") and the audit log (")
             .say(Ink::Key, key(Action::Audit))
             .say(Ink::Text, ") before you retry.");
-    lines.extend(parts::said(model, &look, 2, width));
+    lines.extend(parts::reported(model, &look, 2, width));
     let height = u16::try_from(lines.len() + 1).unwrap_or(8);
     let title = "OUTCOME UNKNOWN";
     let inside = window(model, frame, area, (78, height), title, Border::Light, Role::Warn);
@@ -507,18 +523,23 @@ fn sure(model: &Model, frame: &mut Frame<'_>, area: Rect, sure: &Sure) {
     let (before, after) = sure.may_fail();
     let left = sure.voters.saturating_sub(1);
     let to = model.glyphs.to();
-    let what = Said::new()
+    let what = Sentence::new()
         .say(Ink::Strong, sure.node.as_str())
         .say(Ink::Text, " will no longer vote or acknowledge commits. Its server is not stopped.");
-    lines.extend(parts::said(model, &what, 2, width));
-    let cost = Said::text(format!(
+    lines.extend(parts::reported(model, &what, 2, width));
+    let cost = Sentence::text(format!(
         "voters {} {to} {left} · failures tolerated {before} {to} ",
         sure.voters
     ))
     .say(if after < before { Ink::Bad } else { Ink::Text }, after.to_string());
-    lines.extend(parts::said(model, &cost, 2, width));
+    lines.extend(parts::reported(model, &cost, 2, width));
     lines.push(Line::default());
-    lines.extend(parts::said(model, &Said::text("Type the node's name to remove it:"), 2, width));
+    lines.extend(parts::reported(
+        model,
+        &Sentence::text("Type the node's name to remove it:"),
+        2,
+        width,
+    ));
     lines.push(parts::typed(
         model,
         piece(model, Ink::Warn, "  remove ").into(),
@@ -526,11 +547,11 @@ fn sure(model: &Model, frame: &mut Frame<'_>, area: Rect, sure: &Sure) {
         width,
     ));
     let sentence = if sure.hint.is_empty() {
-        Said::new().say(Ink::Muted, "no pasting · Esc or an empty line cancels")
+        Sentence::new().say(Ink::Muted, "no pasting · Esc or an empty line cancels")
     } else {
-        Said::new().say(Ink::Bad, sure.hint.clone()).say(Ink::Text, ". No request was sent.")
+        Sentence::new().say(Ink::Bad, sure.hint.clone()).say(Ink::Text, ". No request was sent.")
     };
-    lines.extend(parts::said(model, &sentence, 2, width));
+    lines.extend(parts::reported(model, &sentence, 2, width));
     let height = u16::try_from(lines.len()).unwrap_or(10);
     let title = format!("REMOVE VOTER {}", sure.node);
     let inside = window(model, frame, area, (78, height), &title, Border::Light, Role::Warn);
@@ -539,7 +560,7 @@ fn sure(model: &Model, frame: &mut Frame<'_>, area: Rect, sure: &Sure) {
 
 fn evacuation(model: &Model, frame: &mut Frame<'_>, area: Rect, dialog: &EvacuationDialog) {
     let width = usize::from(area.width.min(78)).saturating_sub(4);
-    let text = |ink, text: &str| parts::said(model, &Said::new().say(ink, text), 2, width);
+    let text = |ink, text: &str| parts::reported(model, &Sentence::new().say(ink, text), 2, width);
     let (verb, effect) = match &dialog.change {
         EvacuationChange::Start(_) => ("evacuate", "Each cluster briefly stops accepting writes."),
         _ => ("approve", "The plane executes each plan when its wave is due."),
@@ -616,7 +637,7 @@ pub(crate) fn which_key(model: &Model, frame: &mut Frame<'_>, area: Rect) {
 fn proved(model: &Model, frame: &mut Frame<'_>, area: Rect, result: &Proved) {
     let width = usize::from(area.width.min(78)).saturating_sub(2);
     let lines = Vec::from_iter(result.lines.iter().flat_map(|line| {
-        parts::labelled(model, model.glyphs.dot(), Ink::Muted, &Said::text(line), 3, width)
+        parts::labelled(model, model.glyphs.dot(), Ink::Muted, &Sentence::text(line), 3, width)
     }));
     let height = u16::try_from(lines.len()).unwrap_or(0);
     let role = if result.passed { Role::Key } else { Role::Bad };

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::buffer::Buffer;
 use ratatui::layout::{Position, Rect};
 use ratatui::style::Modifier;
@@ -283,13 +283,13 @@ pub(crate) struct Page<'a> {
     /// Whether the side panels stand beside the first panel only, and the others have the whole width.
     pub(crate) is_side_on_top: bool,
     /// The text in the bottom border of the main column.
-    pub(crate) foot: Said,
+    pub(crate) foot: Sentence,
     /// The actions listed in the key bar.
     pub(crate) keys: Vec<Action>,
     /// Whether the focus is on the summary's NEXT line, and so on no panel.
     pub(crate) is_below_focus: bool,
     /// Additional text for the full-text view.
-    pub(crate) detail: Vec<Said>,
+    pub(crate) detail: Vec<Sentence>,
 }
 
 impl<'a> Page<'a> {
@@ -298,7 +298,7 @@ impl<'a> Page<'a> {
             panels,
             side: vec![],
             is_side_on_top: false,
-            foot: Said::new(),
+            foot: Sentence::new(),
             keys: vec![],
             is_below_focus: false,
             detail: vec![],
@@ -459,7 +459,7 @@ pub(crate) fn draw_panels(
     model: &Model,
     panels: &[Panel<'_>],
     focus: Option<&str>,
-    foot: &Said,
+    foot: &Sentence,
     manner: Manner,
     area: Rect,
     buffer: &mut Buffer,

@@ -3,8 +3,8 @@
 use quorate_model::WallTime;
 use quorate_model::plan::{Candidate, Check};
 use quorate_model::record::{ChainedRecord, RecordKind};
-use quorate_model::words::Part;
-use quorate_presentation::{Gauge, Ink, Said};
+use quorate_model::wording::Part;
+use quorate_presentation::{Gauge, Ink, Sentence};
 use ratatui::text::Line;
 
 use super::page::{Panel, left};
@@ -12,9 +12,9 @@ use super::piece;
 use crate::model::Model;
 
 /// Wraps a whole sentence, indenting each line by `indent` cells.
-pub(crate) fn said(
+pub(crate) fn reported(
     model: &Model,
-    sentence: &Said,
+    sentence: &Sentence,
     indent: usize,
     width: usize,
 ) -> Vec<Line<'static>> {
@@ -40,9 +40,9 @@ fn lines(model: &Model, lines: Vec<Vec<(Ink, String)>>, indent: usize) -> Vec<Li
 pub(crate) fn proofs(model: &Model, parts: &[Part], width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
     for part @ (name, held, found) in parts {
-        let proved = quorate_model::words::is_proved(part);
+        let proved = quorate_model::wording::is_proved(part);
         let (mark, ink) = proved.map_or(("?", Ink::Unknown), |held| model.glyphs.held(held));
-        let sentence = Said::from_words(found, if *held { Ink::Text } else { Ink::Bad });
+        let sentence = Sentence::from_text(found, if *held { Ink::Text } else { Ink::Bad });
         let mut rows = labelled(model, "", ink, &sentence, 17, width);
         if let Some(first) = rows.first_mut() {
             first.spans[0] = piece(model, ink, format!(" {mark} {}", left(name.word(), 14)));
@@ -57,11 +57,11 @@ pub(crate) fn labelled(
     model: &Model,
     label: &str,
     label_ink: Ink,
-    text: &Said,
+    text: &Sentence,
     indent: usize,
     width: usize,
 ) -> Vec<Line<'static>> {
-    let mut all = said(model, text, indent, width);
+    let mut all = reported(model, text, indent, width);
     if let Some(first) = all.first_mut() {
         first.spans[0] = piece(model, label_ink, super::page::left(&format!(" {label}"), indent));
     }
@@ -107,7 +107,12 @@ pub(crate) fn typed(
 }
 
 /// A time, then a sentence with a hanging indent.
-pub(crate) fn dated(model: &Model, at: WallTime, text: &Said, width: usize) -> Vec<Line<'static>> {
+pub(crate) fn dated(
+    model: &Model,
+    at: WallTime,
+    text: &Sentence,
+    width: usize,
+) -> Vec<Line<'static>> {
     let clock = model.clock(at);
     labelled(model, &clock, Ink::Muted, text, clock.len() + 2, width)
 }
@@ -224,7 +229,7 @@ pub(crate) fn facts<'a>(
         marks.push((lines.len(), if of_many { cluster_of(&key) } else { key }));
         let again = if times > 1 { format!(" · {times} times") } else { String::new() };
         let cluster = if of_many { format!("{} ", record.record.cluster) } else { String::new() };
-        let text = Said::new()
+        let text = Sentence::new()
             .say(Ink::Strong, cluster)
             .say(Ink::Text, quorate_presentation::events::line(&record.record))
             .say(Ink::Muted, again);
@@ -250,7 +255,7 @@ pub(crate) fn check(model: &Model, check: &Check, width: usize) -> Vec<Line<'sta
     let text = quorate_presentation::check::found(check);
     if width < 60 {
         // In a narrow panel, the name goes inline instead of in a column.
-        let text = Said::new().say(Ink::Strong, format!("{} ", check.name)).and(0, "", text);
+        let text = Sentence::new().say(Ink::Strong, format!("{} ", check.name)).and(0, "", text);
         return labelled(model, glyph, ink, &text, 3, width);
     }
     let mut lines = labelled(model, "", ink, &text, 28, width);
@@ -269,7 +274,7 @@ pub(crate) fn checks(model: &Model, checks: &[Check], width: usize) -> Vec<Line<
     let mut lines: Vec<_> = failed.flat_map(|c| check(model, c, width)).collect();
     if passed > 0 {
         let (glyph, ink) = model.glyphs.held(true);
-        let count = Said::text(format!("{passed} of {} checks pass", checks.len()));
+        let count = Sentence::text(format!("{passed} of {} checks pass", checks.len()));
         lines.extend(labelled(model, glyph, ink, &count, 3, width));
     }
     lines
@@ -283,7 +288,7 @@ pub(crate) fn candidate(model: &Model, candidate: &Candidate, width: usize) -> V
     let column = unicode_width::UnicodeWidthStr::width(name).max(10);
     if column > 24 {
         // A long name goes inline, so that it is not cut.
-        let text = Said::new().say(Ink::Strong, format!("{name} ")).and(0, " ", text);
+        let text = Sentence::new().say(Ink::Strong, format!("{name} ")).and(0, " ", text);
         return labelled(model, glyph, ink, &text, 3, width);
     }
     let mut lines = labelled(model, "", ink, &text, column + 4, width);

@@ -2,7 +2,7 @@
 
 use quorate_model::supervised::SupervisorView;
 use quorate_model::view::{ClusterView, NodeView};
-use quorate_presentation::{Ink, Said, nodes};
+use quorate_presentation::{Ink, Sentence, nodes};
 
 use super::page::{Page, Panel};
 use super::parts;
@@ -16,7 +16,7 @@ fn facts<'a>(
     width: usize,
 ) -> Panel<'a> {
     let row = |(name, value): &(String, String)| {
-        parts::labelled(model, name, Ink::Muted, &Said::text(value.clone()), 19, width)
+        parts::labelled(model, name, Ink::Muted, &Sentence::text(value.clone()), 19, width)
     };
     let lines: Vec<_> = rows.iter().flat_map(row).collect();
     let least = lines.len().min(if rows.iter().any(|(name, _)| name == "slots") { 4 } else { 3 });
@@ -78,7 +78,7 @@ pub(crate) fn node_page<'a>(
             Panel::lines(
                 "problem",
                 "PROBLEM",
-                parts::said(model, &Said::from_words(&node.why, Ink::Warn), 1, width),
+                parts::reported(model, &Sentence::from_text(&node.why, Ink::Warn), 1, width),
             )
             .least(2),
         );

@@ -5,7 +5,7 @@ use quorate_model::Span;
 use quorate_model::view::{ClusterState, ClusterView};
 use quorate_presentation::headline::{self, Label, Mark};
 use quorate_presentation::next_step::Target;
-use quorate_presentation::{Gauge, Ink, Said, answers, number};
+use quorate_presentation::{Gauge, Ink, Sentence, answers, number};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span as Text};
@@ -181,7 +181,7 @@ pub(crate) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
         || lines.len() > 4 || model.view().is_some_and(|view| view.problems().next().is_some());
     let want =
         if area.height >= 30 || model.place() == Screen::Cluster && has_news() { 5 } else { 4 };
-    let least: Vec<usize> = lines.iter().map(|l| l.said.least(width)).collect();
+    let least: Vec<usize> = lines.iter().map(|l| l.reported.least(width)).collect();
     // Further sentences are shown only if they all fit. The next step always is.
     let always =
         lines.iter().rposition(|line| line.label.word() == "NEXT").map_or(0, |at| at + 1).max(3);
@@ -192,7 +192,7 @@ pub(crate) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
     let mut rows = least[..shown].to_vec();
     let mut left = want.saturating_sub(rows.iter().sum());
     for (row, line) in rows.iter_mut().zip(&lines) {
-        while left > 0 && line.said.whole(width).len() > *row {
+        while left > 0 && line.reported.whole(width).len() > *row {
             *row += 1;
             left -= 1;
         }
@@ -200,7 +200,7 @@ pub(crate) fn summary_lines(model: &Model, area: Rect) -> Vec<Row> {
     let mut drawn = vec![];
     for (line, rows) in lines.into_iter().take(shown).zip(rows) {
         let mut label = Some(line.label);
-        for words in line.said.fit(width, rows) {
+        for words in line.reported.fit(width, rows) {
             drawn.push((label.take(), words));
         }
     }
@@ -218,7 +218,7 @@ pub(crate) fn cut_short(model: &Model) -> Vec<headline::Line> {
     let rows = summary_lines(model, Rect::new(0, 0, width, model.size.1));
     let mut lines = about(model);
     lines.retain(|line| {
-        line.said
+        line.reported
             .whole((width - LABEL).into())
             .iter()
             .any(|own| rows.iter().all(|(_, row)| row != own))
@@ -242,16 +242,16 @@ pub(crate) fn about(model: &Model) -> Vec<headline::Line> {
         (&model.frozen, lines.iter_mut().find(|line| line.label.word() != "tabs"))
     {
         line.label = Label::Badge(Mark::Unknown, Ink::Unknown, "FROZEN".into());
-        let words = std::mem::take(&mut line.said);
-        line.said = frozen(model, seen, *missed).then(1, " · was: ").and(1, "", words);
+        let words = std::mem::take(&mut line.reported);
+        line.reported = frozen(model, seen, *missed).then(1, " · was: ").and(1, "", words);
     }
     lines
 }
 
 /// The summary of a frozen screen: the age of the frozen view, and the current state.
-fn frozen(model: &Model, seen: &Seen, missed: u32) -> Said {
+fn frozen(model: &Model, seen: &Seen, missed: u32) -> Sentence {
     let age = number::since(seen.age(model.moment.now));
-    let mut sentence = Said::text(format!("as of {age} ago"));
+    let mut sentence = Sentence::text(format!("as of {age} ago"));
     if missed > 0 {
         let s = if missed == 1 { "" } else { "s" };
         sentence = sentence.say(Ink::Muted, format!(", {missed} update{s} since"));
@@ -287,7 +287,7 @@ pub(crate) fn next(model: &Model) -> Option<headline::Line> {
     if let Some((target, key)) = next.command.filter(|_| model.overlay.is_none()).zip(keys.first())
     {
         let when = if target == Target::Done { "\u{a0}when\u{a0}done" } else { "" };
-        line.said = line.said.then(0, " ").say(Ink::Key, format!("[{key}{when}]"));
+        line.reported = line.reported.then(0, " ").say(Ink::Key, format!("[{key}{when}]"));
     }
     Some(line)
 }
@@ -295,20 +295,20 @@ pub(crate) fn next(model: &Model) -> Option<headline::Line> {
 /// The summary of a stale view: the last known state, and the next connection attempt.
 fn old(model: &Model) -> Vec<headline::Line> {
     let age = model.age().map_or("some time".into(), number::since);
-    let mut sentence = Said::text(format!("the data below is {age} old"));
+    let mut sentence = Sentence::text(format!("the data below is {age} old"));
     if let Some(view) = model.view() {
         sentence = sentence.say(Ink::Text, format!(": last state {}", view.state.word()));
         if view.state != ClusterState::Healthy {
-            sentence = sentence.and(1, ", ", Said::from_words(&view.why, Ink::Muted));
+            sentence = sentence.and(1, ", ", Sentence::from_text(&view.why, Ink::Muted));
         }
     }
     let meanwhile = match model.view().and_then(|v| v.run.as_ref()).filter(|r| r.outcome.is_none())
     {
-        Some(run) => Said::text(format!(
+        Some(run) => Sentence::text(format!(
             "plan {} was running: it continues without the plane or this console",
             run.plan.short()
         )),
-        None => Said::text("the agents maintain the lease with or without a plane"),
+        None => Sentence::text("the agents maintain the lease with or without a plane"),
     };
     vec![
         headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", sentence),
@@ -318,12 +318,12 @@ fn old(model: &Model) -> Vec<headline::Line> {
 }
 
 /// The state of one connection, as a sentence.
-pub(crate) fn tries(model: &Model, endpoint: &Door) -> Said {
+pub(crate) fn tries(model: &Model, endpoint: &Door) -> Sentence {
     match &endpoint.link {
         Link::Lost { why, attempt, retry_at, since } => {
             let left = model.moment.now.until(*retry_at);
             let whole = retry_at.since(*since);
-            Said::text(format!("attempt {attempt} in "))
+            Sentence::text(format!("attempt {attempt} in "))
                 .gauge(Ink::Warn, Gauge::of(left.0, whole.0, 8))
                 .say(Ink::Text, format!(" {}", number::countdown(left)))
                 .then(0, " · ")
@@ -333,26 +333,26 @@ pub(crate) fn tries(model: &Model, endpoint: &Door) -> Said {
                 .say(Ink::Text, why.clone())
         }
         Link::Connecting { target, attempt } => {
-            Said::text(format!("connecting to {target}, attempt {attempt}"))
+            Sentence::text(format!("connecting to {target}, attempt {attempt}"))
         }
         Link::Live { target, .. } => {
-            Said::text(format!("connected to {target}, but receiving no updates"))
+            Sentence::text(format!("connected to {target}, but receiving no updates"))
         }
-        Link::Idle => Said::text("starting"),
+        Link::Idle => Sentence::text("starting"),
     }
 }
 
 fn connecting(model: &Model) -> Vec<headline::Line> {
     if model.door().link == Link::Idle && !model.starting.is_empty() {
-        let what = Said::text("The lab is starting; this takes a few seconds");
+        let what = Sentence::text("The lab is starting; this takes a few seconds");
         return vec![headline::Line::badge(Mark::Running, Ink::Unknown, "STARTING", what)];
     }
     let what = match &model.door().link {
-        Link::Idle => Said::text("starting"),
+        Link::Idle => Sentence::text("starting"),
         Link::Live { target, .. } => {
-            Said::text(format!("connected to {target}, waiting for the first status"))
+            Sentence::text(format!("connected to {target}, waiting for the first status"))
         }
-        _ => Said::text("no status received yet"),
+        _ => Sentence::text("no status received yet"),
     };
     let mut lines = vec![headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", what)];
     if !matches!(model.door().link, Link::Idle | Link::Live { .. }) {
@@ -367,7 +367,7 @@ pub(crate) fn tried(model: &Model) -> Panel<'static> {
     let mut lines = vec![];
     for (at, what) in model.door().tries.iter().rev() {
         let clock = model.clock(*at);
-        let sentence = Said::text(what.clone());
+        let sentence = Sentence::text(what.clone());
         lines.extend(super::parts::labelled(
             model,
             &clock,
@@ -384,9 +384,9 @@ pub(crate) fn tried(model: &Model) -> Panel<'static> {
 pub(crate) fn waiting(model: &Model) -> Page<'_> {
     let mut lines: Vec<Line<'static>> = vec![];
     for step in &model.starting {
-        lines.extend(super::parts::said(
+        lines.extend(super::parts::reported(
             model,
-            &Said::new().say(Ink::Muted, step.clone()),
+            &Sentence::new().say(Ink::Muted, step.clone()),
             1,
             usize::from(model.size.0),
         ));
@@ -397,7 +397,7 @@ pub(crate) fn waiting(model: &Model) -> Page<'_> {
             model,
             &clock,
             Ink::Muted,
-            &Said::text(what.clone()),
+            &Sentence::text(what.clone()),
             clock.len() + 3,
             usize::from(model.size.0).saturating_sub(2),
         ));

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use quorate_engine::Decision;
 use quorate_messages::CallReply;
 use quorate_model::backup::BackupTask;
-use quorate_model::loss::LossAccount;
-use quorate_model::request::PersonOrder;
+use quorate_model::loss::LossAssessment;
+use quorate_model::request::OperatorRequest;
 use quorate_model::runbook::{Progress, RunState, StepType};
 use quorate_model::schedule::{Job, JobRun, JobState, Recovery, Work};
 use quorate_model::view::{ClusterState, Outcome, RunView};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Digest, NodeId, Span, Timestamp, WallTime, rules};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -107,7 +107,11 @@ impl Controller {
                 ) {
                     return Err(format!("{chosen} is busy with job {}", other.run.job));
                 }
-                match self.order(transaction, who, PersonOrder::Backup { task, node: None }) {
+                match self.operator_request(
+                    transaction,
+                    who,
+                    OperatorRequest::Backup { task, node: None },
+                ) {
                     Ok(CallReply::BackupStarted { node, id }) => Ok((
                         Task::Agent { node, id, unreported_since: None },
                         format!("on {chosen}"),
@@ -311,11 +315,12 @@ impl Controller {
         let outcome = ended.outcome?;
         let time = ended.rto?;
         let rto = job.rto.unwrap_or(policy.max_failover_time);
-        let loss = ended.rpo.as_ref().filter(|loss| !matches!(loss, LossAccount::Unknown { .. }));
+        let loss =
+            ended.rpo.as_ref().filter(|loss| !matches!(loss, LossAssessment::Unknown { .. }));
         Some(Recovery {
             time_ms: time.as_millis(),
             time_target_ms: rto.as_millis(),
-            loss: loss.map_or("unknown".into(), LossAccount::short),
+            loss: loss.map_or("unknown".into(), LossAssessment::short),
             loss_target: format!("{} B", policy.max_loss_bytes),
             met: if time > rto || outcome != Outcome::Verified {
                 Some(false)

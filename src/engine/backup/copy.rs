@@ -1,8 +1,8 @@
 //! Requests for a read-only copy at an earlier time. It changes nothing in the cluster, so it needs no plan.
 
 use quorate_model::backup::BackupTask;
-use quorate_model::command::{Command, Order};
-use quorate_model::request::PersonOrder;
+use quorate_model::command::{Command, Instruction};
+use quorate_model::request::OperatorRequest;
 use quorate_model::{NodeId, NotDone, WallTime, rules};
 use serde_json::json;
 
@@ -59,15 +59,15 @@ impl BackupTasks<'_> {
         &mut self,
         decision: &mut DecisionBuilder,
         who: &str,
-        order: &PersonOrder,
+        instruction: &OperatorRequest,
     ) {
-        let PersonOrder::Copy { to_time, node, reason } = order else { return };
+        let OperatorRequest::Copy { to_time, node, reason } = instruction else { return };
         let Ok(node) = self.backups().copy_node(*to_time, node.as_ref()) else { return };
         let id = format!("{}/{}/copy/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
-        let text = format!("{who} requested {} on {node}: {reason}", order.words());
+        let text = format!("{who} requested {} on {node}: {reason}", instruction.describe());
         self.evidence().note(decision, rules::BACKUP, who, "backup", text, json!({"copy": id}));
         let to_time = to_time.map(|time| time.min(self.wall));
-        decision.command(node, Command { id, order: Order::Copy { to_time } });
+        decision.command(node, Command { id, instruction: Instruction::Copy { to_time } });
     }
 }
 

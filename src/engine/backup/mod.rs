@@ -6,7 +6,7 @@ mod copy;
 mod tests;
 
 use quorate_model::backup::{BackupReport, BackupStatus, BackupTask, RepoReport, Repository};
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::event::EventFacts;
 use quorate_model::message::{Message, message};
 use quorate_model::{NodeId, NotDone, Span, WallTime, freshness, rules};
@@ -199,7 +199,9 @@ impl<'a> Backups<'a> {
             ))
         })?;
         match report.task.as_ref().filter(|running| running.result.is_none()) {
-            Some(running) => Err(refused(format!("{node} is busy with {}", running.task.words()))),
+            Some(running) => {
+                Err(refused(format!("{node} is busy with {}", running.task.describe())))
+            }
             None => Ok(node),
         }
     }
@@ -222,10 +224,10 @@ impl BackupTasks<'_> {
             rules::BACKUP,
             who,
             "backup",
-            format!("{who} requested {} on {node}", task.words()),
+            format!("{who} requested {} on {node}", task.describe()),
             json!({"id": id}),
         );
-        decision.command(node, Command { id, order: Order::Backup { task } });
+        decision.command(node, Command { id, instruction: Instruction::Backup { task } });
     }
 
     /// Records the result of each task once.
@@ -242,10 +244,10 @@ impl BackupTasks<'_> {
             };
             let (rule, text) = match &result {
                 Ok(result) => {
-                    (rules::BACKUP, format!("{node} completed {}: {result}", task.words()))
+                    (rules::BACKUP, format!("{node} completed {}: {result}", task.describe()))
                 }
                 Err(why) => {
-                    (rules::BACKUP_FAILED, format!("{} failed on {node}: {why}", task.words()))
+                    (rules::BACKUP_FAILED, format!("{} failed on {node}: {why}", task.describe()))
                 }
             };
             self.durable.backup_failures.record(

@@ -6,7 +6,7 @@ use quorate_model::fixtures::report;
 use quorate_model::observation::NodeReport;
 use quorate_model::outlook::Next;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::restore::{RestoreReport, RestoreRequest, RestoreStage};
 use quorate_model::topology::Strategy;
 use quorate_model::view::Outcome;
@@ -94,9 +94,9 @@ fn a_restore_is_cancelled_on_the_agents_unless_fencing_has_begun() {
             (restoring(), [("n1", Some(stage)), ("n2", Some(Checked)), ("n3", Some(Checked))]);
         receive(&mut world, &stages);
         let plan = world.engine.view().run.as_ref().unwrap().plan.clone();
-        world.input(Input::Person {
+        world.input(Input::Operator {
             who: "ann".into(),
-            order: PersonOrder::Dismiss { plan, reason: String::new() },
+            instruction: OperatorRequest::Dismiss { plan, reason: String::new() },
         });
         receive(&mut world, &stages);
         assert_eq!(world.engine.view().run.as_ref().unwrap().outcome, outcome);
@@ -131,7 +131,7 @@ fn failures_after(
 ) -> Vec<String> {
     let newest = Backup { label: "l".into(), kind: "full".into(), ended: last_backup, bytes: 1 };
     let repository = Repository { newest: Some(newest), ..Default::default() };
-    let hear = |world: &mut World, task| {
+    let receive = |world: &mut World, task| {
         let backup = BackupReport {
             repository: Some(Ok(repository.clone())),
             read_at: None,
@@ -144,14 +144,14 @@ fn failures_after(
         ["n2", "n3"].into_iter().for_each(|node| world.receive(report(node)));
         world.pass(500);
     };
-    hear(world, None);
-    world.input(Input::Person {
+    receive(world, None);
+    world.input(Input::Operator {
         who: "ann".into(),
-        order: PersonOrder::Backup { task, node: None },
+        instruction: OperatorRequest::Backup { task, node: None },
     });
     let id = world.engine.snapshot().backup_tasks[&"n1".into()].clone();
     let result = Some(result.map(String::from).map_err(String::from));
-    hear(world, Some(TaskReport { id, task, result, measured: None, began: None }));
+    receive(world, Some(TaskReport { id, task, result, measured: None, began: None }));
     world.engine.backups().backup_status().unwrap().failures
 }
 

@@ -1,7 +1,7 @@
 //! What the engine knows about a cluster's health beyond its view, because it takes the checks of a failover.
 
 use quorate_model::finding::{Code, Concern};
-use quorate_model::observation::{Certificate, ResourceState, Room};
+use quorate_model::observation::{Certificate, DiskSpace, ResourceState};
 use quorate_model::reason::Problem;
 use quorate_model::view::ClusterState;
 
@@ -60,7 +60,7 @@ impl Engine {
     }
 
     /// The plane's own certificates and state directory.
-    pub fn own_host(&self) -> (&[Certificate], Option<&Room>) {
+    pub fn own_host(&self) -> (&[Certificate], Option<&DiskSpace>) {
         (&self.plane.certificates, self.plane.disk_space.as_ref())
     }
 }

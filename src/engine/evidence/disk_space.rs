@@ -1,10 +1,10 @@
 //! Free disk space in the directories that a node or the plane depends on.
 
-use quorate_model::observation::{NodeReport, Room};
+use quorate_model::observation::{DiskSpace, NodeReport};
 use quorate_model::plan::Check;
 use quorate_model::reason::Problem;
 use quorate_model::topology::Policy;
-use quorate_model::words::{Finding, Space};
+use quorate_model::wording::{Finding, Space};
 
 use crate::handlers::Health;
 
@@ -12,17 +12,17 @@ use crate::handlers::Health;
 pub const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The free bytes that a directory needs. One without data may be on a small disk of its own.
-fn needed(space: &Room, least: u64) -> u64 {
+fn needed(space: &DiskSpace, least: u64) -> u64 {
     let has_data = matches!(&*space.what, "data" | "wal" | "tablespace");
     if has_data { least } else { least.min(space.total / 10) }
 }
 
-pub fn is_low_on_space(space: &Room, least: u64) -> bool {
+pub fn is_low_on_space(space: &DiskSpace, least: u64) -> bool {
     space.total > 0 && space.free < needed(space, least)
 }
 
 /// Whether the plane's state directory, which holds the audit log, is low on space.
-pub fn is_short(space: &Room, policy: &Policy) -> bool {
+pub fn is_short(space: &DiskSpace, policy: &Policy) -> bool {
     is_low_on_space(space, policy.constraints.disk_free_min)
 }
 
@@ -31,7 +31,7 @@ impl Health<'_> {
     /// carried out.
     pub(crate) fn plane_disk_warning(&self) -> Option<Problem> {
         let space = self.plane.disk_space.as_ref().filter(|space| is_short(space, self.policy))?;
-        Some(Problem::PlaneRoom { free: space.free, path: space.path.clone() })
+        Some(Problem::PlaneDiskSpace { free: space.free, path: space.path.clone() })
     }
 }
 
@@ -39,7 +39,7 @@ impl Health<'_> {
 pub fn enough(report: &NodeReport, least: u64) -> bool {
     let data = &report.resource;
     (data.disk_free >= least || data.disk_total == 0)
-        && !report.rooms.iter().any(|space| is_low_on_space(space, least))
+        && !report.disks.iter().any(|space| is_low_on_space(space, least))
 }
 
 /// Whether a directory of the database has no space for another WAL segment of the usual size.
@@ -47,15 +47,15 @@ pub fn is_database_full(report: &NodeReport) -> bool {
     let data = &report.resource;
     data.disk_total > 0 && data.disk_free < SEGMENT_BYTES
         || report
-            .rooms
+            .disks
             .iter()
             .any(|space| space.what != "state" && is_low_on_space(space, SEGMENT_BYTES))
 }
 
 /// The directory that is shortest of space. An older agent reports only the data directory.
 pub fn tightest(report: &NodeReport, least: u64) -> Space {
-    let over = |space: &&Room| space.free.saturating_sub(needed(space, least));
-    let known = report.rooms.iter().filter(|space| space.total > 0);
+    let over = |space: &&DiskSpace| space.free.saturating_sub(needed(space, least));
+    let known = report.disks.iter().filter(|space| space.total > 0);
     let data = &report.resource;
     match known.min_by_key(|space| (!is_low_on_space(space, least), over(space))) {
         Some(space) => Space {
@@ -80,14 +80,14 @@ pub(crate) fn check(report: &NodeReport, least: u64) -> Check {
 mod tests {
     use super::*;
 
-    fn disk_usage(what: &str, free: u64, total: u64) -> Room {
-        Room::new(what, format!("/{what}"), (free << 20, total << 20))
+    fn disk_usage(what: &str, free: u64, total: u64) -> DiskSpace {
+        DiskSpace::new(what, format!("/{what}"), (free << 20, total << 20))
     }
 
     #[test]
     fn the_directory_with_the_least_free_space_decides_and_is_named() {
         let least = 64 << 20;
-        for (rooms, holds, named) in [
+        for (disks, holds, named) in [
             (
                 vec![disk_usage("state", 900, 1_000), disk_usage("data", 70, 1_000)],
                 true,
@@ -111,7 +111,7 @@ mod tests {
             (vec![disk_usage("data", 500, 1_000), disk_usage("wal", 3, 100)], false, "wal in /wal"),
             (vec![disk_usage("state", 0, 0)], true, "unknown"),
         ] {
-            let report = NodeReport { rooms, ..quorate_model::fixtures::report("n2") };
+            let report = NodeReport { disks, ..quorate_model::fixtures::report("n2") };
             assert_eq!(enough(&report, least), holds, "{report:?}");
             let value = tightest(&report, least).found();
             assert!(value.contains(named), "{value:?}");

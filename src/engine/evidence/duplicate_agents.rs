@@ -20,7 +20,8 @@ const PROCESSES_MAX: usize = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AgentProcesses {
     /// Each process seen within `DUPLICATE_WINDOW`, and when; newest last.
-    heard: Vec<(u64, Timestamp)>,
+    #[serde(rename = "heard")]
+    last_seen: Vec<(u64, Timestamp)>,
     returns: u32,
     returned: Timestamp,
 }
@@ -28,22 +29,22 @@ pub(crate) struct AgentProcesses {
 impl AgentProcesses {
     /// Records a report's sender, whether or not the report is accepted.
     pub(crate) fn receive(&mut self, now: Timestamp, process: u64) {
-        if let Some((last, at)) = self.heard.last_mut()
+        if let Some((last, at)) = self.last_seen.last_mut()
             && *last == process
         {
             *at = now;
             return;
         }
-        self.heard.retain(|(_, at)| now.since(*at) <= DUPLICATE_WINDOW);
-        if let Some(at) = self.heard.iter().position(|(p, _)| *p == process) {
-            self.heard.remove(at);
+        self.last_seen.retain(|(_, at)| now.since(*at) <= DUPLICATE_WINDOW);
+        if let Some(at) = self.last_seen.iter().position(|(p, _)| *p == process) {
+            self.last_seen.remove(at);
             let soon = now.since(self.returned) <= DUPLICATE_WINDOW;
             self.returns = if soon { self.returns.saturating_add(1) } else { 1 };
             self.returned = now;
-        } else if self.heard.len() == PROCESSES_MAX {
-            self.heard.remove(0);
+        } else if self.last_seen.len() == PROCESSES_MAX {
+            self.last_seen.remove(0);
         }
-        self.heard.push((process, now));
+        self.last_seen.push((process, now));
     }
 
     /// Whether more than one process reports as this node.

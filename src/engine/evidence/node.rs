@@ -31,7 +31,8 @@ const BACKLOG: Span = Span::millis(400);
 pub(crate) struct NodeEvidence {
     pub(crate) detector: Detector,
     pub(crate) report: Option<NodeReport>,
-    pub(crate) heard: Option<Timestamp>,
+    #[serde(rename = "heard")]
+    pub(crate) last_seen: Option<Timestamp>,
     /// When the report that arrived at that time was sent, by the agent's clock.
     #[serde(default)]
     last_sent: Option<WallTime>,
@@ -79,10 +80,10 @@ impl NodeEvidence {
         Self {
             detector: Detector::new(detection.clone()),
             report: None,
-            heard: None,
+            last_seen: None,
             last_sent: None,
             verdict: Verdict::Unknown,
-            why: NodeReason::NeverHeard,
+            why: NodeReason::NeverSeen,
             lags: VecDeque::with_capacity(LAGS_MAX),
             lag_at: Timestamp(0),
             latencies: Latencies::new(),
@@ -127,7 +128,7 @@ impl NodeEvidence {
                 self.back_since = Some(now);
             }
             self.detector.heartbeat(now);
-            (self.heard, self.last_sent) = (Some(now), Some(report.sent));
+            (self.last_seen, self.last_sent) = (Some(now), Some(report.sent));
         }
         let server = report.pids.postmaster;
         if server.is_some() && self.report.as_ref().is_some_and(|r| r.pids.postmaster != server) {
@@ -163,7 +164,7 @@ impl NodeEvidence {
         now: Timestamp,
         resumed: Timestamp,
     ) -> bool {
-        let is_delayed = self.heard.zip(self.last_sent).is_some_and(|(arrived, sent)| {
+        let is_delayed = self.last_seen.zip(self.last_sent).is_some_and(|(arrived, sent)| {
             sent < report.sent && now.since(arrived) > sent.until(report.sent) + crate::STALL
         });
         now.since(resumed) < if is_delayed { FIRST_REPORT_TIMEOUT } else { BACKLOG }
@@ -173,7 +174,7 @@ impl NodeEvidence {
     /// stands until silence can be assessed again.
     pub(crate) fn is_silent_since_stall(&self, now: Timestamp, started: Timestamp) -> bool {
         self.verdict.is_suspect_or_failed()
-            && self.heard.is_some_and(|reported| reported < started)
+            && self.last_seen.is_some_and(|reported| reported < started)
             && now.since(started) < FIRST_REPORT_TIMEOUT
     }
 
@@ -189,7 +190,7 @@ impl NodeEvidence {
     }
 
     pub(crate) fn age(&self, now: Timestamp) -> Option<Span> {
-        self.heard.map(|reported| now.since(reported))
+        self.last_seen.map(|reported| now.since(reported))
     }
     pub(crate) fn phi_milli(&self, now: Timestamp) -> u64 {
         self.detector.phi_milli(now)
@@ -226,7 +227,7 @@ impl NodeEvidence {
             {
                 (Verdict::Failed, silent(None, (sees, of)))
             } else {
-                (Verdict::Unknown, NodeReason::NeverHeard)
+                (Verdict::Unknown, NodeReason::NeverSeen)
             };
         };
         let silence = self.detector.silence(now);

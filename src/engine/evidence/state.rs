@@ -5,7 +5,7 @@ use quorate_model::event::EventFacts;
 use quorate_model::message::{Kind, Message, message};
 use quorate_model::observation::{Blocked, NodeReport, ResourceState};
 use quorate_model::reason::{
-    Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted,
+    LastLease, LastWrites, NodeReason, NodeWarning, Problem, StateReason, Unaccounted,
 };
 use quorate_model::topology::Strategy;
 use quorate_model::view::{ClusterState, Verdict};
@@ -135,13 +135,13 @@ impl Assessor<'_> {
             let evidence = &self.nodes[&primary];
             if let Some(holding) = evidence.report.as_ref().and_then(|r| r.holding.as_ref()) {
                 self.last_primary.sync = Some(holding.sync.clone());
-                self.last_primary.warning = holding.doubt.clone();
+                self.last_primary.warning = holding.durability_warning.clone();
             }
             self.last_primary.seen_healthy |=
                 evidence.report.as_ref().is_some_and(|r| r.holding.is_some())
                     && evidence.verdict == Verdict::Healthy;
             if let Some(reported) = evidence
-                .heard
+                .last_seen
                 .filter(|_| evidence.report.as_ref().is_some_and(|r| r.holding.is_some()))
             {
                 self.last_primary.last_writable = reported;
@@ -207,13 +207,13 @@ impl Assessor<'_> {
         let (Some(own), theirs) = (serving(node), primary.and_then(serving)) else { return why };
         let mut list = match why {
             NodeReason::Well => vec![],
-            NodeReason::Chores { list } => list,
+            NodeReason::Warnings { list } => list,
             other => return other,
         };
         let (less, lines) = (own.preloads_less(theirs), own.offers_less(theirs));
-        list.extend((!less.is_empty()).then(|| Chore::Preloads { less, node: node.clone() }));
-        list.extend((!lines.is_empty()).then(|| Chore::Lacks { lines, node: node.clone() }));
-        if list.is_empty() { NodeReason::Well } else { NodeReason::Chores { list } }
+        list.extend((!less.is_empty()).then(|| NodeWarning::Preloads { less, node: node.clone() }));
+        list.extend((!lines.is_empty()).then(|| NodeWarning::Lacks { lines, node: node.clone() }));
+        if list.is_empty() { NodeReason::Well } else { NodeReason::Warnings { list } }
     }
 
     pub(crate) fn update_verdicts(&mut self, decision: &mut DecisionBuilder) {
@@ -256,18 +256,18 @@ impl Assessor<'_> {
             if let Some(stuck) = stuck.filter(|_| verdict != Verdict::Failed) {
                 (verdict, why) = (Verdict::Failed, NodeReason::Stuck { lasts: stuck });
             }
-            if let Some((deaf, again)) =
+            if let Some((receives_no_wal, again)) =
                 self.sharing().unresponsive_for(&node).filter(|_| !verdict.is_suspect_or_failed())
             {
                 let word = if again { Verdict::Degraded } else { Verdict::Failed };
-                (verdict, why) = (word, NodeReason::Deaf { lasts: deaf, again });
+                (verdict, why) = (word, NodeReason::Unresponsive { lasts: receives_no_wal, again });
             }
             // When a partition ends, the reports that it held up arrive first.
             let holding = self.nodes[&node].report.as_ref().and_then(|r| r.holding.as_ref());
             let is_replaced = !is_primary && holding.is_some_and(|h| h.epoch < self.durable.epoch);
             if is_replaced && verdict == Verdict::Healthy && !self.evidence().shares_traffic() {
                 let outdated = "its last report is from before it was replaced as primary";
-                (verdict, why) = (Verdict::Degraded, NodeReason::Words(outdated.into()));
+                (verdict, why) = (Verdict::Degraded, NodeReason::Text(outdated.into()));
             }
             if !is_primary {
                 why = self.compare_with_primary(&node, primary.as_ref(), why);
@@ -344,7 +344,7 @@ impl Assessor<'_> {
     /// A rogue primary, or a copy of a node's database, that accepts writes without the lease.
     fn second_writer(&self) -> Option<StateReason> {
         let is_rogue = |r: &NodeReport| {
-            matches!(r.data_fault, Some(DataFault::Stray { .. }))
+            matches!(r.data_fault, Some(DataFault::RoguePrimary { .. }))
                 && r.resource.state == ResourceState::Primary
         };
         let writer =
@@ -355,7 +355,7 @@ impl Assessor<'_> {
 
     fn conclude_cluster(&self) -> (ClusterState, StateReason) {
         if self.nodes.values().all(|m| m.report.is_none()) {
-            return (ClusterState::Unknown, StateReason::NobodyHeard);
+            return (ClusterState::Unknown, StateReason::NoneSeen);
         }
         if self.evidence().shares_traffic() {
             return self.health().conclude_sharing();
@@ -367,7 +367,7 @@ impl Assessor<'_> {
             && primary.as_ref().is_none_or(|p| self.nodes[p].report.is_none())
             && unreported()
         {
-            return (ClusterState::Unknown, StateReason::NotAllHeard);
+            return (ClusterState::Unknown, StateReason::NotAllSeen);
         }
         let unowned = |m: &&NodeEvidence| m.report.as_ref().is_some_and(|r| r.beside == "primary");
         let beside =
@@ -383,7 +383,7 @@ impl Assessor<'_> {
             observers::votes(self.cluster, self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
         };
         // A plane that started during a partition knows no less than one that lost the primary in it.
-        let is_unheard = evidence.why == NodeReason::NeverHeard
+        let is_unheard = evidence.why == NodeReason::NeverSeen
             && sees(&primary)
             && self.lease_left() != LastLease::Over;
         let is_suspect = evidence.verdict == Verdict::Suspect || is_unheard;
@@ -398,7 +398,7 @@ impl Assessor<'_> {
         }
         if let Some(why) = self.redis().hung_redis(&primary) {
             let why = message!("Redis on {primary} accepts no writes").because(why);
-            return (ClusterState::Critical, StateReason::Words(why));
+            return (ClusterState::Critical, StateReason::Text(why));
         }
         if is_suspect {
             // If its agent still reports, it is the server that does not respond.
@@ -407,12 +407,12 @@ impl Assessor<'_> {
         }
         // An agent that has just restarted has not checked its server yet, which goes on under the lease.
         let was_serving = matches!(*self.state, ClusterState::Healthy | ClusterState::Degraded);
-        if evidence.why == NodeReason::NotLookedAt
+        if evidence.why == NodeReason::NotChecked
             && was_serving
             && self.evidence().has_fresh_report(&primary)
             && !self.evidence().lease_is_over()
         {
-            let because = Some(NodeReason::Words("its agent has restarted".into()));
+            let because = Some(NodeReason::Text("its agent has restarted".into()));
             return (ClusterState::Degraded, StateReason::Suspect { node: primary, because });
         }
         let holding = evidence
@@ -455,14 +455,14 @@ impl Assessor<'_> {
                 _ => LastWrites::Until,
             };
             let message = report.map_or(String::new(), |r| r.complaint.clone());
-            let why = StateReason::NoLease { node: primary, writes, said: message };
+            let why = StateReason::NoLease { node: primary, writes, reported: message };
             return (ClusterState::Critical, why);
         };
         if let Some(message) = connection_refusal(report) {
             let message = message.to_owned();
             return (
                 ClusterState::Critical,
-                StateReason::LetsNobodyIn { node: primary, said: message },
+                StateReason::LetsNobodyIn { node: primary, reported: message },
             );
         }
         if let Some(why) = self.second_writer() {
@@ -480,8 +480,8 @@ impl Assessor<'_> {
         let (stalled, confirming): (Vec<_>, Vec<_>) =
             streaming.map(|s| &s.node).partition(|node| report.resource.stalled.contains(node));
         let confirming = confirming.len();
-        let doubts = report.holding.as_ref().map(|h| &h.doubt);
-        let warning = doubts.and_then(|d| d.why.as_ref());
+        let durability_warnings = report.holding.as_ref().map(|h| &h.durability_warning);
+        let warning = durability_warnings.and_then(|d| d.why.as_ref());
         let unaccounted = |why: &Message| Unaccounted { node: primary.clone(), why: why.clone() };
         // A change of its settings makes a standby reconnect, which no client notices.
         let is_recent = |since: Timestamp| self.now.since(since) < RECONNECTS_WITHIN;
@@ -502,7 +502,8 @@ impl Assessor<'_> {
             let coming = self.evidence().fresh_reports().find(comes);
             // A warning inherited from the previous epoch does not mean that commits skip the wait,
             // and neither does a wait that a client has given up.
-            let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
+            let own =
+                durability_warnings.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
             let own = own.filter(|why| !why.is(Kind::CancelledWait));
             let why = StateReason::CommitsWait {
                 streaming: confirming,
@@ -514,7 +515,7 @@ impl Assessor<'_> {
             return (ClusterState::Critical, why);
         }
         if let Some(why) = self.redis().redis_outage(&primary) {
-            return (ClusterState::Critical, StateReason::Words(why));
+            return (ClusterState::Critical, StateReason::Text(why));
         }
         if let Some(why) = self.health().fewer_acknowledge(report) {
             return (ClusterState::Degraded, why);
@@ -535,11 +536,12 @@ impl Assessor<'_> {
             return (ClusterState::Degraded, why);
         }
         if let Some(lost) = self.health().lost_protection(report) {
-            let own = doubts.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
+            let own =
+                durability_warnings.filter(|d| d.why != d.inherited).and_then(|d| d.why.as_ref());
             let nodes = self.health().unhealthy_nodes().map(|node| node.message());
             let own = own.map(|why| unaccounted(why).message());
             let all = [lost.message()].into_iter().chain(own).chain(nodes);
-            return (ClusterState::Degraded, StateReason::Words(all.collect()));
+            return (ClusterState::Degraded, StateReason::Text(all.collect()));
         }
         if let Some(why) = warning {
             return (ClusterState::Degraded, StateReason::Unaccounted(unaccounted(why)));
@@ -555,9 +557,9 @@ impl Assessor<'_> {
         let warnings = self.health().warnings(&primary);
         if !warnings.is_empty() {
             let all = warnings.iter().map(|one| &one.problem).chain(&list);
-            (ClusterState::Degraded, StateReason::Words(all.map(Problem::message).collect()))
+            (ClusterState::Degraded, StateReason::Text(all.map(Problem::message).collect()))
         } else if list.is_empty() && !self.evidence().database().durable_writes {
-            (ClusterState::Healthy, StateReason::Words("all nodes are healthy".into()))
+            (ClusterState::Healthy, StateReason::Text("all nodes are healthy".into()))
         } else if list.is_empty() {
             (ClusterState::Healthy, StateReason::Well)
         } else {
@@ -636,14 +638,14 @@ impl Health<'_> {
         if let Some((node, report)) = mute {
             let node = node.clone();
             let message = report.complaint.clone();
-            return Some(StateReason::CannotSave { node, said: message });
+            return Some(StateReason::CannotSave { node, reported: message });
         }
         let least = self.policy.constraints.disk_free_min;
-        let tight = speak().find(|(_, r)| !r.rooms.is_empty() && !disk_space::enough(r, least));
+        let tight = speak().find(|(_, r)| !r.disks.is_empty() && !disk_space::enough(r, least));
         tight.map(|(node, report)| {
             let space = disk_space::tightest(report, least);
             let (found, wanted) = (space.found(), space.wanted());
-            StateReason::ShortOfRoom { node: node.clone(), found, wanted }
+            StateReason::ShortOfSpace { node: node.clone(), found, wanted }
         })
     }
 

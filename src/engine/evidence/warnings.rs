@@ -7,7 +7,7 @@ use quorate_model::finding::{Code, Concern};
 use quorate_model::observation::NodeReport;
 use quorate_model::readiness::Slot;
 use quorate_model::reason::Problem;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{NodeId, Span};
 
 use crate::handlers::{Health, Planner, Ranking};

@@ -2,7 +2,7 @@
 //! its own agents, so the plane carries the request and the answers between them, in `Peers`.
 
 use quorate_model::NodeId;
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::link::PeerPooler;
 use quorate_model::plan::{PlanKind, Step, StepKind};
 use quorate_model::route::Pause;
@@ -71,12 +71,14 @@ impl Engine {
         for (node, pooler) in self.diverted() {
             let plan = plan.clone();
             let id = format!("{}/peer/{}/{is_needed}", self.cluster.cluster_id, plan.short());
-            let order = match pooler.pause.filter(|(paused, _)| *paused == plan) {
-                None if *is_needed => Order::PauseForPeer { plan },
-                Some((_, Pause::Draining | Pause::Paused)) if !is_needed => Order::Unpause { plan },
+            let instruction = match pooler.pause.filter(|(paused, _)| *paused == plan) {
+                None if *is_needed => Instruction::PauseForPeer { plan },
+                Some((_, Pause::Draining | Pause::Paused)) if !is_needed => {
+                    Instruction::Unpause { plan }
+                }
                 _ => continue,
             };
-            decision.repeat(node.clone(), Command { id, order });
+            decision.repeat(node.clone(), Command { id, instruction });
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use quorate_model::NodeId;
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::message::{Message, message};
 use quorate_model::pooler_ip::{AddressReport, Reach, reach_of};
 use quorate_model::route::{Route, RouteState, RouteStatus};
@@ -78,7 +78,10 @@ impl<'a> Routing<'a> {
             if addresses.any(|own| own.is_drained != is_drained) {
                 let verb = if is_drained { "drain" } else { "undrain" };
                 let id = format!("{}/{verb}/{}", self.cluster.cluster_id, report.sequence);
-                decision.repeat(node.clone(), Command { id, order: Order::Drain { is_drained } });
+                decision.repeat(
+                    node.clone(),
+                    Command { id, instruction: Instruction::Drain { is_drained } },
+                );
             }
         }
     }

@@ -1,13 +1,13 @@
 //! The steps that take clients along: pausing the poolers, and waiting for the routes. The agents make the
 //! updates on their own; the engine only compares their reports with the primary.
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::link::{Diversion, PeerPooler};
 use quorate_model::message::{Message, message};
 use quorate_model::plan::{PlanKind, Step, StepKind};
 use quorate_model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
 use quorate_model::view::Verdict;
-use quorate_model::words::{Progress, joined};
+use quorate_model::wording::{Progress, joined};
 use quorate_model::{NodeId, Span, freshness, rules};
 
 use super::run::step_id;
@@ -245,15 +245,15 @@ impl<'a> Routing<'a> {
             .collect();
         match open.is_empty() {
             true if self.evidence().is_service() => {
-                StepStatus::Done(Progress::Doing { said: "HAProxy has the new weights".into() })
+                StepStatus::Done(Progress::Doing { reported: "HAProxy has the new weights".into() })
             }
             true => StepStatus::Done(Progress::Doing {
-                said: format!(
+                reported: format!(
                     "a write through each route reached {}",
                     self.diversion().to.map_or(to.to_string(), |peer| peer.to_string())
                 ),
             }),
-            false => StepStatus::Running(Progress::Doing { said: joined(&open, "; ") }),
+            false => StepStatus::Running(Progress::Doing { reported: joined(&open, "; ") }),
         }
     }
 
@@ -272,7 +272,7 @@ impl<'a> Routing<'a> {
     /// `others` are the poolers of other clusters that it has to wait for too.
     pub(crate) fn pause_step(&self, run: &Run, others: &[PeerPooler]) -> StepStatus {
         let open = self.unpaused(run);
-        let say = |message: String| Progress::Doing { said: message };
+        let say = |message: String| Progress::Doing { reported: message };
         let is_late = run
             .steps
             .iter()
@@ -324,10 +324,13 @@ impl<'a> Routing<'a> {
                 serde_json::json!({"plan": run.digest.as_str()}),
             );
         }
-        let order =
-            Order::Pause { plan: Box::new(run.plan.clone()), approvals: run.approvals.clone() };
+        let instruction = Instruction::Pause {
+            plan: Box::new(run.plan.clone()),
+            approvals: run.approvals.clone(),
+        };
         for node in nodes {
-            decision.repeat(node.clone(), Command { id: id.clone(), order: order.clone() });
+            decision
+                .repeat(node.clone(), Command { id: id.clone(), instruction: instruction.clone() });
         }
     }
 
@@ -357,7 +360,7 @@ impl<'a> Routing<'a> {
             );
             decision.repeat(
                 report.member.node.clone(),
-                Command { id, order: Order::Unpause { plan: ended.plan.clone() } },
+                Command { id, instruction: Instruction::Unpause { plan: ended.plan.clone() } },
             );
         }
     }

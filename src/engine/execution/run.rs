@@ -2,12 +2,12 @@
 //! from the agents' reports, so a plane that restarts during a run continues it.
 
 use quorate_model::approval::Authority;
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::event::{EventFacts, Loss, PlanEnd};
 use quorate_model::observation::{ArmedFacts, ArmedStage, NodeReport};
 use quorate_model::plan::{Approval, Plan, PlanKind, StepKind};
 use quorate_model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
-use quorate_model::words::{Proof, mark, troubled_slots};
+use quorate_model::wording::{Proof, mark, troubled_slots};
 use quorate_model::{Digest, NodeId, Span, Timestamp, rules};
 
 use super::verification::confidence;
@@ -119,7 +119,7 @@ impl Runner<'_> {
             known_from: known_from.unwrap_or(now),
             attempts: 0,
             sent: Timestamp(0),
-            doubted: None,
+            had_warning: None,
             replays: None,
         };
         self.ranking().add_late_transfer(&mut run);
@@ -269,7 +269,7 @@ impl Runner<'_> {
             text,
             serde_json::Value::Null,
         );
-        decision.command(node, Command { id, order: Order::Disarm { plan } });
+        decision.command(node, Command { id, instruction: Instruction::Disarm { plan } });
     }
 
     /// Sends a step's command to one node. Only the first attempt is recorded.
@@ -279,20 +279,20 @@ impl Runner<'_> {
         run: &mut Run,
         kind: StepKind,
         node: NodeId,
-        order: Order,
+        instruction: Instruction,
     ) {
         run.count_attempt(self.now);
         let id = format!("{}/{}", step_id(run, kind), run.attempts);
         if run.attempts > 1 {
-            return decision.repeat(node, Command { id, order });
+            return decision.repeat(node, Command { id, instruction });
         }
-        let what = match &order {
-            Order::Demote { .. } if self.evidence().database().demotes_in_place => {
+        let what = match &instruction {
+            Instruction::Demote { .. } if self.evidence().database().demotes_in_place => {
                 "become a replica"
             }
-            Order::Demote { .. } => "stop its server",
-            Order::Arm { .. } => "take over as primary",
-            Order::Checkpoint => "run a checkpoint",
+            Instruction::Demote { .. } => "stop its server",
+            Instruction::Arm { .. } => "take over as primary",
+            Instruction::Checkpoint => "run a checkpoint",
             _ => "run a test write",
         };
         let text = format!("{node} was told to {what} (command {id})");
@@ -304,7 +304,7 @@ impl Runner<'_> {
             text,
             serde_json::json!({"plan": run.digest.as_str()}),
         );
-        decision.command(node, Command { id, order });
+        decision.command(node, Command { id, instruction });
     }
 
     pub(crate) fn command_refused(
@@ -341,7 +341,7 @@ impl Runner<'_> {
                 let pauses = 1 << self.attempts.refused_in_a_row.min(6);
                 self.triggers.retry_at = self.now + Span(RETRY_AFTER.0 * pauses);
                 let text = format!("{why} ({} times in a row)", self.attempts.refused_in_a_row);
-                self.phases().enter(decision, rules::ABANDONED, Phase::NeedsPerson, text);
+                self.phases().enter(decision, rules::ABANDONED, Phase::NeedsOperator, text);
             }
         } else {
             self.durable.run = Some(run);
@@ -373,7 +373,9 @@ impl Runner<'_> {
             (true, Some(_)) => (rules::NOT_ROUTED, Outcome::NotRouted),
             (false, _) => (rules::UNPROVED, Outcome::Unproved),
         };
-        parts.extend(unrouted.map(|step| Proof::Unrouted { said: step.found.clone() }.part(false)));
+        parts.extend(
+            unrouted.map(|step| Proof::Unrouted { reported: step.found.clone() }.part(false)),
+        );
         // The cluster needs no operator because of a slot, so the outcome stands.
         parts.extend(self.ranking().slots_part(&run, loss.as_ref()));
         parts.extend(self.evidence().unlogged_part(&run));
@@ -498,7 +500,7 @@ impl Runner<'_> {
         self.triggers.retry_at = self.now + RETRY_AFTER;
         self.phases().set_phase(match outcome {
             Outcome::Verified => Phase::Stabilising,
-            Outcome::Unproved | Outcome::Unknown | Outcome::NotRouted => Phase::NeedsPerson,
+            Outcome::Unproved | Outcome::Unknown | Outcome::NotRouted => Phase::NeedsOperator,
             Outcome::Aborted => Phase::Aborted,
             Outcome::RolledBack => Phase::RolledBack,
         });

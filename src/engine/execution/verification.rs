@@ -2,11 +2,11 @@
 
 use quorate_model::Span;
 use quorate_model::injected_bugs::{Bug, planted};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::{Checkpoint, NodeReport, ResourceState, WriteProof};
 use quorate_model::plan::{PlanKind, StepKind};
 use quorate_model::topology::Strategy;
-use quorate_model::words::{Part, PartName, Proof, is_proved, slot_problem};
+use quorate_model::wording::{Part, PartName, Proof, is_proved, slot_problem};
 
 use super::run::step_id;
 use crate::handlers::{Evidence, Verifier};
@@ -62,9 +62,9 @@ impl Verifier<'_> {
         let won = self.evidence().armed(run).and_then(|a| a.epoch);
         let its_line = won.is_some_and(|epoch| epoch.0 == timeline);
         // An accepted loss stays unknown, but does not fail the run.
-        let is_accepted = |loss: &LossAccount| {
+        let is_accepted = |loss: &LossAssessment| {
             let is_signed = run.plan.accept_unknown_loss;
-            is_signed && matches!(loss, LossAccount::Unknown { .. })
+            is_signed && matches!(loss, LossAssessment::Unknown { .. })
                 || self.evidence().policy_accepts(loss)
         };
         // The routes have their own time limits.
@@ -88,7 +88,7 @@ impl Verifier<'_> {
                         .map_or(loss.clone(), |each| each.overall()),
                 }
                 .part(loss.within(run.plan.max_loss_bytes) || is_accepted(loss)),
-                None => Proof::NoAccount.part(false),
+                None => Proof::NoAssessment.part(false),
             },
         ];
         parts.extend(self.proof_of(run, report).map(|written| written.part(true)));
@@ -122,7 +122,7 @@ impl Verifier<'_> {
             self.test_write_part(report),
         ];
         parts.extend(
-            unrouted.map(|route| Proof::Unrouted { said: route.message().into() }.part(false)),
+            unrouted.map(|route| Proof::Unrouted { reported: route.message().into() }.part(false)),
         );
         let outage = self.redis().redis_outage(&report.member.node);
         parts.extend(outage.map(|why| Proof::RedisReadOnly { why: why.into() }.part(false)));
@@ -154,8 +154,10 @@ impl Verifier<'_> {
     }
 
     fn loss_part(&self, report: &NodeReport) -> Part {
-        if let Some(message) = report.holding.as_ref().and_then(|h| h.doubt.why.clone()) {
-            return Proof::Doubted { said: message.into() }.part(false);
+        if let Some(message) =
+            report.holding.as_ref().and_then(|h| h.durability_warning.why.clone())
+        {
+            return Proof::WithWarning { reported: message.into() }.part(false);
         }
         let last = self.durable.last_run.as_ref();
         let Some((loss, plan)) = last.and_then(|r| Some((r.rpo.clone()?, r.plan.clone()))) else {
@@ -180,7 +182,7 @@ impl Verifier<'_> {
                 real(report, Proof::Written { took: proof.took, at: Some(proof.at) }).part(true)
             }
             (_, Some(refused)) if refused.asked == *asked => {
-                Proof::WriteRefused { at: refused.at, said: refused.why.clone() }.part(false)
+                Proof::WriteRefused { at: refused.at, reported: refused.why.clone() }.part(false)
             }
             _ => Proof::NotBack.part(false),
         }
@@ -215,10 +217,10 @@ mod tests {
 
     #[test]
     fn an_unknown_loss_or_a_failed_route_lowers_the_confidence() {
-        use quorate_model::words::mark;
+        use quorate_model::wording::mark;
         let written = Proof::Written { took: Span::ZERO, at: None }.part(true);
-        let unknown = Proof::Lost { loss: LossAccount::unknown(String::new()) }.part(true);
-        let unrouted = Proof::Unrouted { said: String::new() }.part(false);
+        let unknown = Proof::Lost { loss: LossAssessment::unknown(String::new()) }.part(true);
+        let unrouted = Proof::Unrouted { reported: String::new() }.part(false);
         assert_eq!([&written, &unknown, &unrouted].map(mark), ["✓", "?", "✗"]);
         assert_eq!(confidence(&[written.clone(), unknown]), 30);
         assert_eq!(confidence(&[written, unrouted]), 15);

@@ -23,7 +23,7 @@ pub use backtest::compare;
 use quorate_config::Problem;
 use quorate_model::record::Record;
 use quorate_model::{Digest, Timestamp, WallTime};
-pub use replay::{Replayed, calm_before, views};
+pub use replay::{Replayed, steady_before, views};
 pub use replay::{Views, replay};
 use serde::{Deserialize, Serialize};
 

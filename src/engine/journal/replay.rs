@@ -244,7 +244,7 @@ pub fn views(entries: &[Entry], build: &str, moments: &[WallTime]) -> Views {
 
 /// The engine at the last steady moment before `until`, with a primary and no suspect or failed
 /// node.
-pub fn calm_before(entries: &[Entry], build: &str, until: Timestamp) -> Option<Engine> {
+pub fn steady_before(entries: &[Entry], build: &str, until: Timestamp) -> Option<Engine> {
     let steady = |engine: &Engine| {
         let view = engine.view();
         view.phase.phase == Phase::Steady

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model::Digest;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 
 use crate::{Engine, Input, Snapshot};
 
@@ -46,8 +46,9 @@ fn named_plan(input: &mut Input) -> Option<&mut Digest> {
         Input::Report(report) => report.armed.as_mut().map(|armed| &mut armed.plan),
         Input::Authorized { plan, .. }
         | Input::Deadline { plan, .. }
-        | Input::Person {
-            order: PersonOrder::Execute { plan, .. } | PersonOrder::Dismiss { plan, .. },
+        | Input::Operator {
+            instruction:
+                OperatorRequest::Execute { plan, .. } | OperatorRequest::Dismiss { plan, .. },
             ..
         } => Some(plan),
         _ => None,

@@ -13,7 +13,7 @@ pub(crate) fn migrate(line: &mut Value) {
             ("refused_in_a_row", json!(0)),
             ("verify_asked", json!("")),
             ("epoch_since", engine.get("started").cloned().unwrap_or_default()),
-            ("last_doubt", json!(quorate_model::loss::Doubt::default())),
+            ("last_doubt", json!(quorate_model::loss::DurabilityWarning::default())),
             ("stalemate", json!(crate::planning::stalemate::Stalemate::default())),
             ("withheld", json!({})),
         ];

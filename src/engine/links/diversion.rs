@@ -5,7 +5,7 @@ use quorate_model::link::{Divert, Link, LinkReport, LinkState, LinkStatus, Peers
 use quorate_model::plan::StepKind;
 use quorate_model::topology::Cluster;
 use quorate_model::view::{ClusterView, RunView, StepState};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use super::end;
 

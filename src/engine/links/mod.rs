@@ -9,7 +9,7 @@ use quorate_model::constraints::Resides;
 use quorate_model::flows::Flow;
 use quorate_model::incident::{Incident, IncidentStatus};
 use quorate_model::link::{Link, LinkReport, LinkState, LinkStatus};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::message::{Message, message};
 use quorate_model::observation::ResourceState;
 use quorate_model::text::counted;
@@ -204,7 +204,7 @@ pub fn lasting_loss(view: &ClusterView) -> Option<WallTime> {
 /// When the cluster last may have lost commits, which a link skips without an error.
 fn last_loss(view: &ClusterView, counts: fn(&&Incident) -> bool) -> Option<WallTime> {
     let is_loss =
-        |loss: Option<&LossAccount>| !matches!(loss, None | Some(LossAccount::None { .. }));
+        |loss: Option<&LossAssessment>| !matches!(loss, None | Some(LossAssessment::None { .. }));
     let run = view.run.iter().filter(|run| {
         !run.body.kind.is_planned()
             && is_loss(run.losses.as_ref().map(|each| &each.postgres).or(run.rpo.as_ref()))

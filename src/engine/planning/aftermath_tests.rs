@@ -121,7 +121,7 @@ fn a_failover_goes_ahead_and_says_that_writes_will_not_return() {
     let what = Proposal { accept_unknown_loss: true, ..Proposal::default() };
     let plan = world.engine.planner().draft(&PlanRequest::of("ann", what)).unwrap();
     assert!(plan.blast_radius[0].starts_with("writes will not return"), "{:?}", plan.blast_radius);
-    let options = &world.engine.view().phase.ways_out;
+    let options = &world.engine.view().phase.recovery_options;
     let moves = Vec::from_iter(options.iter().filter(|option| option.loss.is_some()));
     assert!(
         !moves.is_empty() && moves.iter().all(|option| option.needs_first.is_some()),
@@ -225,7 +225,7 @@ fn the_only_voter_after_an_override_is_advised_to_resume_and_commits_alone() {
         }
         world.pass(100);
     }
-    let first = &world.engine.view().phase.ways_out[0];
+    let first = &world.engine.view().phase.recovery_options[0];
     assert!(
         matches!(&first.act, Act::Propose(what) if what.resume && what.accept_unknown_loss),
         "{first:#?}"

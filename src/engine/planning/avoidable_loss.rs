@@ -91,7 +91,7 @@ mod tests {
     use quorate_model::observation::NodeReport;
     use quorate_model::plan::Proposal;
     use quorate_model::topology::Strategy;
-    use quorate_model::words::{Moved, Refusal};
+    use quorate_model::wording::{Moved, Refusal};
 
     /// Gives the cluster something that a role change from n1 to n2 loses.
     fn stage(world: &mut World, kind: LossKind) {

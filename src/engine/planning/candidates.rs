@@ -7,7 +7,7 @@ use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{Candidate, Check};
 use quorate_model::topology::{Node, Role};
 use quorate_model::view::Verdict;
-use quorate_model::words::{CheckName, Finding};
+use quorate_model::wording::{CheckName, Finding};
 use quorate_model::{NodeId, Position, Span};
 
 use super::readiness;
@@ -220,7 +220,7 @@ impl Ranking<'_> {
     /// which may be measured against a node that never returns. So may the timeline of a database that
     /// can restart from an older snapshot.
     pub(crate) fn is_waived_by_accepted_loss(&self, check: &Check) -> bool {
-        use CheckName::{Lag, Redis, Refusals, Synced, Timeline};
+        use quorate_model::wording::CheckName::{Lag, Redis, Refusals, Synced, Timeline};
         matches!(check.name, Refusals | Lag | Synced | Redis)
             || check.name == Timeline && !self.evidence().database().durable_writes
     }
@@ -272,7 +272,7 @@ impl Ranking<'_> {
         let mut checks = vec![
             match (node.role, report.map(|r| &r.resource.state)) {
                 (Role::Witness, _) => Finding::Witness.check(false),
-                (_, None | Some(ResourceState::Unknown)) => Finding::NotLookedAt.check(false),
+                (_, None | Some(ResourceState::Unknown)) => Finding::NotChecked.check(false),
                 (_, Some(state)) if is_empty(state) => Finding::Empty.check(false),
                 _ => Finding::HoldsData.check(true),
             },
@@ -342,14 +342,14 @@ impl Ranking<'_> {
             measured(refuses);
         }
         if runs && !resource.refuses.is_empty() {
-            measured(Finding::RefusesAgent { said: resource.refuses.to_string() }.check(false));
+            measured(Finding::RefusesAgent { reported: resource.refuses.to_string() }.check(false));
         }
         readiness::guard_and_certificate_checks(report).for_each(&mut measured);
         let stalled = resource.strain.stuck_volume();
         if let Some(message) =
             report.unfit().next().map(ToString::to_string).or(stalled.map(ToString::to_string))
         {
-            measured(Finding::Unfit { said: message }.check(false));
+            measured(Finding::Unfit { reported: message }.check(false));
         }
         measured(disk_space::check(report, self.policy.constraints.disk_free_min));
         let major = |version: &str| version.split(['.', ' ']).next().unwrap_or_default().to_owned();
@@ -380,7 +380,7 @@ impl Ranking<'_> {
 /// The checks that block a switchover but are not worth an outage. A failover waives them if no
 /// other node is eligible.
 pub(crate) fn is_waived_in_outage(check: &Check) -> bool {
-    use CheckName::{
+    use quorate_model::wording::CheckName::{
         Certificate, Connections, CrashLoop, Drained, Followed, Guard, Libraries, Prepared, Redis,
         Replays, Writes,
     };
@@ -403,7 +403,7 @@ pub(crate) fn is_waived_in_outage(check: &Check) -> bool {
 /// Checks that the node's last report is fresh.
 pub(crate) fn freshness_check(age: Option<Span>) -> Check {
     match age {
-        Some(age) if age <= FRESH => Finding::Heard.check(true),
+        Some(age) if age <= FRESH => Finding::LastSeen.check(true),
         age => Finding::Silent { age }.check(false),
     }
 }
@@ -419,7 +419,7 @@ pub(crate) fn votes_check(report: &NodeReport) -> Check {
     match (report.vote.votes, report.cannot_save()) {
         (true, _) => Finding::Votes.check(true),
         (false, true) => Finding::CannotSave.check(false),
-        (false, false) => Finding::Stranger.check(false),
+        (false, false) => Finding::UnknownIdentity.check(false),
     }
 }
 

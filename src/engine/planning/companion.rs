@@ -4,12 +4,12 @@
 use quorate_model::NodeId;
 use quorate_model::database::{Companion, Losses};
 use quorate_model::finding::Code;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::message::{Message, message};
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{Check, PlanKind};
 use quorate_model::reason::Problem;
-use quorate_model::words::{Basis, Finding, Part, Progress, Proof};
+use quorate_model::wording::{Basis, Finding, Part, Progress, Proof};
 
 use crate::Run;
 use crate::handlers::RedisChecks;
@@ -58,7 +58,7 @@ impl<'a> RedisChecks<'a> {
         from: &NodeId,
         to: &NodeId,
         kind: PlanKind,
-    ) -> Option<LossAccount> {
+    ) -> Option<LossAssessment> {
         self.evidence().database().has_companion.then_some(())?;
         let source = self.companion(from);
         let by = vec![from.clone()];
@@ -78,7 +78,7 @@ impl<'a> RedisChecks<'a> {
     }
 
     /// The data loss over both databases if the primary's host fails.
-    pub(crate) fn with_redis_of_lost_host(&self, postgres: LossAccount) -> LossAccount {
+    pub(crate) fn with_redis_of_lost_host(&self, postgres: LossAssessment) -> LossAssessment {
         match self.evidence().database().has_companion {
             true => Losses { postgres, redis: Basis::NoFinalOffset.unknown() }.overall(),
             false => postgres,
@@ -88,7 +88,7 @@ impl<'a> RedisChecks<'a> {
     /// The plan's warning that Redis will not be promoted.
     pub(crate) fn redis_warning(
         &self,
-        loss: Option<&LossAccount>,
+        loss: Option<&LossAssessment>,
         accepted: bool,
     ) -> Option<String> {
         let is_accepted = accepted || self.policy.redis.accept_unknown_loss;
@@ -127,7 +127,7 @@ impl<'a> RedisChecks<'a> {
     }
 
     /// The data loss of each database in a run that has promoted PostgreSQL.
-    pub(crate) fn losses(&self, run: &Run, postgres: Option<&LossAccount>) -> Option<Losses> {
+    pub(crate) fn losses(&self, run: &Run, postgres: Option<&LossAssessment>) -> Option<Losses> {
         let expected = run.plan.redis_loss.clone()?;
         let decided =
             self.evidence().won(run).and_then(|r| r.resource.companion.as_ref()?.promotion.clone());

@@ -7,7 +7,7 @@ use quorate_model::constraints::{Promotion, Resides};
 use quorate_model::plan::{Check, PlanKind};
 use quorate_model::topology::{Node, Strategy};
 use quorate_model::view::Verdict;
-use quorate_model::words::Finding;
+use quorate_model::wording::Finding;
 use quorate_model::{Member, NodeId, Span, WallTime};
 
 use crate::Fallen;
@@ -199,7 +199,7 @@ impl Limits<'_> {
                     transfers.push(format!(
                         "{class} to {} under {}{version}, until {}",
                         e.to,
-                        e.basis.words(),
+                        e.basis.describe(),
                         e.until.rfc3339()
                     ));
                 }

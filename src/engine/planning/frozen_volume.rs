@@ -3,7 +3,7 @@
 //! Such a primary still serves reads, and recovers if the volume does. So it is killed only if that
 //! failover is allowed now, and has a target whose own volumes work.
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::outlook::Then;
 use quorate_model::{NodeId, Span, rules};
 
@@ -33,7 +33,7 @@ impl Automation<'_> {
             return;
         };
         // The agent would refuse.
-        if lease.doubt.why.is_some() {
+        if lease.durability_warning.why.is_some() {
             return;
         }
         let Some(successor) = self.sound_successor(primary) else { return };
@@ -42,7 +42,8 @@ impl Automation<'_> {
         let text = format!("command {id} to {primary}: {fault}, and {successor} can take over");
         self.triggers.ended_lease_at = Some(self.now);
         self.evidence().note(decision, rules::VOLUME_FROZEN, "plane", "command", text, ().into());
-        decision.command(primary.clone(), Command { id, order: Order::EndLease { epoch } });
+        decision
+            .command(primary.clone(), Command { id, instruction: Instruction::EndLease { epoch } });
     }
 
     /// The target of an automatic failover now, if its volumes pass their probes.
@@ -65,7 +66,7 @@ mod tests {
     use quorate_model::Span;
     use quorate_model::fixtures::report;
     use quorate_model::observation::NodeReport;
-    use quorate_model::request::PersonOrder;
+    use quorate_model::request::OperatorRequest;
     use quorate_model::strain::VolumeFault;
     use quorate_model::strain::VolumeState::{self, Frozen, Slow, Stalled};
     use quorate_model::topology::Strategy;
@@ -110,8 +111,9 @@ mod tests {
         assert!(!is_ended(World::steady(Strategy::Manual), |_| {}));
 
         let mut held = automatic();
-        let order = PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "a snapshot".into() };
-        held.input(Input::Person { who: "ann".into(), order });
+        let instruction =
+            OperatorRequest::Hold { lasts: Some(Span::secs(600)), reason: "a snapshot".into() };
+        held.input(Input::Operator { who: "ann".into(), instruction });
         assert!(!is_ended(held, |_| {}));
 
         let mut without_a_place = automatic();
@@ -119,7 +121,7 @@ mod tests {
         assert!(!is_ended(without_a_place, |_| {}));
 
         assert!(!is_ended(automatic(), |all| {
-            all[0].holding.as_mut().unwrap().doubt.why = Some("a poll is late".into());
+            all[0].holding.as_mut().unwrap().durability_warning.why = Some("a poll is late".into());
         }));
     }
 

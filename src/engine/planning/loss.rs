@@ -1,12 +1,12 @@
 //! The data-loss assessment before a role change, from the reports of the voters that could grant
 //! now. The candidate repeats the same computation with the actual grants.
 
-use quorate_lease::{Account, EpochSync, Testimony};
-use quorate_model::loss::LossAccount;
+use quorate_lease::{EpochSync, LossCalculation, Testimony};
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{Candidate, PlanKind};
 use quorate_model::view::Verdict;
-use quorate_model::words::{Basis, Excluded};
+use quorate_model::wording::{Basis, Excluded};
 use quorate_model::{Member, NodeId, SyncStage, VoterSet};
 
 use super::candidates;
@@ -17,7 +17,12 @@ use crate::handlers::Ranking;
 impl Ranking<'_> {
     /// The expected data loss. The candidate computes it again from the grants, and refuses to
     /// promote beyond the limit.
-    pub(crate) fn expected_loss(&self, from: &Member, to: &Member, kind: PlanKind) -> LossAccount {
+    pub(crate) fn expected_loss(
+        &self,
+        from: &Member,
+        to: &Member,
+        kind: PlanKind,
+    ) -> LossAssessment {
         if kind.is_planned() && !self.evidence().database().durable_writes {
             if self.redis().hung_redis(&from.node).is_some() {
                 return Basis::NoFinalOffset.unknown();
@@ -33,7 +38,7 @@ impl Ranking<'_> {
     }
 
     /// The expected data loss if the WAL position of `gone` is no longer available.
-    fn loss_without(&self, gone: Option<&Member>, from: &Member, to: &Member) -> LossAccount {
+    fn loss_without(&self, gone: Option<&Member>, from: &Member, to: &Member) -> LossAssessment {
         if let Some(unknown) = self.found_unknown() {
             return unknown;
         }
@@ -49,7 +54,7 @@ impl Ranking<'_> {
         match self.assessment_of(to, gone, &[]) {
             Some(assessment) if has_failed => assessment.counting(cancelled).loss_knowing(written),
             Some(assessment) => assessment.counting(cancelled).loss(),
-            None => Basis::NoVoterHeard.unknown(),
+            None => Basis::NoVoterSeen.unknown(),
         }
     }
 
@@ -61,21 +66,21 @@ impl Ranking<'_> {
         gone: bool,
         from: &Member,
         table: &[Candidate],
-    ) -> LossAccount {
+    ) -> LossAssessment {
         let reported = |c: &Candidate| Some(&self.nodes.get(&c.node)?.report.as_ref()?.member);
         let best = table.iter().find(|c| c.rank == 1);
         match best.and_then(reported).or_else(|| table.iter().find_map(reported)) {
             Some(to) => self.loss_without(gone.then_some(from), from, to),
-            None => Basis::NoDataHeard.unknown(),
+            None => Basis::NoDataSeen.unknown(),
         }
     }
 
     /// The data loss of a failover to `to` if the hosts of these nodes were lost now.
-    pub(crate) fn loss_without_nodes(&self, lost: &[NodeId], to: &Member) -> LossAccount {
+    pub(crate) fn loss_without_nodes(&self, lost: &[NodeId], to: &Member) -> LossAssessment {
         let assessment = self.assessment_of(to, None, lost);
         self.found_unknown()
             .or(assessment.map(|assessment| assessment.loss()))
-            .unwrap_or_else(|| Basis::NoVoterHeard.unknown())
+            .unwrap_or_else(|| Basis::NoVoterSeen.unknown())
     }
 
     /// What a partition from running voters costs a candidate: its majority, and its proof of zero loss.
@@ -101,7 +106,7 @@ impl Ranking<'_> {
         candidate: &Member,
         gone: Option<&Member>,
         lost: &[NodeId],
-    ) -> Option<Account> {
+    ) -> Option<LossCalculation> {
         let (version, _) = self.evidence().voter_set();
         let reports = || self.nodes.values().filter_map(|m| m.report.as_ref());
         let set = reports().map(|r| &r.vote).find(|v| v.voters_version == version)?;
@@ -112,7 +117,7 @@ impl Ranking<'_> {
         // Epoch history stays true, so stale reports count too.
         let known = reports().flat_map(|r| r.vote.history.clone()).chain(self.last_known());
         let mut assessment =
-            Account::forecast(voters, candidate.clone(), has_data, known.collect())
+            LossCalculation::forecast(voters, candidate.clone(), has_data, known.collect())
                 .of_database(self.evidence().database());
         // The plane may reach voters whose grants and WAL the candidate cannot get.
         let unreached: Vec<_> = self
@@ -130,7 +135,7 @@ impl Ranking<'_> {
             }
             let mut message = testimony(report);
             message.position = message.position.filter(|_| gone != Some(&report.member));
-            assessment.hear(report.member.clone(), message);
+            assessment.receive(report.member.clone(), message);
         }
         Some(assessment)
     }
@@ -152,7 +157,7 @@ impl Ranking<'_> {
             sync: self.last_primary.sync.clone().map(SyncStage::from).unwrap_or_default(),
             won: true,
             promoted: false,
-            doubt: self.last_primary.warning.clone(),
+            durability_warning: self.last_primary.warning.clone(),
         })
     }
 
@@ -176,7 +181,7 @@ fn testimony(report: &NodeReport) -> Testimony {
         position: certain.then_some(report.resource.position).filter(|p| p.timeline > 0),
         history: report.vote.history.clone(),
         released: report.vote.releases.clone(),
-        unproved_line: report.vote.unproved_line,
+        unproved_timeline: report.vote.unproved_timeline,
         history_signed: report.vote.history_signed,
         taken: report.vote.taken,
         renewal: report.vote.renewal.clone(),

@@ -3,7 +3,7 @@
 use quorate_model::Position;
 use quorate_model::epoch_history::{EpochSync, ReleaseNotice};
 use quorate_model::fixtures::{member, stepped_down, won};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::{Blocked, NodeReport, ResourceState};
 use quorate_model::outlook::Answer;
 use quorate_model::plan::PlanKind;
@@ -26,7 +26,7 @@ fn claimed(epoch: u64, holder: &str) -> EpochSync {
     EpochSync { won: false, promoted: false, ..won(epoch, holder) }
 }
 
-fn assess(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAccount {
+fn assess(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAssessment {
     let mut world = World::steady(Strategy::Manual);
     for _ in 0..30 {
         for report in reports {
@@ -41,7 +41,7 @@ fn assess(reports: &[NodeReport], to: &str, kind: PlanKind) -> LossAccount {
 fn a_former_primary_that_can_vote_proves_its_epoch_with_its_own_wal() {
     // n3, the other standby that may have acknowledged commits, is gone.
     let assessment = assess(&[cut_off("n1", 120), cut_off("n2", 100)], "n2", PlanKind::Failover);
-    let LossAccount::None { proof, .. } = assessment else { panic!("{assessment}") };
+    let LossAssessment::None { proof, .. } = assessment else { panic!("{assessment}") };
     assert!(proof.contains("n1 itself can vote"), "{proof}");
 }
 
@@ -72,9 +72,9 @@ fn every_later_epoch_that_may_be_won_counts_against_a_resume() {
         let message = [later("n1", false), later("n3", of_n2)];
         assess(&message, "n1", PlanKind::Resume)
     };
-    assert!(matches!(resume(false), LossAccount::None { .. }), "{}", resume(false));
+    assert!(matches!(resume(false), LossAssessment::None { .. }), "{}", resume(false));
     let unknown = resume(true);
-    assert!(matches!(unknown, LossAccount::Unknown { .. }), "{unknown}");
+    assert!(matches!(unknown, LossAssessment::Unknown { .. }), "{unknown}");
     assert!(unknown.reason().contains("n2"), "{unknown}");
 }
 
@@ -127,7 +127,7 @@ fn commits_under_a_durability_warning_are_not_all_reported_as_blocked() {
         let mut report = quorate_model::fixtures::report("n1");
         report.resource.standbys.clear();
         if let Some(holding) = &mut report.holding {
-            holding.doubt.why = Some("synchronous_standby_names = ''".into());
+            holding.durability_warning.why = Some("synchronous_standby_names = ''".into());
         }
         world.receive(report);
         world.pass(100);
@@ -160,7 +160,7 @@ fn a_plan_whose_proof_is_gone_is_not_executed() {
         (loss, shown)
     };
     let (loss, _) = play(&cut_off("n1", 120));
-    assert!(matches!(loss, Some(LossAccount::None { .. })), "{loss:?}");
+    assert!(matches!(loss, Some(LossAssessment::None { .. })), "{loss:?}");
     let mut reinstalled = cut_off("n1", 0);
     reinstalled.member = quorate_model::Member::new("n1", "b");
     reinstalled.vote = quorate_model::observation::VoteFacts::default();
@@ -202,7 +202,7 @@ fn only_a_last_primary_that_wrote_is_reported_to_have_all_wal() {
             world.receive(cut_off("n2", 100));
             world.pass(100);
         }
-        let options = &world.engine.view().phase.ways_out;
+        let options = &world.engine.view().phase.recovery_options;
         let brings = |node: &str| {
             let act = Act::Start { nodes: vec![node.into()] };
             options.iter().find(|w| w.act == act).map(|w| w.keeps)

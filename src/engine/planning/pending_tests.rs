@@ -1,11 +1,11 @@
 //! Tests of plans and configuration that become outdated while they wait.
 
-use quorate_model::command::VoterOrder;
+use quorate_model::command::VoterRequest;
 use quorate_model::constraints::Window;
 use quorate_model::fixtures::{member, report};
 use quorate_model::observation::{ArmedStage, Checkpoint};
 use quorate_model::plan::{Proposal, StepKind};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::Strategy;
 use quorate_model::view::Outcome;
 
@@ -14,8 +14,8 @@ use crate::testing::World;
 use crate::tests::{armed, fail};
 use crate::*;
 
-fn order(world: &mut World, order: PersonOrder) {
-    world.input(Input::Person { who: "ann".into(), order });
+fn send(world: &mut World, instruction: OperatorRequest) {
+    world.input(Input::Operator { who: "ann".into(), instruction });
 }
 
 /// The checkpoint may take so long that the maintenance window closes.
@@ -52,7 +52,7 @@ fn constraints_are_rechecked_before_a_switchover_affects_clients() {
 #[test]
 fn a_plan_that_expired_delays_no_failover() {
     let mut world = World::steady(Strategy::Automatic);
-    order(&mut world, PersonOrder::Propose(Proposal::default()));
+    send(&mut world, OperatorRequest::Propose(Proposal::default()));
     assert!(world.engine.view().plan.is_some());
     while world.engine.view().plan.is_some() {
         world.all_report();
@@ -64,12 +64,12 @@ fn a_plan_that_expired_delays_no_failover() {
 #[test]
 fn an_unattended_plan_does_not_block_an_automatic_failover() {
     let mut world = World::steady(Strategy::Automatic);
-    let hold = |lasts| PersonOrder::Hold { lasts, reason: "the switch".into() };
-    order(&mut world, hold(Some(Span::secs(600))));
+    let hold = |lasts| OperatorRequest::Hold { lasts, reason: "the switch".into() };
+    send(&mut world, hold(Some(Span::secs(600))));
     fail(&mut world);
-    order(&mut world, PersonOrder::Propose(Proposal::default()));
+    send(&mut world, OperatorRequest::Propose(Proposal::default()));
     assert!(world.engine.view().plan.is_some() && world.orders().is_empty());
-    order(&mut world, hold(None));
+    send(&mut world, hold(None));
     (0..5).for_each(|_| fail(&mut world));
     assert!(world.orders().contains(&"arm"), "{}", world.engine.refusal());
 }
@@ -92,7 +92,7 @@ fn a_voter_missing_from_the_cluster_file_is_shown_and_can_be_removed() {
     let view = world.engine.view();
     assert_eq!(view.state, ClusterState::Degraded);
     assert!(view.why.contains("quorate node remove n4"), "{}", view.why);
-    let change = |remove: Option<Member>, add| VoterOrder {
+    let change = |remove: Option<Member>, add| VoterRequest {
         cluster: view.cluster.clone(),
         from_version: 1,
         remove,

@@ -1,11 +1,11 @@
 //! Requests for plans, and the checks that the procedures share when they draft one.
 
 use quorate_model::avoidable_loss::AvoidableLoss;
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{self, Candidate, Check, Plan, PlanKind, Proposal};
 use quorate_model::rules::{self, RuleId};
 use quorate_model::topology::Strategy;
-use quorate_model::words::{CheckName, Refusal};
+use quorate_model::wording::{CheckName, Refusal};
 use quorate_model::{Member, NodeId};
 
 use crate::handlers::{Evidence, Limits, Planner, Ranking, Runner};
@@ -106,8 +106,8 @@ impl Planner<'_> {
 
 impl Evidence<'_> {
     /// Whether the loss is unknown, and the policy accepts that for this database.
-    pub(crate) fn policy_accepts(&self, loss: &LossAccount) -> bool {
-        matches!(loss, LossAccount::Unknown { .. })
+    pub(crate) fn policy_accepts(&self, loss: &LossAssessment) -> bool {
+        matches!(loss, LossAssessment::Unknown { .. })
             && self.policy.accepts_unknown_loss(self.cluster.engine)
             || self.lag_limits().is_some_and(|limits| limits.accept(loss))
     }
@@ -215,7 +215,7 @@ pub(crate) fn in_place(
         requested_by: request.requested_by.to_owned(),
         reason: request.what.reason.clone(),
         least_fence: FenceRung::Stopped,
-        loss: LossAccount::None {
+        loss: LossAssessment::None {
             proof: "the primary does not change".into(),
             by: vec![],
             excluded: vec![],

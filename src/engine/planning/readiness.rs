@@ -6,7 +6,7 @@ use quorate_model::plan::{Candidate, Check};
 use quorate_model::readiness::Serving;
 use quorate_model::reason::Problem;
 use quorate_model::topology::Role;
-use quorate_model::words::{CheckName, Finding};
+use quorate_model::wording::{CheckName, Finding};
 use quorate_model::{NodeId, Span, Timestamp};
 
 use super::candidates::FRESH;
@@ -53,7 +53,7 @@ pub(crate) fn cannot_configure(serving: &Serving) -> Option<Check> {
 /// again.
 pub(crate) fn guard_and_certificate_checks(report: &NodeReport) -> impl Iterator<Item = Check> {
     let message = Some(&report.unguarded).filter(|message| !message.is_empty());
-    let guard = message.map(|message| Finding::Unguarded { said: message.clone() });
+    let guard = message.map(|message| Finding::Unguarded { reported: message.clone() });
     let soon = |c: &&Certificate| c.left < CERTIFICATE_VALIDITY_MIN.min(Span(c.lifetime.0 / 20));
     // PostgreSQL's own certificates only cause a warning: it is unknown whether any client verifies
     // them.
@@ -66,12 +66,12 @@ pub(crate) fn guard_and_certificate_checks(report: &NodeReport) -> impl Iterator
 
 /// Whether a failure of this check is transient, or already shown by the node's verdict.
 fn is_transient(check: &Check) -> bool {
-    use CheckName::{
-        Data, Database, Health, Heard, HoldsData, Lag, Redis, Synced, Timeline, Verdict,
+    use quorate_model::wording::CheckName::{
+        Data, Database, Health, HoldsData, Lag, LastSeen, Redis, Synced, Timeline, Verdict,
     };
     matches!(
         check.name,
-        Redis | Synced | HoldsData | Heard | Verdict | Database | Data | Timeline | Lag | Health
+        Redis | Synced | HoldsData | LastSeen | Verdict | Database | Data | Timeline | Lag | Health
     )
 }
 
@@ -109,15 +109,16 @@ impl Ranking<'_> {
             known = true;
             let Some(reach) = serving.reaches.iter().find(|r| r.node == *node) else { continue };
             // Ignore an attempt from before the server was restarted.
-            let at =
-                evidence.heard.map(|reported| Timestamp(reported.0.saturating_sub(reach.age.0)));
+            let at = evidence
+                .last_seen
+                .map(|reported| Timestamp(reported.0.saturating_sub(reach.age.0)));
             if at < self.nodes[node].server_since {
                 continue;
             }
             if !reach.refused.is_empty() {
                 let by = other.node_id.clone();
                 let message = reach.refused.clone();
-                let refused = Finding::NotFollowed { node: node.clone(), by, said: message };
+                let refused = Finding::NotFollowed { node: node.clone(), by, reported: message };
                 return Some(Check { age: Some(reach.age), ..refused.check(false) });
             }
             oldest = oldest.max(Some(reach.age));
@@ -178,13 +179,13 @@ mod tests {
         };
         let passed =
             |world: &World| world.engine.ranking().followed_check(&"n2".into()).unwrap().passed;
-        let mut hear = |pid, age| {
+        let mut receive = |pid, age| {
             message(pid, age).into_iter().for_each(|report| world.receive(report));
             passed(&world)
         };
-        assert!(!hear(7, 0));
-        assert!(hear(8, 50), "tried before this server began");
-        assert!(!hear(8, 0), "and this one refuses too");
+        assert!(!receive(7, 0));
+        assert!(receive(8, 50), "tried before this server began");
+        assert!(!receive(8, 0), "and this one refuses too");
     }
 
     /// An extension that was uninstalled on every node must not block switchovers.

@@ -60,7 +60,7 @@ mod tests {
     use crate::testing::World;
     use quorate_model::database::Companion;
     use quorate_model::fixtures::report;
-    use quorate_model::loss::LossAccount;
+    use quorate_model::loss::LossAssessment;
     use quorate_model::observation::ResourceFacts;
     use quorate_model::recovery::Act;
     use quorate_model::topology::Strategy;
@@ -106,10 +106,13 @@ mod tests {
             assert!(waiting.run.is_none() && waiting.state == ClusterState::Critical, "{engine:?}");
             assert!(waiting.why.contains("BUSY"), "{}", waiting.why);
             let accepts = |act: &Act| matches!(act, Act::Propose(what) if what.accept_unknown_loss);
-            assert!(waiting.phase.ways_out.iter().any(|option| accepts(&option.act)), "{engine:?}");
+            assert!(
+                waiting.phase.recovery_options.iter().any(|option| accepts(&option.act)),
+                "{engine:?}"
+            );
 
             let plan = view(engine, true, hang).run.unwrap().body;
-            assert!(matches!(plan.redis_loss.unwrap_or(plan.loss), LossAccount::Unknown { .. }));
+            assert!(matches!(plan.redis_loss.unwrap_or(plan.loss), LossAssessment::Unknown { .. }));
         }
     }
 

@@ -3,7 +3,7 @@
 
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{Candidate, Check};
-use quorate_model::words::Finding;
+use quorate_model::wording::Finding;
 use quorate_model::{Member, NodeId};
 
 use super::candidates::{FRESH, freshness_check, supervisor_check, votes_check};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_model::NodeId;
 use quorate_model::avoidable_loss::AvoidableLoss;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::message::message;
 use quorate_model::plan::Plan;
 use quorate_model::readiness::Slot;
-use quorate_model::words::{Part, PartName, joined};
+use quorate_model::wording::{Part, PartName, joined};
 use serde::{Deserialize, Serialize};
 
 use crate::Run;
@@ -112,12 +112,12 @@ impl<'a> Ranking<'a> {
     }
 
     /// What has become of the slots.
-    pub(crate) fn slots_part(&self, run: &Run, loss: Option<&LossAccount>) -> Option<Part> {
+    pub(crate) fn slots_part(&self, run: &Run, loss: Option<&LossAssessment>) -> Option<Part> {
         let (mut lost, mut unknown, mut kept) = (vec![], vec![], vec![]);
         for (name, is_sure) in &run.slots.as_ref()?.0 {
             match self.evidence().report(&run.plan.to.node)?.logical_slot(name) {
                 None => lost.push(name),
-                Some(_) if *is_sure && matches!(loss, Some(LossAccount::None { .. })) => {
+                Some(_) if *is_sure && matches!(loss, Some(LossAssessment::None { .. })) => {
                     kept.push(name)
                 }
                 Some(_) => unknown.push(name),
@@ -171,7 +171,7 @@ mod tests {
             run.slots = world.engine.ranking().slots_before(&Plan { kind, ..run.plan.clone() });
             give_slot(&mut world, afterwards, failover);
             let part = world.engine.ranking().slots_part(&run, Some(&run.plan.loss)).unwrap();
-            format!("{} {}", quorate_model::words::mark(&part), part.2)
+            format!("{} {}", quorate_model::wording::mark(&part), part.2)
         };
         assert_eq!(outcome(PlanKind::Switchover, false, ("n2", "n2")), "✓ kept: feed");
         assert_eq!(outcome(PlanKind::Failover, true, ("n2", "n2")), "✓ kept: feed");

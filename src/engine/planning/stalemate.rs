@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::ArmedStage;
 use quorate_model::plan::Check;
-use quorate_model::words::Finding;
+use quorate_model::wording::Finding;
 use quorate_model::{NodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +62,7 @@ impl Ranking<'_> {
                 report.data_fault,
                 report.vote.unplaced,
                 report.resource.unsynced,
-                report.vote.unproved_line,
+                report.vote.unproved_timeline,
                 report.vote.history_signed,
                 report.vote.voters_version,
                 report.vote.votes,
@@ -75,10 +75,10 @@ impl Ranking<'_> {
     }
 
     /// The unknown data loss that a candidate found, as long as the evidence is unchanged.
-    pub(crate) fn found_unknown(&self) -> Option<LossAccount> {
+    pub(crate) fn found_unknown(&self) -> Option<LossAssessment> {
         let why = self.attempts.stalemate.unknown.as_ref()?;
         let stands = self.vote_evidence() == self.attempts.stalemate.evidence;
-        stands.then(|| LossAccount::unknown(why.clone()))
+        stands.then(|| LossAssessment::unknown(why.clone()))
     }
 
     /// Whether the voter recently withheld its grant several times in a row.
@@ -94,7 +94,10 @@ impl Ranking<'_> {
     pub(crate) fn refusals_check(&self, node: &NodeId) -> Option<Check> {
         let (count, why) = self.attempts.stalemate.refusals.get(node)?;
         let again = *count < EQUAL_MAX || self.vote_evidence() != self.attempts.stalemate.evidence;
-        Some(Finding::Refusals { times: *count, limit: EQUAL_MAX, said: why.clone() }.check(again))
+        Some(
+            Finding::Refusals { times: *count, limit: EQUAL_MAX, reported: why.clone() }
+                .check(again),
+        )
     }
 }
 
@@ -134,7 +137,7 @@ impl Runner<'_> {
         }
         let known = self.attempts.stalemate.refusals.entry(to.clone()).or_default();
         *known = (known.0 + 1, armed.why);
-        if let (EQUAL_MAX.., Some(LossAccount::Unknown { why, .. })) = (known.0, armed.loss) {
+        if let (EQUAL_MAX.., Some(LossAssessment::Unknown { why, .. })) = (known.0, armed.loss) {
             self.attempts.stalemate.unknown = Some(why);
         }
     }

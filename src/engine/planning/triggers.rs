@@ -8,7 +8,7 @@ use quorate_model::record::shape;
 use quorate_model::rules::{self, RuleId};
 use quorate_model::topology::Strategy;
 use quorate_model::view::{ClusterState, Phase, Verdict};
-use quorate_model::words::{self, joined};
+use quorate_model::wording::{self as words, joined};
 use quorate_model::{Digest, NodeId, Span};
 
 use super::plans;
@@ -138,7 +138,7 @@ impl Automation<'_> {
                     Phase::Suspecting | Phase::Deciding => {
                         self.phases().enter(
                             decision,
-                            rules::HEARD_AGAIN,
+                            rules::PRIMARY_RECOVERED,
                             Phase::Steady,
                             format!("{primary} is primary again; no failover took place"),
                         );
@@ -177,7 +177,7 @@ impl Automation<'_> {
                     Phase::Steady if self.durable.pending.is_none() => {
                         self.consider_planned_change(decision, &primary)
                     }
-                    Phase::NeedsPerson | Phase::Aborted | Phase::RolledBack
+                    Phase::NeedsOperator | Phase::Aborted | Phase::RolledBack
                         if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
                     {
                         self.phases().enter(
@@ -479,7 +479,7 @@ impl Automation<'_> {
         let decides = matches!(self.durable.phase, Phase::Deciding)
             || (matches!(
                 self.durable.phase,
-                Phase::Aborted | Phase::NeedsPerson | Phase::RolledBack
+                Phase::Aborted | Phase::NeedsOperator | Phase::RolledBack
             ) && (self.durable.pending.is_none() || self.policy.strategy != Strategy::Manual));
         if !decides || is_unforeseen || self.now < self.triggers.retry_at || self.still_gathering()
         {
@@ -539,7 +539,7 @@ impl Automation<'_> {
                 }
                 let waits = match self.recovery().comes_back() {
                     Some(_) => Phase::Deciding,
-                    None => Phase::NeedsPerson,
+                    None => Phase::NeedsOperator,
                 };
                 self.phases().set_phase(waits);
             }
@@ -688,7 +688,7 @@ impl Phases<'_> {
             self.durable.pending = None;
             // No operator is needed while clients can write.
             let healthy = matches!(*self.state, ClusterState::Healthy | ClusterState::Degraded);
-            let phase = if healthy { Phase::Steady } else { Phase::NeedsPerson };
+            let phase = if healthy { Phase::Steady } else { Phase::NeedsOperator };
             self.enter(decision, rules::APPROVAL_TIMEOUT, phase, text);
             self.ask_again_later();
         }

@@ -7,7 +7,7 @@ use quorate_model::protection::{MOVES_LATE_UNLOGGED, MOVES_UNLOGGED};
 use quorate_model::size::Size;
 use quorate_model::unlogged::{Files, Obstacle, TimeLimit, Transfer, TransferFacts};
 use quorate_model::view::{StepState, StepView};
-use quorate_model::words::{Part, PartName};
+use quorate_model::wording::{Part, PartName};
 use quorate_model::{NodeId, Span};
 
 use crate::Run;
@@ -223,19 +223,19 @@ impl Ranking<'_> {
 
     /// Each volume of the target must hold its share of the files, and still be fit for a primary.
     fn check_space(&self, to: &NodeId, files: &Files) -> Result<(), Obstacle> {
-        let rooms = self.evidence().report(to).map_or(&[][..], |report| &report.rooms);
-        for room in rooms.iter().filter(|room| room.total > 0) {
-            let is_here = |oid: &String| match rooms.iter().find(|it| it.tablespaces.contains(oid))
+        let disks = self.evidence().report(to).map_or(&[][..], |report| &report.disks);
+        for space in disks.iter().filter(|space| space.total > 0) {
+            let is_here = |oid: &String| match disks.iter().find(|it| it.tablespaces.contains(oid))
             {
-                Some(other) => other == room,
-                None => room.what == "data",
+                Some(other) => other == space,
+                None => space.what == "data",
             };
             let own = files.bytes.iter().filter(|(oid, _)| is_here(oid));
             let bytes: u64 = own.map(|(_, bytes)| bytes).sum();
             let needed = bytes + self.policy.constraints.disk_free_min;
-            if bytes > 0 && needed > room.free {
-                let (node, path) = (to.clone(), room.path.clone());
-                return Err(Obstacle::NoSpace { node, path, needed, free: room.free });
+            if bytes > 0 && needed > space.free {
+                let (node, path) = (to.clone(), space.path.clone());
+                return Err(Obstacle::NoSpace { node, path, needed, free: space.free });
             }
         }
         Ok(())

@@ -3,13 +3,13 @@
 use quorate_model::Span;
 use quorate_model::avoidable_loss::{AvoidableLoss, LossKind, Unlogged, UnloggedPolicy};
 use quorate_model::fixtures::{report, stepped_down};
-use quorate_model::observation::{ArmedStage, NodeReport, Room};
+use quorate_model::observation::{ArmedStage, DiskSpace, NodeReport};
 use quorate_model::plan::{Plan, Proposal, StepKind};
 use quorate_model::protection::PROTOCOL;
 use quorate_model::topology::Strategy;
 use quorate_model::unlogged::{Files, Obstacle, Speed, TimeLimit, TransferFacts};
 use quorate_model::view::StepState;
-use quorate_model::words::Refusal;
+use quorate_model::wording::Refusal;
 
 use super::plans::PlanRequest;
 use crate::testing::{CLUSTER, World};
@@ -112,9 +112,9 @@ fn a_switchover_that_cannot_move_them_is_refused() {
     assert!(matches!(buffered, Some(Obstacle::TooSlow { limit: TimeLimit::Stop, .. })));
     for (tablespace, is_refused) in [("", false), ("16384", true), ("16385", false)] {
         let world = world_with(|all| {
-            let small = Room::new("tablespace", "/fast", (GIB, 2 * GIB));
-            let small = Room { tablespaces: vec!["16384".into()], ..small };
-            all[1].rooms = vec![Room::new("data", "/data", (9 * GIB, 10 * GIB)), small];
+            let small = DiskSpace::new("tablespace", "/fast", (GIB, 2 * GIB));
+            let small = DiskSpace { tablespaces: vec!["16384".into()], ..small };
+            all[1].disks = vec![DiskSpace::new("data", "/data", (9 * GIB, 10 * GIB)), small];
             files(all).bytes = [(tablespace.into(), GIB)].into();
         });
         let why = draft(&world, "ann", &[]).err();

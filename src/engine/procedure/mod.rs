@@ -13,12 +13,12 @@ mod supervised;
 mod traffic_shift;
 pub(super) mod upgrade;
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::plan::{Plan, Proposal, StepKind};
 use quorate_model::rules::RuleId;
 use quorate_model::supervised::Tool;
 use quorate_model::view::{Outcome, Verdict};
-use quorate_model::words::{Begun, Moved, Part, Progress};
+use quorate_model::wording::{Begun, Moved, Part, Progress};
 use quorate_model::{Member, Span, Timestamp};
 
 use crate::Run;
@@ -181,7 +181,7 @@ impl Ending {
 /// The measured result of a run.
 pub(super) struct Verification {
     pub(super) outage: Span,
-    pub(super) loss: Option<LossAccount>,
+    pub(super) loss: Option<LossAssessment>,
     pub(super) parts: Vec<Part>,
 }
 

@@ -5,7 +5,7 @@ use quorate_model::maintenance::{Maintenance, Repair, Task};
 use quorate_model::observation::ResourceState;
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
 use quorate_model::view::Outcome;
-use quorate_model::words::{Begun, Moved, PartName, Refusal};
+use quorate_model::wording::{Begun, Moved, PartName, Refusal};
 use quorate_model::{Member, Span, Timestamp, rules};
 
 use super::maintenance::{RollingChange, STEP_MAX};

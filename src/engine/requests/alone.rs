@@ -1,6 +1,6 @@
 //! The request to let a primary commit without a standby.
 
-use quorate_model::command::{AloneOrder, Command, Order};
+use quorate_model::command::{Command, CommitAloneRequest, Instruction};
 use quorate_model::plan::Approval;
 use quorate_model::reason::StateReason;
 use quorate_model::{NotDone, rules};
@@ -11,9 +11,9 @@ use crate::handlers::Requests;
 
 impl Engine {
     /// Checks that commits are waiting for standbys, as when the request was signed.
-    pub fn would_commit_alone(&self, order: &AloneOrder) -> Result<(), NotDone> {
+    pub fn would_commit_alone(&self, instruction: &CommitAloneRequest) -> Result<(), NotDone> {
         let refused = |why: &str| Err(NotDone::new("synchronous standbys", why));
-        self.needs_agents(&order.words())?;
+        self.needs_agents(&instruction.describe())?;
         let Some(stage) = self.evidence().fresh_reports().find_map(|report| report.sync_stage())
         else {
             return refused("no reachable node is the primary");
@@ -21,7 +21,7 @@ impl Engine {
         if !matches!(self.state_why, StateReason::CommitsWait { .. }) {
             return refused("commits are not waiting for a standby that has stopped streaming");
         }
-        if (&order.cluster, order.epoch, order.stage)
+        if (&instruction.cluster, instruction.epoch, instruction.stage)
             != (&self.cluster.cluster_id, self.durable.epoch, stage.number)
         {
             return refused("the synchronous set has changed since the request was signed");
@@ -35,16 +35,24 @@ impl Requests<'_> {
         &mut self,
         decision: &mut DecisionBuilder,
         who: &str,
-        order: AloneOrder,
+        instruction: CommitAloneRequest,
         approvals: Vec<Approval>,
     ) {
         let Some(primary) = self.evidence().primary() else { return };
         let by: Vec<&str> = approvals.iter().map(|approval| approval.by.as_str()).collect();
-        let text = format!("{} allowed {}: {}", by.join(" and "), order.words(), order.reason);
-        let data = serde_json::json!({"order": order, "approvals": approvals});
+        let text = format!(
+            "{} allowed {}: {}",
+            by.join(" and "),
+            instruction.describe(),
+            instruction.reason
+        );
+        let data = serde_json::json!({"order": instruction, "approvals": approvals});
         self.evidence().note(decision, rules::VOTERS_CHANGE, who, "command", text, data);
-        let id = format!("{}/{}/alone/{}", order.cluster, order.epoch, self.now.0);
-        decision.command(primary, Command { id, order: Order::CommitAlone { order, approvals } });
+        let id = format!("{}/{}/alone/{}", instruction.cluster, instruction.epoch, self.now.0);
+        decision.command(
+            primary,
+            Command { id, instruction: Instruction::CommitAlone { instruction, approvals } },
+        );
     }
 }
 
@@ -75,10 +83,11 @@ mod tests {
             world.pass(100);
             let cluster = world.engine.cluster().cluster_id.clone();
             let stage = report("n1").sync_stage().unwrap().number;
-            let order = AloneOrder { cluster, epoch: Epoch(2), stage, reason: "test".into() };
+            let instruction =
+                CommitAloneRequest { cluster, epoch: Epoch(2), stage, reason: "test".into() };
             (
                 world.engine.view().assessed().writes(),
-                world.engine.would_commit_alone(&order).is_ok(),
+                world.engine.would_commit_alone(&instruction).is_ok(),
             )
         };
         assert_eq!(with_stalled(&["n2"]), (Writes::Unknown, false));

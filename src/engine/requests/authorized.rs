@@ -2,7 +2,7 @@
 
 use quorate_model::approval::Authority;
 use quorate_model::plan::{Approval, PlanKind, Proposal};
-use quorate_model::words::Refusal;
+use quorate_model::wording::Refusal;
 use quorate_model::{Digest, NotDone, Span, rules};
 
 use crate::Engine;

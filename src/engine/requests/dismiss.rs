@@ -2,7 +2,7 @@
 
 use quorate_model::plan::StepKind;
 use quorate_model::view::{Outcome, Phase};
-use quorate_model::words::Refusal;
+use quorate_model::wording::Refusal;
 use quorate_model::{Digest, NotDone, rules};
 
 use crate::decision::DecisionBuilder;
@@ -154,7 +154,7 @@ impl Requests<'_> {
             );
         }
         if unserved {
-            self.phases().set_phase(Phase::NeedsPerson);
+            self.phases().set_phase(Phase::NeedsOperator);
             self.phases().ask_again_later();
         }
     }
@@ -167,17 +167,17 @@ mod tests {
     use crate::testing::World;
     use quorate_model::Span;
     use quorate_model::fixtures::stepped_down;
-    use quorate_model::request::PersonOrder;
+    use quorate_model::request::OperatorRequest;
     use quorate_model::topology::Strategy;
 
-    fn order(world: &mut World, order: PersonOrder) {
-        world.input(Input::Person { who: "ann".into(), order });
+    fn send(world: &mut World, instruction: OperatorRequest) {
+        world.input(Input::Operator { who: "ann".into(), instruction });
     }
 
     fn drop_run(world: &mut World) -> Result<(), NotDone> {
         let plan = world.engine.snapshot().run.as_ref().unwrap().digest.clone();
         let would = world.engine.would_dismiss(&plan);
-        order(world, PersonOrder::Dismiss { plan, reason: "not tonight".into() });
+        send(world, OperatorRequest::Dismiss { plan, reason: "not tonight".into() });
         assert_eq!(world.engine.snapshot().run.is_none(), would.is_ok());
         would
     }
@@ -203,9 +203,9 @@ mod tests {
         let refused = drop_run(&mut world).unwrap_err();
         assert!(refused.why.contains("quorate hold"), "{refused}");
         let lasts = Some(Span::secs(600));
-        order(&mut world, PersonOrder::Hold { lasts, reason: "the switch".into() });
+        send(&mut world, OperatorRequest::Hold { lasts, reason: "the switch".into() });
         assert!(world.engine.snapshot().run.is_none(), "no automatic role change");
-        assert_eq!(world.engine.view().phase.phase, Phase::NeedsPerson);
+        assert_eq!(world.engine.view().phase.phase, Phase::NeedsOperator);
         (0..20).for_each(|_| fail(&mut world));
         assert!(world.engine.snapshot().run.is_none(), "it is held");
     }

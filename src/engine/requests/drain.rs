@@ -1,13 +1,13 @@
 //! Draining a node before its host is stopped. A drained node keeps its vote and its data but is
 //! not a promotion target, and the other nodes must be enough without it.
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::event::EventFacts;
 use quorate_model::observation::StandbyFacts;
 use quorate_model::plan::{Candidate, Check};
 use quorate_model::reason::NodeReason;
 use quorate_model::view::{Drained, Verdict};
-use quorate_model::words::{Finding, Refusal};
+use quorate_model::wording::{Finding, Refusal};
 use quorate_model::{NodeId, NotDone, rules};
 
 use crate::Engine;
@@ -184,7 +184,7 @@ impl Requests<'_> {
                      so stop the host only when `quorate status` shows that address on another node")
         }));
         let text = format!("{who}: {what}{warns}{moved}");
-        let data = EventFacts::NodeOrder { node: node.clone() }.added_to(serde_json::Value::Null);
+        let data = EventFacts::NodeRequest { node: node.clone() }.added_to(serde_json::Value::Null);
         self.evidence().note(decision, rule, who, node.as_str(), text, data);
     }
 
@@ -201,11 +201,11 @@ impl Requests<'_> {
             return;
         }
         let text = format!("{who} requested a restart of the server on {node}: {reason}");
-        let data = EventFacts::NodeOrder { node: node.clone() }.added_to(serde_json::Value::Null);
+        let data = EventFacts::NodeRequest { node: node.clone() }.added_to(serde_json::Value::Null);
         self.evidence().note(decision, rules::RESTARTED, who, "command", text, data);
         let cluster = &self.cluster.cluster_id;
         let epoch = self.durable.epoch;
         let id = format!("{cluster}/{epoch}/restart/{}", self.now.0);
-        decision.command(node, Command { id, order: Order::Restart });
+        decision.command(node, Command { id, instruction: Instruction::Restart });
     }
 }

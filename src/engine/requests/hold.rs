@@ -2,7 +2,7 @@
 //! storage maintenance. Manual role changes still work, and the former primary can still resume.
 
 use quorate_model::constraints::AutomationOff;
-use quorate_model::words::Refusal;
+use quorate_model::wording::Refusal;
 use quorate_model::{NotDone, Span, WallTime, rules};
 
 use crate::Engine;
@@ -113,7 +113,7 @@ mod tests {
     use crate::testing::World;
     use quorate_model::fixtures::member;
     use quorate_model::plan::PlanKind;
-    use quorate_model::request::PersonOrder;
+    use quorate_model::request::OperatorRequest;
     use quorate_model::topology::Strategy;
 
     #[test]
@@ -124,22 +124,23 @@ mod tests {
                 world.engine.limits().constraints(&member("n1"), PlanKind::Failover, is_automatic);
             checks.into_iter().find(|c| c.name.word() == "automation" && !c.passed)
         };
-        let order = |world: &mut World, lasts| {
-            let order = PersonOrder::Hold { lasts, reason: "the switch is replaced".into() };
-            world.input(Input::Person { who: "ann".into(), order });
+        let instruction = |world: &mut World, lasts| {
+            let instruction =
+                OperatorRequest::Hold { lasts, reason: "the switch is replaced".into() };
+            world.input(Input::Operator { who: "ann".into(), instruction });
         };
         assert!(off(&world, true).is_none() && world.engine.would_hold(None).is_err());
         assert!(world.engine.would_hold(Some(HOLD_MAX + Span::secs(1))).is_err());
-        order(&mut world, Some(Span::secs(60)));
+        instruction(&mut world, Some(Span::secs(60)));
         assert!(world.engine.would_hold(Some(Span::secs(30))).unwrap_err().why.contains("ann"));
         let check = off(&world, true).unwrap();
         assert_eq!(check.value, "on hold by ann: the switch is replaced");
         assert!(off(&world, false).is_none(), "manual role changes are allowed");
         assert!(world.engine.view().automation_off.is_some());
-        order(&mut world, None);
+        instruction(&mut world, None);
         assert!(off(&world, true).is_none());
         // A hold also expires, and that is recorded.
-        order(&mut world, Some(Span::secs(60)));
+        instruction(&mut world, Some(Span::secs(60)));
         let decision = world.engine.handle(world.now() + Span(1), WallTime(60_000), Input::Wakeup);
         assert!(decision.records().iter().any(|r| r.rule == rules::HOLD_OVER));
         assert!(world.engine.snapshot().hold.is_none());

@@ -2,7 +2,7 @@
 //!
 //! The plane first calls a `would_*` method, which changes nothing and returns the failed check as
 //! `NotDone`, so that the operator gets an answer at once. An accepted request then arrives as a
-//! `PersonOrder`, and `orders` dispatches it and writes the audit record. A refusal is audited as a
+//! `OperatorRequest`, and `operator` dispatches it and writes the audit record. A refusal is audited as a
 //! `RefusedRequest`.
 
 mod alone;
@@ -10,5 +10,5 @@ pub(super) mod authorized;
 pub(super) mod dismiss;
 pub(super) mod drain;
 pub mod hold;
-pub(super) mod orders;
+pub(crate) mod operator;
 pub(super) mod refused;

@@ -16,7 +16,8 @@ pub struct RefusedRequest {
     /// The name in the caller's certificate.
     pub who: String,
     /// Whether the name is an unknown identity, with no permissions here.
-    pub stranger: bool,
+    #[serde(rename = "stranger")]
+    pub unknown_identity: bool,
     /// What was requested, as a noun phrase.
     pub asked: String,
     /// Which check refused it, and why.
@@ -25,7 +26,7 @@ pub struct RefusedRequest {
 
 /// Refused requests from unknown identities that are not in the audit log yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Strangers {
+pub(crate) struct UnknownIdentities {
     /// The number of requests.
     pub(crate) count: u64,
     /// The caller and subject of the latest request; empty if there is none.
@@ -40,10 +41,10 @@ impl Requests<'_> {
         decision: &mut DecisionBuilder,
         refused: RefusedRequest,
     ) {
-        let RefusedRequest { who, stranger, asked, why } = &refused;
-        if *stranger {
-            self.durable.strangers.count += 1;
-            self.durable.strangers.last = format!("{who}, for {asked}");
+        let RefusedRequest { who, unknown_identity, asked, why } = &refused;
+        if *unknown_identity {
+            self.durable.unknown_identities.count += 1;
+            self.durable.unknown_identities.last = format!("{who}, for {asked}");
             self.record_unknown_identities(decision);
             return;
         }
@@ -54,7 +55,7 @@ impl Requests<'_> {
 
     /// Records the first refusal at once, and later ones together when the interval has passed.
     pub(crate) fn record_unknown_identities(&mut self, decision: &mut DecisionBuilder) {
-        let Strangers { count, last, recorded } = &self.durable.strangers;
+        let UnknownIdentities { count, last, recorded } = &self.durable.unknown_identities;
         let due = recorded.is_none_or(|at| self.wall.0 - at.0 >= UNKNOWN_IDENTITY_INTERVAL_MS);
         if *count == 0 || !due {
             return;
@@ -63,8 +64,9 @@ impl Requests<'_> {
             1 => format!("an unknown identity was refused: {last}"),
             count => format!("unknown identities were refused {count} times, the last: {last}"),
         };
-        let data = serde_json::json!({ "strangers": self.durable.strangers });
+        let data = serde_json::json!({ "strangers": self.durable.unknown_identities });
         self.evidence().note(decision, rules::REQUEST_REFUSED, "plane", "refused", text, data);
-        self.durable.strangers = Strangers { recorded: Some(self.wall), ..Strangers::default() };
+        self.durable.unknown_identities =
+            UnknownIdentities { recorded: Some(self.wall), ..UnknownIdentities::default() };
     }
 }

@@ -100,8 +100,12 @@ impl<'a> Sharing<'a> {
     /// left to tell it.
     pub(super) fn unresponsive_for(&self, node: &NodeId) -> Option<(Span, bool)> {
         let since = self.nodes.get(node)?.ordered_since?;
-        let deaf = Some(self.now.since(since)).filter(|behind| *behind >= UNRESPONSIVE_AFTER)?;
-        Some((deaf, deaf.0 % UNRESPONSIVE_RETRY.0 >= UNRESPONSIVE_RETRY.0 - UNRESPONSIVE_AFTER.0))
+        let receives_no_wal =
+            Some(self.now.since(since)).filter(|behind| *behind >= UNRESPONSIVE_AFTER)?;
+        Some((
+            receives_no_wal,
+            receives_no_wal.0 % UNRESPONSIVE_RETRY.0 >= UNRESPONSIVE_RETRY.0 - UNRESPONSIVE_AFTER.0,
+        ))
     }
 
     /// The node's report, if it is fresh and shows that the node accepts writes.
@@ -214,7 +218,7 @@ impl Health<'_> {
             .filter(|m| m.age(self.now).is_some_and(|a| a < Span::secs(2)))
             .count();
         if reported < self.evidence().quorum() {
-            list.push(Problem::FewHeard { heard: reported, agents: self.nodes.len() });
+            list.push(Problem::FewSeen { last_seen: reported, agents: self.nodes.len() });
         }
         list.extend(self.unhealthy_nodes());
         if self.shares_disagree() {
@@ -236,7 +240,7 @@ impl Health<'_> {
         };
         if let Some(failed) = self.sharing().failed_routes() {
             let all = std::iter::once(failed.into()).chain(list.iter().map(Problem::message));
-            (ClusterState::Degraded, StateReason::Words(all.collect()))
+            (ClusterState::Degraded, StateReason::Text(all.collect()))
         } else if list.is_empty() {
             (ClusterState::Healthy, StateReason::WellShared { load: self.sharing().demand() })
         } else {

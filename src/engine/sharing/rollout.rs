@@ -5,7 +5,7 @@ use quorate_model::plan::Plan;
 use quorate_model::rollout::{Declared, Gates, Rollout, RolloutState, Schedule};
 use quorate_model::rules::{self, RuleId};
 use quorate_model::topology::Strategy;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{DatabaseKind, NotDone, Span};
 use serde_json::json;
 

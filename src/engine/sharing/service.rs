@@ -3,7 +3,7 @@
 
 use quorate_model::DatabaseKind;
 use quorate_model::route::RouteState;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use crate::handlers::{Evidence, Sharing};
 

@@ -4,7 +4,7 @@ use quorate_model::NodeId;
 use quorate_model::plan::Candidate;
 use quorate_model::rollout::Schedule;
 use quorate_model::topology::{Node, Role};
-use quorate_model::words::Refusal;
+use quorate_model::wording::Refusal;
 
 use super::distribute::{Carrier, Distribution, distribute};
 use super::units_of;

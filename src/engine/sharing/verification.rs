@@ -1,9 +1,9 @@
 //! Verification of the current traffic shares.
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::observation::{NodeReport, WriteProof};
 use quorate_model::share::Shares;
-use quorate_model::words::{Part, Proof};
+use quorate_model::wording::{Part, Proof};
 use quorate_model::{NodeId, rules};
 
 use crate::decision::DecisionBuilder;
@@ -92,7 +92,7 @@ impl Requests<'_> {
             format!("{}/{}/verify/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
         self.attempts.verify_asked.clone_from(&id);
         for node in serving {
-            decision.command(node, Command { id: id.clone(), order: Order::Prove });
+            decision.command(node, Command { id: id.clone(), instruction: Instruction::Prove });
         }
     }
 }

@@ -85,7 +85,7 @@ impl Status<'_> {
             }
             (_, Verdict::Failed) => Answer::Failed { why: evidence.why.to_string(), primary },
             (_, Verdict::Suspect) => Answer::Suspect { why: evidence.why.to_string(), primary },
-            (_, Verdict::Unknown) => Answer::NotHeard { primary },
+            (_, Verdict::Unknown) => Answer::NotSeen { primary },
             (Phase::Steady | Phase::Stabilising, _) if self.evidence().shares_traffic() => {
                 Answer::Shared { pattern: self.cluster.pattern, why: self.state_why.to_string() }
             }

@@ -1,15 +1,15 @@
 //! Recovery options: what an operator can do about an unhealthy cluster. A request is offered only
 //! if it would be accepted now. Otherwise the option names the manual action and the reason for it.
 
-use quorate_model::command::{HistoryOrder, OverrideOrder, VoterOrder};
-use quorate_model::loss::LossAccount;
+use quorate_model::command::{HistoryDeclaration, OverrideRequest, VoterRequest};
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::{Blocked, NodeReport, ResourceState};
 use quorate_model::plan::{Plan, PlanKind, Proposal};
 use quorate_model::reason::{NodeReason, StateReason};
-use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, WayOut};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, RecoveryOption};
 use quorate_model::topology::{Role, Strategy};
 use quorate_model::view::{ClusterState, Phase, Verdict};
-use quorate_model::words::{Basis, CheckName, Refusal, joined};
+use quorate_model::wording::{Basis, CheckName, Refusal, joined};
 use quorate_model::{Member, NodeId, NotDone, VoterSet};
 
 use crate::Engine;
@@ -20,12 +20,12 @@ use crate::planning::plans::{PlanRequest, summary};
 /// The placeholder requester of draft plans. Permissions are checked when a user makes the request.
 const DRAFT_REQUESTER: &str = "a person";
 
-fn manual_fix(node: Option<&NodeId>, ground: Ground) -> WayOut {
-    WayOut::new(Act::Mend { node: node.cloned() }, ground)
+fn manual_fix(node: Option<&NodeId>, ground: Ground) -> RecoveryOption {
+    RecoveryOption::new(Act::Mend { node: node.cloned() }, ground)
 }
 
 fn problem_ground(what: impl std::fmt::Display) -> Ground {
-    Ground::Amiss { what: what.to_string() }
+    Ground::HasProblem { what: what.to_string() }
 }
 
 impl Engine {
@@ -33,7 +33,7 @@ impl Engine {
     ///
     /// # Errors
     /// Why it would be refused.
-    pub fn would_take(&self, option: &WayOut) -> Result<(), String> {
+    pub fn would_take(&self, option: &RecoveryOption) -> Result<(), String> {
         let message = |r: Result<(), NotDone>| r.map_err(|refused| refused.to_string());
         match &option.act {
             Act::Propose(what) => {
@@ -75,12 +75,13 @@ impl Engine {
 
 impl Recovery<'_> {
     /// The recovery options for the current state, best first; empty if nothing needs attention.
-    pub(crate) fn recovery_options(&self) -> Vec<WayOut> {
+    pub(crate) fn recovery_options(&self) -> Vec<RecoveryOption> {
         if let Some(run) = &self.durable.run {
-            let mut options = vec![WayOut::new(Act::Wait, Ground::Runs { kind: run.plan.kind })];
+            let mut options =
+                vec![RecoveryOption::new(Act::Wait, Ground::Runs { kind: run.plan.kind })];
             if self.admission().would_dismiss(&run.digest).is_ok() {
                 let act = Act::Dismiss { plan: run.digest.clone() };
-                options.push(WayOut::new(act, Ground::NotBegun));
+                options.push(RecoveryOption::new(act, Ground::NotBegun));
             }
             return options;
         }
@@ -98,7 +99,7 @@ impl Recovery<'_> {
         }
         if self.nodes.values().all(|m| m.report.is_none()) {
             let nodes = self.nodes.keys().cloned().collect();
-            options.push(WayOut::new(Act::Start { nodes }, Ground::NeverHeard));
+            options.push(RecoveryOption::new(Act::Start { nodes }, Ground::NeverSeen));
         } else if self.evidence().shares_traffic() {
             options.extend(self.proposed(Proposal::default()));
             self.degraded_options(&mut options);
@@ -126,14 +127,14 @@ impl Recovery<'_> {
         });
         if options.is_empty() {
             options.push(match self.durable.phase {
-                Phase::NeedsPerson => WayOut::new(Act::Acknowledge, Ground::OutcomeKnown),
-                _ => WayOut::new(Act::Wait, Ground::Passes),
+                Phase::NeedsOperator => RecoveryOption::new(Act::Acknowledge, Ground::OutcomeKnown),
+                _ => RecoveryOption::new(Act::Wait, Ground::Passes),
             });
         }
         options
     }
 
-    fn pending_plan_options(&self) -> Vec<WayOut> {
+    fn pending_plan_options(&self) -> Vec<RecoveryOption> {
         let Some(pending) = &self.durable.pending else { return vec![] };
         let (plan, digest) = (&pending.plan, pending.digest.clone());
         let mut options = vec![];
@@ -143,15 +144,15 @@ impl Recovery<'_> {
             let act = Act::Execute { plan: digest.clone(), demoted: demoted.clone() };
             let ground = Ground::Plan { what: summary(plan) };
             let (loss, needs_first) = (Some(plan.loss.clone()), self.needs_first(plan));
-            options.push(WayOut { loss, needs_first, ..WayOut::new(act, ground) });
+            options.push(RecoveryOption { loss, needs_first, ..RecoveryOption::new(act, ground) });
         }
-        options.push(WayOut::new(Act::Dismiss { plan: digest }, Ground::Dismissed));
+        options.push(RecoveryOption::new(Act::Dismiss { plan: digest }, Ground::Dismissed));
         options
     }
 
     /// The recovery option for a proposal, if it would yield a plan now, either as it is or with
     /// the data loss accepted.
-    fn proposed(&self, what: Proposal) -> Option<WayOut> {
+    fn proposed(&self, what: Proposal) -> Option<RecoveryOption> {
         let ask = |what: Proposal| self.planner().draft(&PlanRequest::of(DRAFT_REQUESTER, what));
         let (plan, what) = match ask(what.clone()) {
             Ok(plan) => (plan, what),
@@ -191,11 +192,11 @@ impl Recovery<'_> {
         let same = |p: Plan| p.to == plan.to && p.kind == plan.kind;
         let what = if open && ask(named.clone()).is_ok_and(same) { named } else { what };
         let (takes, needs_first) = (self.needs(&plan), self.needs_first(&plan));
-        Some(WayOut {
+        Some(RecoveryOption {
             loss: Some(plan.loss),
             takes,
             needs_first,
-            ..WayOut::new(Act::Propose(what), ground)
+            ..RecoveryOption::new(Act::Propose(what), ground)
         })
     }
 
@@ -220,7 +221,7 @@ impl Recovery<'_> {
     }
 
     /// Adds the options for a cluster in which no reachable node is primary.
-    fn no_primary_options(&self, options: &mut Vec<WayOut>) {
+    fn no_primary_options(&self, options: &mut Vec<RecoveryOption>) {
         let Some(holder) = self.durable.holder.clone() else {
             self.bootstrap_options(options);
             return;
@@ -230,14 +231,14 @@ impl Recovery<'_> {
             return;
         }
         if let Some((node, state)) = self.comes_back() {
-            options.push(WayOut::new(Act::Wait, Ground::ComesBack { node, state }));
+            options.push(RecoveryOption::new(Act::Wait, Ground::ComesBack { node, state }));
         }
         let moves =
             [Proposal::default(), Proposal { resume: true, ..Proposal::default() }].into_iter();
-        let mut moves: Vec<WayOut> = moves.filter_map(|what| self.proposed(what)).collect();
+        let mut moves: Vec<RecoveryOption> = moves.filter_map(|what| self.proposed(what)).collect();
         moves.sort_by_key(|w| match w.loss {
-            Some(LossAccount::None { .. }) => 0,
-            Some(LossAccount::AtMost { .. }) => 1,
+            Some(LossAssessment::None { .. }) => 0,
+            Some(LossAssessment::AtMost { .. }) => 1,
             _ => 2,
         });
         options.extend(moves);
@@ -248,7 +249,7 @@ impl Recovery<'_> {
         };
         if let Some(candidate) = table.iter().find(only_crashes) {
             let ground = Ground::FailuresKnown { node: candidate.node.clone() };
-            options.push(WayOut::new(Act::Acknowledge, ground));
+            options.push(RecoveryOption::new(Act::Acknowledge, ground));
         }
         self.start_node_options(&holder, options);
         self.history_options(options);
@@ -281,16 +282,16 @@ impl Recovery<'_> {
             options.push(manual_fix(Some(&candidate.node), Ground::Checks { failing }));
         }
         if !empty.is_empty() && !options.is_empty() {
-            options.push(WayOut::new(Act::Wait, Ground::Copied { nodes: empty }));
+            options.push(RecoveryOption::new(Act::Wait, Ground::Copied { nodes: empty }));
         }
         self.voter_options(options);
     }
 
-    fn bootstrap_options(&self, options: &mut Vec<WayOut>) {
+    fn bootstrap_options(&self, options: &mut Vec<RecoveryOption>) {
         let missing: Vec<NodeId> =
             self.nodes.keys().filter(|n| !self.reports_normally(n)).cloned().collect();
         if !missing.is_empty() {
-            options.push(WayOut::new(Act::Start { nodes: missing }, Ground::NotMet));
+            options.push(RecoveryOption::new(Act::Start { nodes: missing }, Ground::NotMet));
         }
         if self.evidence().fresh_reports().any(|r| !r.beside.is_empty()) {
             options.push(manual_fix(None, Ground::NotAdopted));
@@ -300,7 +301,7 @@ impl Recovery<'_> {
             options.push(manual_fix(Some(&report.member.node), problem_ground(&report.complaint)));
         }
         if options.is_empty() {
-            options.push(WayOut::new(Act::Wait, Ground::Founds));
+            options.push(RecoveryOption::new(Act::Wait, Ground::Founds));
         }
     }
 
@@ -311,12 +312,12 @@ impl Recovery<'_> {
     }
 
     /// The option to start unreachable nodes. If a host answers, only its agent is down.
-    fn start(&self, silent: Vec<NodeId>, brings: Vec<Brings>) -> WayOut {
+    fn start(&self, silent: Vec<NodeId>, brings: Vec<Brings>) -> RecoveryOption {
         let (closed, dark) = silent
             .iter()
             .cloned()
             .partition(|n: &NodeId| !self.evidence().peers_finding_port_closed(n).is_empty());
-        WayOut::new(Act::Start { nodes: silent }, Ground::Silent { closed, dark, brings })
+        RecoveryOption::new(Act::Start { nodes: silent }, Ground::Silent { closed, dark, brings })
     }
 
     /// Whether the reports show that the former primary's WAL has every acknowledged commit.
@@ -335,7 +336,7 @@ impl Recovery<'_> {
 
     /// Adds the options to start unreachable nodes, with what each would restore. The former
     /// primary gets its own option.
-    fn start_node_options(&self, holder: &Member, options: &mut Vec<WayOut>) {
+    fn start_node_options(&self, holder: &Member, options: &mut Vec<RecoveryOption>) {
         let silent = self.nodes.keys().filter(|n| !self.reports_normally(n)).cloned();
         let (last, others): (Vec<NodeId>, Vec<NodeId>) = silent.partition(|n| *n == holder.node);
         let (reachable, needed) = (self.evidence().reachable_voters(), self.evidence().quorum());
@@ -349,7 +350,7 @@ impl Recovery<'_> {
         if held_last {
             let brings = [Brings::Holder { all }].into_iter().chain(count.clone()).collect();
             let keeps = Some(if all { Keeps::All } else { Keeps::Judged });
-            options.push(WayOut { keeps, ..self.start(last, brings) });
+            options.push(RecoveryOption { keeps, ..self.start(last, brings) });
         }
         if others.is_empty() {
             return;
@@ -368,17 +369,17 @@ impl Recovery<'_> {
         if brings.is_empty() {
             brings.push(Brings::Vote);
         }
-        let keeps = Some(if !held_last && all { Keeps::Heard } else { Keeps::Judged });
-        options.push(WayOut { keeps, ..self.start(others, brings) });
+        let keeps = Some(if !held_last && all { Keeps::LastSeen } else { Keeps::Judged });
+        options.push(RecoveryOption { keeps, ..self.start(others, brings) });
     }
 
     /// Adds an option for each node whose data two operators could accept as the history.
-    fn history_options(&self, options: &mut Vec<WayOut>) {
+    fn history_options(&self, options: &mut Vec<RecoveryOption>) {
         for report in self.evidence().fresh_reports().filter(|r| r.data_fault.is_some()) {
-            let timeline = report.data.line.as_ref().map_or(0, |l| l.timeline);
+            let timeline = report.data.history.as_ref().map_or(0, |l| l.timeline);
             let Some(system) = report.data.system else { continue };
             let member = report.member.clone();
-            let order = HistoryOrder {
+            let instruction = HistoryDeclaration {
                 cluster: self.cluster.cluster_id.clone(),
                 member: member.clone(),
                 system,
@@ -386,16 +387,19 @@ impl Recovery<'_> {
                 over: None,
                 reason: String::new(),
             };
-            if self.admission().would_take_history(&order).is_ok() {
+            if self.admission().would_take_history(&instruction).is_ok() {
                 let unknown = Basis::HistoryToSign.unknown();
                 let act = Act::History { member, system, timeline };
-                options.push(WayOut { loss: Some(unknown), ..WayOut::new(act, Ground::History) });
+                options.push(RecoveryOption {
+                    loss: Some(unknown),
+                    ..RecoveryOption::new(act, Ground::History)
+                });
             }
         }
     }
 
     /// Adds the option to remove unreachable voters by override, if there is no quorum.
-    fn override_option(&self, options: &mut Vec<WayOut>) {
+    fn override_option(&self, options: &mut Vec<RecoveryOption>) {
         if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
@@ -404,23 +408,23 @@ impl Recovery<'_> {
         let gone = |m: &&Member| !self.evidence().fresh_reports().any(|r| r.member == **m);
         let remove: Vec<Member> = vote.members.iter().filter(gone).cloned().collect();
         let members = vote.members.iter().filter(|m| !remove.contains(m)).cloned().collect();
-        let order = OverrideOrder {
+        let instruction = OverrideRequest {
             cluster: self.cluster.cluster_id.clone(),
             left: VoterSet { version: vote.voters_version, members },
             remove: remove.clone(),
             accept_unknown_loss: false,
             reason: String::new(),
         };
-        if remove.is_empty() || self.admission().would_override(&order).is_err() {
+        if remove.is_empty() || self.admission().would_override(&instruction).is_err() {
             return;
         }
         // A removed node that is in fact still running may have acknowledged more commits.
-        let option = WayOut::new(Act::Override { remove }, Ground::OffForGood);
-        options.push(WayOut { keeps: Some(Keeps::Judged), ..option });
+        let option = RecoveryOption::new(Act::Override { remove }, Ground::OffForGood);
+        options.push(RecoveryOption { keeps: Some(Keeps::Judged), ..option });
     }
 
     /// Adds the options for reachable nodes that cannot vote, if there is no quorum.
-    fn voter_options(&self, options: &mut Vec<WayOut>) {
+    fn voter_options(&self, options: &mut Vec<RecoveryOption>) {
         if self.evidence().reachable_voters() >= self.evidence().quorum() {
             return;
         }
@@ -429,21 +433,21 @@ impl Recovery<'_> {
             options.push(manual_fix(Some(&report.member.node), Ground::NoVote { why }));
         }
         if options.is_empty() {
-            let strangers: Vec<NodeId> = self
+            let unknown_identities: Vec<NodeId> = self
                 .evidence()
                 .fresh_reports()
                 .filter(|r| !r.vote.votes && !self.cluster.is_non_voting(&r.member.node))
                 .map(|r| r.member.node.clone())
                 .collect();
             options.push(manual_fix(
-                strangers.first(),
-                Ground::StateLost { nodes: strangers.clone() },
+                unknown_identities.first(),
+                Ground::StateLost { nodes: unknown_identities.clone() },
             ));
         }
     }
 
     /// Adds the options that restore redundancy, such as readmitting or undraining a node.
-    fn redundancy_options(&self, options: &mut Vec<WayOut>) {
+    fn redundancy_options(&self, options: &mut Vec<RecoveryOption>) {
         for report in self.evidence().fresh_reports() {
             let node = &report.member.node;
             if let Some(order) = self.readmission(report)
@@ -451,27 +455,30 @@ impl Recovery<'_> {
             {
                 let back = order.remove.is_some();
                 let ground = if back { Ground::Reinstalled } else { Ground::Removed };
-                options.push(WayOut::new(Act::Readmit { node: node.clone() }, ground));
+                options.push(RecoveryOption::new(Act::Readmit { node: node.clone() }, ground));
             }
         }
         let primary = self.evidence().primary();
         for node in self.durable.draining.keys().filter(|n| self.evidence().has_fresh_report(n)) {
             let holds = primary.as_ref() == Some(node);
-            options
-                .push(WayOut::new(Act::Undrain { node: node.clone() }, Ground::Drained { holds }));
+            options.push(RecoveryOption::new(
+                Act::Undrain { node: node.clone() },
+                Ground::Drained { holds },
+            ));
         }
         let mut nodes: Vec<_> = self.nodes.iter().collect();
         nodes.sort_by_key(|(node, _)| primary.as_ref() != Some(node));
         for (node, evidence) in nodes {
-            if let NodeReason::Chores { list } = &evidence.why {
-                options
-                    .extend(list.iter().map(|chore| manual_fix(Some(node), problem_ground(chore))));
+            if let NodeReason::Warnings { list } = &evidence.why {
+                options.extend(
+                    list.iter().map(|warning| manual_fix(Some(node), problem_ground(warning))),
+                );
             }
         }
     }
 
     /// Adds the options for a cluster that has a primary, or traffic shares, but is not healthy.
-    fn degraded_options(&self, options: &mut Vec<WayOut>) {
+    fn degraded_options(&self, options: &mut Vec<RecoveryOption>) {
         let primary = self.evidence().primary().filter(|_| !self.evidence().shares_traffic());
         let holds = primary
             .as_ref()
@@ -535,7 +542,7 @@ impl Recovery<'_> {
                         {
                             let node = node.clone();
                             let state = state.to_string();
-                            WayOut::new(Act::Wait, Ground::ComesBack { node, state })
+                            RecoveryOption::new(Act::Wait, Ground::ComesBack { node, state })
                         }
                         _ => manual_fix(Some(node), problem_ground(state)),
                     },
@@ -551,10 +558,10 @@ impl Recovery<'_> {
         options.extend(
             self.health().expiring_certificate().map(|why| manual_fix(None, problem_ground(why))),
         );
-        let warning = holds.and_then(|r| r.holding.as_ref()).map(|h| &h.doubt);
+        let warning = holds.and_then(|r| r.holding.as_ref()).map(|h| &h.durability_warning);
         if let Some((warning, why)) = warning.and_then(|d| Some((d, d.why.clone()?))) {
             options.push(if warning.why == warning.inherited {
-                WayOut::new(Act::Wait, Ground::Confirmed { what: why.into() })
+                RecoveryOption::new(Act::Wait, Ground::Confirmed { what: why.into() })
             } else {
                 manual_fix(primary.as_ref(), problem_ground(why))
             });
@@ -565,7 +572,7 @@ impl Recovery<'_> {
     }
 
     /// The voter change that readmits a reinstalled or removed node.
-    fn readmission(&self, report: &NodeReport) -> Option<VoterOrder> {
+    fn readmission(&self, report: &NodeReport) -> Option<VoterRequest> {
         let holder = self.evidence().fresh_reports().find(|r| r.holding.is_some())?;
         let now = &report.member;
         if report.vote.votes
@@ -575,7 +582,7 @@ impl Recovery<'_> {
             return None;
         }
         let former = holder.vote.members.iter().find(|m| m.node == now.node).cloned();
-        Some(VoterOrder {
+        Some(VoterRequest {
             cluster: self.cluster.cluster_id.clone(),
             from_version: holder.vote.voters_version,
             remove: former,

@@ -10,7 +10,7 @@ use quorate_model::plan::PlanKind;
 use quorate_model::protection::Domain;
 use quorate_model::resilience::{DomainLoss, Hint, Lost, Places, Returns};
 use quorate_model::topology::Strategy;
-use quorate_model::words::CheckName;
+use quorate_model::wording::CheckName;
 use quorate_model::{NodeId, Span};
 
 use crate::Engine;

@@ -12,7 +12,7 @@ use quorate_model::view::{
     AtDeadline, ClusterState, ClusterView, Maker, NodeView, Owner, Phase, PhaseView, RunView,
     StepState, Verdict,
 };
-use quorate_model::words::{CheckName, Finding};
+use quorate_model::wording::{CheckName, Finding};
 use quorate_model::{Epoch, NodeId, Span, WallTime};
 
 use crate::handlers::{Evidence, Planner, Status};
@@ -274,18 +274,20 @@ impl Status<'_> {
             }
             (Phase::Steady, None) => (Owner::Nobody, None, None),
             (Phase::AwaitingApproval, None) => {
-                (Owner::Person, self.evidence().plan_time_left(), Some(AtDeadline::Drops))
+                (Owner::Operator, self.evidence().plan_time_left(), Some(AtDeadline::Drops))
             }
-            (Phase::Suspecting, None) if self.evidence().is_stuck() => (Owner::Person, None, None),
+            (Phase::Suspecting, None) if self.evidence().is_stuck() => {
+                (Owner::Operator, None, None)
+            }
             (Phase::Suspecting, None) => (Owner::Observers, None, None),
             (Phase::Stabilising | Phase::Aborted | Phase::RolledBack, None) => {
                 (Owner::Plane, left(self.policy.stabilise), Some(AtDeadline::Settles))
             }
             // The cluster is healthy again, so the operator is no longer needed.
-            (Phase::NeedsPerson, None) if *self.state == ClusterState::Healthy => {
+            (Phase::NeedsOperator, None) if *self.state == ClusterState::Healthy => {
                 (Owner::Plane, left(self.policy.stabilise), Some(AtDeadline::Settles))
             }
-            (Phase::NeedsPerson, None) => (Owner::Person, None, None),
+            (Phase::NeedsOperator, None) => (Owner::Operator, None, None),
             (Phase::Deciding, None) => (
                 Owner::Plane,
                 Some(self.now.until(self.triggers.retry_at)),
@@ -301,10 +303,10 @@ impl Status<'_> {
                 None,
             ) => (Owner::Plane, Some(crate::JUDGE_INTERVAL), Some(AtDeadline::Ends)),
         };
-        let ways_out = self.recovery().recovery_options();
-        let at_deadline = then.map_or("", AtDeadline::words).to_owned();
+        let recovery_options = self.recovery().recovery_options();
+        let at_deadline = then.map_or("", AtDeadline::describe).to_owned();
         let obstacle = self.planner().obstacle_to_recovery();
-        PhaseView { phase, owner, age, deadline, then, at_deadline, ways_out, obstacle }
+        PhaseView { phase, owner, age, deadline, then, at_deadline, recovery_options, obstacle }
     }
 
     pub(crate) fn plan_news(&self) -> String {
@@ -404,19 +406,19 @@ impl Status<'_> {
             Phase::Suspecting if self.evidence().is_stuck() => {
                 Next::Stuck { primary: primary.clone(), count: self.evidence().count() }
             }
-            Phase::Suspecting if held => Next::Person { retry: None },
+            Phase::Suspecting if held => Next::Operator { retry: None },
             Phase::Suspecting => Next::Suspected { by_itself: is_automatic },
             Phase::Deciding => Next::Decided,
             Phase::AwaitingApproval => {
                 Next::Waits { by_itself: is_automatic, left: self.evidence().plan_time_left() }
             }
             _ if let Some(left) = self.evidence().plan_time_left() => Next::Pending { left },
-            Phase::NeedsPerson if self.triggers.refusal.is_empty() => {
+            Phase::NeedsOperator if self.triggers.refusal.is_empty() => {
                 let left = self.triggers.retry_at.since(self.now);
                 let retry = self.evidence().has_failed(primary) && left > Span::ZERO;
-                Next::Person { retry: retry.then_some(left) }
+                Next::Operator { retry: retry.then_some(left) }
             }
-            Phase::NeedsPerson => {
+            Phase::NeedsOperator => {
                 let left =
                     Some(self.now.until(self.triggers.retry_at)).filter(|left| *left > Span::ZERO);
                 Next::Sought { every: crate::RETRY_AFTER, left, why: self.triggers.refusal.clone() }

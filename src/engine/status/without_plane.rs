@@ -5,9 +5,9 @@ use quorate_model::message::{Message, message};
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::outlook::{Death, IfDied, Next, Outlook, Then};
 use quorate_model::readiness::Serving;
-use quorate_model::reason::{Chore, NodeReason, StateReason};
+use quorate_model::reason::{NodeReason, NodeWarning, StateReason};
 use quorate_model::record::ChainVerdict;
-use quorate_model::recovery::{Act, Brings, Ground, Keeps, WayOut};
+use quorate_model::recovery::{Act, Brings, Ground, Keeps, RecoveryOption};
 use quorate_model::route::{Route, RouteState, RouteStatus};
 use quorate_model::topology::{Cluster, Policy, Role, Strategy};
 use quorate_model::view::{ClusterState, ClusterView, Maker, NodeView, Owner, PhaseView, Verdict};
@@ -15,7 +15,7 @@ use quorate_model::{Epoch, NodeId, Span, WallTime, residency};
 
 /// A report and how old it is.
 #[derive(Clone, Debug)]
-pub struct Heard {
+pub struct LastSeen {
     /// The node's state, as its agent reported it.
     pub report: NodeReport,
     /// The time since the report was received.
@@ -41,7 +41,7 @@ pub fn from_agents(
     cluster: &Cluster,
     policy: &Policy,
     me: &NodeId,
-    reported: &[Heard],
+    reported: &[LastSeen],
     made: WallTime,
 ) -> ClusterView {
     let fresh =
@@ -68,7 +68,7 @@ pub fn from_agents(
             let (verdict, reason) = match (fresh(&node.node_id), any) {
                 (Some(h), _) => own_word(&h.report),
                 (None, Some(h)) => (Verdict::Unknown, NodeReason::Old { age: h.age }),
-                (None, None) => (Verdict::Unknown, NodeReason::NeverHeard),
+                (None, None) => (Verdict::Unknown, NodeReason::NeverSeen),
             };
             let lag = end
                 .filter(|_| !is_primary)
@@ -124,7 +124,7 @@ pub fn from_agents(
         reason,
         phase: PhaseView {
             owner: Owner::NoPlane,
-            ways_out: recovery_options(primary, reported, cluster, policy.strategy),
+            recovery_options: recovery_options(primary, reported, cluster, policy.strategy),
             ..PhaseView::default()
         },
         epoch,
@@ -139,9 +139,9 @@ pub fn from_agents(
             if_primary_died: primary
                 .map(|p| p.member.node.clone())
                 .or_else(|| last_holder(reported))
-                .map_or(IfDied::NotSaid, |node| {
+                .map_or(IfDied::NotReported, |node| {
                     if !cluster.engine.capabilities().durable_writes {
-                        return IfDied::Words(
+                        return IfDied::Text(
                             "no plane: no failover; writes stop, and the last ones may be lost"
                                 .into(),
                         );
@@ -177,12 +177,12 @@ pub fn explain(view: &mut ClusterView, why: String) {
             trouble: primary.and(message!("failover is unavailable").because(&why)),
         },
     );
-    view.phase.ways_out.retain(|option| option.act != Act::StartPlane);
+    view.phase.recovery_options.retain(|option| option.act != Act::StartPlane);
     view.failover_unavailable = Some(why);
 }
 
 /// The winner of the newest epoch that a voter saw won.
-fn last_holder(reported: &[Heard]) -> Option<NodeId> {
+fn last_holder(reported: &[LastSeen]) -> Option<NodeId> {
     let votes = reported.iter().map(|h| &h.report.vote).filter(|v| v.won);
     let newest = votes.max_by_key(|v| v.epoch)?;
     newest.holder.as_ref().map(|h| h.node.clone())
@@ -191,17 +191,17 @@ fn last_holder(reported: &[Heard]) -> Option<NodeId> {
 /// The manual recovery options when no plane can accept requests.
 fn recovery_options(
     primary: Option<&NodeReport>,
-    reported: &[Heard],
+    reported: &[LastSeen],
     cluster: &Cluster,
     strategy: Strategy,
-) -> Vec<WayOut> {
-    let plane = WayOut::new(Act::StartPlane, Ground::NoPlane);
+) -> Vec<RecoveryOption> {
+    let plane = RecoveryOption::new(Act::StartPlane, Ground::NoPlane);
     if primary.is_some() {
         return vec![plane];
     }
     // Commits may have been acknowledged elsewhere without this agent knowing.
     let keeps = last_holder(reported).map(|_| Keeps::Judged);
-    let mut options = vec![WayOut { keeps, ..plane }];
+    let mut options = vec![RecoveryOption { keeps, ..plane }];
     let speaks = |n: &NodeId| reported.iter().any(|h| h.report.member.node == *n && h.age < STALE);
     let all = cluster.nodes.iter().map(|n| &n.node_id);
     let nodes: Vec<NodeId> = all.filter(|n| !speaks(n)).cloned().collect();
@@ -213,8 +213,9 @@ fn recovery_options(
         let closed = vec![];
         let dark = nodes.clone();
         let brings = vec![then];
-        let start = WayOut::new(Act::Start { nodes }, Ground::Silent { closed, dark, brings });
-        options.push(WayOut { keeps, ..start });
+        let start =
+            RecoveryOption::new(Act::Start { nodes }, Ground::Silent { closed, dark, brings });
+        options.push(RecoveryOption { keeps, ..start });
     }
     options
 }
@@ -232,7 +233,7 @@ pub(crate) fn own_word(report: &NodeReport) -> (Verdict, NodeReason) {
     }
     let (state, trouble) = (&resource.state, &resource.trouble);
     let with_cause = |reason: NodeReason| match &resource.setback {
-        Some(setback) => NodeReason::Words(reason.message().and(&setback.what)),
+        Some(setback) => NodeReason::Text(reason.message().and(&setback.what)),
         None => reason,
     };
     match state {
@@ -242,9 +243,9 @@ pub(crate) fn own_word(report: &NodeReport) -> (Verdict, NodeReason) {
         ResourceState::Stopped(evidence) => {
             (Verdict::Failed, with_cause(NodeReason::Stopped { evidence: evidence.clone() }))
         }
-        ResourceState::Hung => (Verdict::Suspect, NodeReason::Hangs { said: trouble.clone() }),
-        ResourceState::Unknown if trouble.is_empty() => (Verdict::Unknown, NodeReason::NotLookedAt),
-        ResourceState::Unknown => (Verdict::Unknown, NodeReason::Words(trouble.clone())),
+        ResourceState::Hung => (Verdict::Suspect, NodeReason::Hangs { reported: trouble.clone() }),
+        ResourceState::Unknown if trouble.is_empty() => (Verdict::Unknown, NodeReason::NotChecked),
+        ResourceState::Unknown => (Verdict::Unknown, NodeReason::Text(trouble.clone())),
         ResourceState::Starting | ResourceState::Rebuilding => {
             let now = if trouble.is_empty() { state.word().into() } else { trouble.clone() };
             let failed = resource.setback.as_ref().filter(|s| s.what != now);
@@ -280,22 +281,22 @@ fn degraded_reason(report: &NodeReport) -> Option<NodeReason> {
         return Some(NodeReason::WouldRefuse { blocked });
     }
     if runs && !report.unguarded.is_empty() {
-        return Some(NodeReason::Unguarded { said: report.unguarded.clone() });
+        return Some(NodeReason::Unguarded { reported: report.unguarded.clone() });
     }
     if standby && resource.receiving_from.is_none() {
-        return Some(NodeReason::FollowsNobody { said: resource.trouble.clone() });
+        return Some(NodeReason::FollowsNobody { reported: resource.trouble.clone() });
     }
     if resource.state == ResourceState::Primary && report.holding.is_none() {
         return Some(NodeReason::NoLease);
     }
     if report.cannot_save() {
-        return Some(NodeReason::CannotSave { said: report.complaint.clone() });
+        return Some(NodeReason::CannotSave { reported: report.complaint.clone() });
     }
     if runs && !resource.refuses.is_empty() {
-        return Some(NodeReason::TurnsAway { said: resource.refuses.clone() });
+        return Some(NodeReason::TurnsAway { reported: resource.refuses.clone() });
     }
     let lapses = report.holding.as_ref().is_some_and(|holding| holding.lapses);
-    lapses.then(|| NodeReason::Lapses { said: report.complaint.clone() })
+    lapses.then(|| NodeReason::Lapses { reported: report.complaint.clone() })
 }
 
 /// Saved diverged WAL is reported from this many bytes on.
@@ -307,46 +308,50 @@ fn maintenance_notes(report: &NodeReport) -> NodeReason {
         .resource
         .serving
         .as_ref()
-        .map_or(vec![], |s| chores(&report.member.node, &report.resource.version, s));
+        .map_or(vec![], |s| node_warnings(&report.member.node, &report.resource.version, s));
     if !report.stale.is_empty() {
-        list.push(Chore::Stale { files: report.stale.clone() });
+        list.push(NodeWarning::Stale { files: report.stale.clone() });
     }
-    if list.is_empty() { NodeReason::Well } else { NodeReason::Chores { list } }
+    if list.is_empty() { NodeReason::Well } else { NodeReason::Warnings { list } }
 }
 
-pub fn chores(node: &NodeId, runs: &str, serving: &Serving) -> Vec<Chore> {
-    let mut list: Vec<Chore> = serving.archive.iter().cloned().map(Chore::Archive).collect();
-    list.extend(serving.slots.iter().filter(|s| s.is_left()).cloned().map(Chore::Slot));
-    list.extend(serving.owed.clone().map(Chore::Owes));
+pub fn node_warnings(node: &NodeId, runs: &str, serving: &Serving) -> Vec<NodeWarning> {
+    let mut list: Vec<NodeWarning> =
+        serving.archive.iter().cloned().map(NodeWarning::Archive).collect();
+    list.extend(serving.slots.iter().filter(|s| s.is_left()).cloned().map(NodeWarning::Slot));
+    list.extend(serving.owed.clone().map(NodeWarning::Owes));
     let refused = serving.reaches.iter().find(|reach| !reach.no_session.is_empty());
     // A missing database has its own warning, and pg_hba.conf is not the cause.
     if let Some(reach) = refused.filter(|_| serving.missing_database.is_empty()) {
-        list.push(Chore::NoRebuild { from: reach.node.clone(), said: reach.no_session.clone() });
+        list.push(NodeWarning::NoRebuild {
+            from: reach.node.clone(),
+            reported: reach.no_session.clone(),
+        });
     }
     let installed = &serving.installed;
     if !installed.is_empty() && !runs.is_empty() && installed != runs {
         let runs = runs.to_owned();
         let installed = installed.clone();
-        list.push(Chore::Replaced { runs, installed, node: node.clone() });
+        list.push(NodeWarning::Replaced { runs, installed, node: node.clone() });
     }
     if !serving.libraries.is_empty() {
-        list.push(Chore::Libraries { missing: serving.libraries.clone() });
+        list.push(NodeWarning::Libraries { missing: serving.libraries.clone() });
     }
     if !serving.unreadable_rule.is_empty() {
-        list.push(Chore::Rule { line: serving.unreadable_rule.clone() });
+        list.push(NodeWarning::Rule { line: serving.unreadable_rule.clone() });
     }
     if !serving.unread.is_empty() {
-        list.push(Chore::Unread { files: serving.unread.clone() });
+        list.push(NodeWarning::Unread { files: serving.unread.clone() });
     }
     if !serving.restart_for.is_empty() {
         let settings = serving.restart_for.clone();
         let node = node.clone();
-        list.push(Chore::Restart { settings, node });
+        list.push(NodeWarning::Restart { settings, node });
     }
-    list.extend(serving.gaps.then_some(Chore::Gaps));
-    list.extend(serving.kept_unlogged.clone().map(Chore::Unlogged));
-    if serving.forks >= DIVERGED_WAL_BYTES_MIN {
-        list.push(Chore::Forks { bytes: serving.forks });
+    list.extend(serving.gaps.then_some(NodeWarning::Gaps));
+    list.extend(serving.kept_unlogged.clone().map(NodeWarning::Unlogged));
+    if serving.diverged >= DIVERGED_WAL_BYTES_MIN {
+        list.push(NodeWarning::DivergedWal { bytes: serving.diverged });
     }
     list
 }

@@ -39,7 +39,7 @@ impl Engine {
         }
         self.assessor().take_verdicts(decision, tool, observation.as_ref());
         let (state, why) = self.planner().supervised_state(tool, observation.as_ref());
-        self.assessor().set_cluster_state(decision, state, StateReason::Words(why));
+        self.assessor().set_cluster_state(decision, state, StateReason::Text(why));
         self.requests().record_unknown_identities(decision);
         if self.durable.run.is_some() {
             return self.runner().advance(decision);
@@ -105,7 +105,7 @@ impl Assessor<'_> {
             if verdict != evidence.verdict {
                 changes.push((node.clone(), evidence.verdict, verdict, why.clone()));
             }
-            let why = if why.is_empty() { NodeReason::Well } else { NodeReason::Words(why.into()) };
+            let why = if why.is_empty() { NodeReason::Well } else { NodeReason::Text(why.into()) };
             (evidence.verdict, evidence.why) = (verdict, why);
         }
         for (node, from, to, why) in changes {
@@ -246,14 +246,14 @@ impl Status<'_> {
         };
         let next = match self.evidence().plan_time_left() {
             Some(left) => Next::Pending { left },
-            None => Next::Words(waits.clone()),
+            None => Next::Text(waits.clone()),
         };
         let switchable = observation.filter(|_| tool.switches_over());
         view.outlook = Outlook {
             next,
-            answer: Answer::Words(format!("{}; {waits}", view.why)),
+            answer: Answer::Text(format!("{}; {waits}", view.why)),
             if_primary_died: observation
-                .map_or(IfDied::NotSaid, |o| IfDied::Words(o.forecast.clone())),
+                .map_or(IfDied::NotReported, |o| IfDied::Text(o.forecast.clone())),
             plan_news: self.plan_news(),
             candidates: switchable
                 .map_or(vec![], |observation| self.planner().supervised_candidates(observation)),

@@ -2,7 +2,7 @@
 
 use quorate_model::outlook::Next;
 use quorate_model::plan::{Approval, Proposal};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::supervised::{Attempt, Event, Observation, Server, Setting};
 use quorate_model::view::{ClusterState, Outcome, Verdict};
 use quorate_model::{Digest, NodeId, Span, Timestamp, WallTime};
@@ -52,9 +52,11 @@ impl Plane {
     }
 
     fn propose(&mut self) -> Digest {
-        let order =
-            PersonOrder::Propose(Proposal { to: Some(NodeId::new("b")), ..Proposal::default() });
-        self.feed(Span(1), Input::Person { who: "op".into(), order });
+        let instruction = OperatorRequest::Propose(Proposal {
+            to: Some(NodeId::new("b")),
+            ..Proposal::default()
+        });
+        self.feed(Span(1), Input::Operator { who: "op".into(), instruction });
         self.0.snapshot().pending.clone().unwrap().digest
     }
 
@@ -69,8 +71,9 @@ impl Plane {
             expires: WallTime(1),
             signature,
         };
-        let order = PersonOrder::Execute { plan: plan.clone(), demoted: "a".into(), approval };
-        self.feed(Span(1), Input::Person { who: "op".into(), order });
+        let instruction =
+            OperatorRequest::Execute { plan: plan.clone(), demoted: "a".into(), approval };
+        self.feed(Span(1), Input::Operator { who: "op".into(), instruction });
         assert!(matches!(self.2[..], [Effect::SwitchOver(_)]));
         plan
     }
@@ -158,5 +161,5 @@ fn members_that_stop_answering_are_not_seen_and_leave_no_quorum() {
     let ages = Vec::from_iter(view.nodes.iter().map(|node| node.heartbeat_age));
     assert_eq!(ages, [0, 4, 4].map(|age| Some(Span::secs(age))));
     let expected = "1 of 3 members reachable, and a failover needs 2";
-    assert_eq!(view.outlook.next, Next::Words(expected.into()));
+    assert_eq!(view.outlook.next, Next::Text(expected.into()));
 }

@@ -15,7 +15,7 @@ use quorate_model::remedy::Remedy;
 use quorate_model::resilience::first_unsurvived;
 use quorate_model::route::{Route, RouteState, RouteStatus, Unverified};
 use quorate_model::view::{ClusterState, NodeView};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::writes::Writes;
 use quorate_model::{Span, WallTime, freshness, residency};
 
@@ -429,9 +429,9 @@ pub(super) fn residency(case: &Case<'_>, answers: &mut Answers) {
     let view = case.view;
     if case.engine.is_some_and(|engine| !engine.cluster().data_classes.is_empty()) {
         // A node that has gone silent takes its evidence with it.
-        let is_heard = |node| view.supervisor.is_some() || case.fresh(node).is_some();
+        let is_seen = |node| view.supervisor.is_some() || case.fresh(node).is_some();
         let evidence =
-            if view.nodes.iter().all(is_heard) { case.current(()) } else { Err(Missing::FromNode) };
+            if view.nodes.iter().all(is_seen) { case.current(()) } else { Err(Missing::FromNode) };
         answers.judge((Part::Residency, None), evidence, |()| None);
     }
     if let Some(text) = residency::describe(&view.residency_violations) {

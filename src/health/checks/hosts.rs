@@ -1,14 +1,16 @@
 //! What each host has beside its server's role: the archive, slots, certificates, disks and configuration.
 
 use quorate_engine::evidence::{certificates, disk_space};
-use quorate_engine::status::without_plane::chores;
+use quorate_engine::status::without_plane::node_warnings;
 use quorate_model::encryption::Encryption;
 use quorate_model::error::{ErrorKind, ServerError};
 use quorate_model::finding::{Action, Code, Finding, Part};
 use quorate_model::message::{Message, message};
-use quorate_model::observation::{Certificate, NodeReport, ResourceFacts, ResourceState, Room};
+use quorate_model::observation::{
+    Certificate, DiskSpace, NodeReport, ResourceFacts, ResourceState,
+};
 use quorate_model::readiness::Serving;
-use quorate_model::reason::{Chore, NodeReason, Problem};
+use quorate_model::reason::{NodeReason, NodeWarning, Problem};
 use quorate_model::remedy::Remedy;
 use quorate_model::text::shortened;
 use quorate_model::view::{NodeView, Verdict};
@@ -59,28 +61,29 @@ fn surveyed<'a>(
 }
 
 /// Has a part answer for each node, with the maintenance warnings that belong to it.
-fn by_chores(case: &Case<'_>, answers: &mut Answers, part: Part) {
+fn by_warnings(case: &Case<'_>, answers: &mut Answers, part: Part) {
     for node in &case.view.nodes {
         let Some(evidence) = surveyed(case, node) else { continue };
         answers.judge((part, Some(node.node.as_str())), evidence, |(server, serving)| {
-            let found =
-                chores(&node.node, &server.version, serving).into_iter().filter_map(|chore| {
-                    let since = if let Chore::Archive(fails) = &chore {
+            let found = node_warnings(&node.node, &server.version, serving).into_iter().filter_map(
+                |warning| {
+                    let since = if let NodeWarning::Archive(fails) = &warning {
                         case.began(fails.age)
                     } else {
                         None
                     };
-                    Some(Finding { since, ..of_chore(case, &node.node, &chore)? })
-                });
+                    Some(Finding { since, ..of_warning(case, &node.node, &warning)? })
+                },
+            );
             found.filter(move |finding| finding.part == part.word())
         });
     }
 }
 
 /// The tool's reason is part of the summary, even if it is of no known kind.
-fn archive_failing(node: &NodeId, said: &str) -> Finding {
-    let found = Code::ArchiveFailing.about(node).because(said);
-    let error = ServerError::of_text(said);
+fn archive_failing(node: &NodeId, reported: &str) -> Finding {
+    let found = Code::ArchiveFailing.about(node).because(reported);
+    let error = ServerError::of_text(reported);
     if found.error.is_some() || error.reason.is_empty() {
         return found;
     }
@@ -95,14 +98,15 @@ fn archive_failing(node: &NodeId, said: &str) -> Finding {
 }
 
 /// `None` for what the check of the successors reports.
-fn of_chore(case: &Case<'_>, node: &NodeId, chore: &Chore) -> Option<Finding> {
-    let finding = match chore {
-        Chore::Archive(fails) if fails.hangs() => Code::ArchiveFailing
+fn of_warning(case: &Case<'_>, node: &NodeId, warning: &NodeWarning) -> Option<Finding> {
+    let finding = match warning {
+        NodeWarning::Archive(fails) if fails.hangs() => Code::ArchiveFailing
             .about(node)
             .saying(format!("archive_command is hanging on {node}"))
             .remedied(format!("kill archive_command on {node}; the server retries it")),
-        Chore::Archive(fails)
-            if fails.said.contains("FileMissingError") && fails.said.contains("archive.info") =>
+        NodeWarning::Archive(fails)
+            if fails.reported.contains("FileMissingError")
+                && fails.reported.contains("archive.info") =>
         {
             Code::ArchiveFailing
                 .about(node)
@@ -110,40 +114,42 @@ fn of_chore(case: &Case<'_>, node: &NodeId, chore: &Chore) -> Option<Finding> {
                 .remedied("take a first backup, or else mount the repository")
                 .by(Action::RunBackup)
         }
-        Chore::Archive(fails) => archive_failing(node, &fails.said),
-        Chore::Owes(owed) => Code::ArchiveBacklog.about(node).because(&owed.said),
-        Chore::Gaps => Code::ArchiveGaps.about(node),
-        Chore::Slot(slot) if slot.lost => Code::SlotLost
+        NodeWarning::Archive(fails) => archive_failing(node, &fails.reported),
+        NodeWarning::Owes(owed) => Code::ArchiveBacklog.about(node).because(&owed.reported),
+        NodeWarning::Gaps => Code::ArchiveGaps.about(node),
+        NodeWarning::Slot(slot) if slot.lost => Code::SlotLost
             .about(node)
             .saying(format!("slot {} on {node} has lost its WAL", slot.name)),
-        Chore::Slot(slot) => Code::SlotAbandoned.about(node).saying(format!(
+        NodeWarning::Slot(slot) => Code::SlotAbandoned.about(node).saying(format!(
             "inactive slot {} retains {} MiB of WAL on {node}",
             slot.name,
             slot.holds >> 20
         )),
-        Chore::Replaced { .. } | Chore::Restart { .. } => {
+        NodeWarning::Replaced { .. } | NodeWarning::Restart { .. } => {
             Code::RestartPending.about(node).by(Action::RestartServer { node: node.clone() })
         }
-        Chore::Rule { .. } => Code::ConfigurationInvalid
+        NodeWarning::Rule { .. } => Code::ConfigurationInvalid
             .about(node)
             .saying(format!("pg_hba.conf on {node} has an error")),
-        Chore::Unread { .. } => {
+        NodeWarning::Unread { .. } => {
             Code::ReloadPending.about(node).by(Action::apply(Remedy::Reload, node))
         }
-        Chore::Stale { .. } => {
+        NodeWarning::Stale { .. } => {
             Code::ReloadPending.about(node).remedied("run quorate reload").by(Action::Reload)
         }
-        Chore::Libraries { .. } => Code::LibrariesMissing.about(node),
-        Chore::Unlogged(_) => Code::UnloggedKept.about(node),
-        Chore::Forks { .. } => Code::DivergedWalKept.about(node),
-        Chore::Preloads { .. } | Chore::Lacks { .. } | Chore::NoRebuild { .. } => return None,
+        NodeWarning::Libraries { .. } => Code::LibrariesMissing.about(node),
+        NodeWarning::Unlogged(_) => Code::UnloggedKept.about(node),
+        NodeWarning::DivergedWal { .. } => Code::DivergedWalKept.about(node),
+        NodeWarning::Preloads { .. }
+        | NodeWarning::Lacks { .. }
+        | NodeWarning::NoRebuild { .. } => return None,
     };
-    let finding = finding.detailed(chore.message().about(node));
-    Some(match chore {
-        Chore::Slot(slot) if slot.may_be_dropped() => {
+    let finding = finding.detailed(warning.message().about(node));
+    Some(match warning {
+        NodeWarning::Slot(slot) if slot.may_be_dropped() => {
             super::resources::dropping(case, finding, node, slot)
         }
-        Chore::Unread { .. } => finding.remedied(format!("reload the server of {node}")),
+        NodeWarning::Unread { .. } => finding.remedied(format!("reload the server of {node}")),
         _ => finding,
     })
 }
@@ -153,12 +159,12 @@ pub(super) fn archive(case: &Case<'_>, answers: &mut Answers) {
     let queried = case.queried.into_iter().flatten().map(|(_, own)| &own.facts);
     let mut servers = reported.chain(queried).filter_map(|server| server.serving.as_ref());
     if case.view.backup.is_some() || servers.any(Serving::archives) {
-        by_chores(case, answers, Part::Archive);
+        by_warnings(case, answers, Part::Archive);
     }
 }
 
 pub(super) fn slots(case: &Case<'_>, answers: &mut Answers) {
-    by_chores(case, answers, Part::Slots);
+    by_warnings(case, answers, Part::Slots);
 }
 
 fn encryption(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
@@ -182,14 +188,14 @@ fn encryption(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
 }
 
 pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
-    by_chores(case, answers, Part::Configuration);
+    by_warnings(case, answers, Part::Configuration);
     let settings = |node: &NodeView| Some(node.report.as_ref()?.maintenance.as_ref()?.version);
     let newest = case.view.nodes.iter().filter_map(settings).max();
     for node in &case.view.nodes {
         let id = &node.node;
         answers.judge((Part::Configuration, Some(id.as_str())), case.report(node), |report| {
-            let files =
-                (!report.stale.is_empty()).then(|| Chore::Stale { files: report.stale.clone() });
+            let files = (!report.stale.is_empty())
+                .then(|| NodeWarning::Stale { files: report.stale.clone() });
             let line = report.resource.serving.as_ref().map(|serving| &serving.unreadable);
             let invalid = line.filter(|line| !line.is_empty()).map(|line| {
                 let why = NodeReason::Unreadable { line: line.clone() };
@@ -219,7 +225,7 @@ pub(super) fn configuration(case: &Case<'_>, answers: &mut Answers) {
             let password = password.or_else(|| refused_login(report));
             let tls = encryption(case, report);
             [
-                files.and_then(|files| of_chore(case, id, &files)),
+                files.and_then(|files| of_warning(case, id, &files)),
                 invalid,
                 lacking,
                 rules,
@@ -324,9 +330,9 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
         let id = node.node.as_str();
         answers.judge((Part::Disks, Some(id)), case.report(node), |report| {
             let is_full =
-                |disk: &Room| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW;
+                |disk: &DiskSpace| disk.what != "state" && disk.total > 0 && disk.free < FULL_BELOW;
             // PostgreSQL removes the segment that did not fit, which leaves some space.
-            let is_full = report.rooms.iter().any(is_full)
+            let is_full = report.disks.iter().any(is_full)
                 || node.verdict != Verdict::Healthy && disk_space::is_database_full(report);
             let filling = super::resources::disk(case, report);
             if !is_full && disk_space::enough(report, least) {
@@ -354,12 +360,14 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
         });
     }
     if view.supervisor.is_none() {
-        by_chores(case, answers, Part::Disks);
+        by_warnings(case, answers, Part::Disks);
     }
-    if let Some((room, policy)) = case.engine.and_then(|engine| engine.own_host().1).zip(policy) {
-        answers.judge((Part::Disks, Some("plane")), case.current(room), |room| {
-            disk_space::is_short(room, policy)
-                .then(|| low("plane", "the plane", room.free, &room.path))
+    if let Some((width_left, policy)) =
+        case.engine.and_then(|engine| engine.own_host().1).zip(policy)
+    {
+        answers.judge((Part::Disks, Some("plane")), case.current(width_left), |width_left| {
+            disk_space::is_short(width_left, policy)
+                .then(|| low("plane", "the plane", width_left.free, &width_left.path))
         });
     }
 }

@@ -215,7 +215,7 @@ pub(super) fn servers(case: &Case<'_>, answers: &mut Answers) {
         let evidence =
             case.report(node).and_then(|report: Fresh<&NodeReport>| match node.verdict {
                 _ if is_explained => Err(Missing::FromNode),
-                Verdict::Unknown if *own_reason(node) == NodeReason::NotLookedAt => {
+                Verdict::Unknown if *own_reason(node) == NodeReason::NotChecked => {
                     Err(Code::ServerUnchecked.about(id).by(Action::Wait).into())
                 }
                 _ => Ok(report),
@@ -381,8 +381,8 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
         | NodeReason::HeldUp { .. }
         | NodeReason::WouldRefuse { .. }
         | NodeReason::Unreadable { .. } => return None,
-        NodeReason::TurnsAway { said }
-            if (server.blocked.is_some() || said.is(Kind::NoFreeConnection))
+        NodeReason::TurnsAway { reported }
+            if (server.blocked.is_some() || reported.is(Kind::NoFreeConnection))
                 && report.holding.is_some()
                 || server.writes.as_ref().is_some_and(|writes| writes.refused.is_some()) =>
         {
@@ -427,8 +427,8 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
             .saying(format!("{} has a stopped server", titled(case, node)))
             .because(&server.trouble),
         NodeReason::Hangs { .. } => Code::ServerHung.about(id),
-        NodeReason::TurnsAway { said } if server.busy => {
-            let busy = super::resources::busy(id, server).because(said);
+        NodeReason::TurnsAway { reported } if server.busy => {
+            let busy = super::resources::busy(id, server).because(reported);
             return Some(if report.holding.is_some() {
                 busy.writes(quorate_model::writes::Writes::Unknown)
             } else {
@@ -466,7 +466,7 @@ mod tests {
                     killed: 0,
                     remaining: 0,
                     final_position: None,
-                    looked: String::new(),
+                    checked: String::new(),
                 });
                 reports[2].member = Member::new("n3", "reinstalled");
                 reports[2].vote = VoteFacts::default();

@@ -159,9 +159,9 @@ pub(super) fn error_budget(case: &Case<'_>, answers: &mut Answers) {
 pub(super) fn credentials(case: &Case<'_>, answers: &mut Answers) {
     let (Some(facts), Some(evidence)) = (case.plane, case.facts()) else { return };
     // A node's report dates its certificates.
-    let is_heard = |node| case.view.supervisor.is_some() || case.fresh(node).is_some();
+    let is_seen = |node| case.view.supervisor.is_some() || case.fresh(node).is_some();
     let evidence = evidence.and_then(|facts| {
-        case.view.nodes.iter().all(is_heard).then_some(facts).ok_or(Missing::FromNode)
+        case.view.nodes.iter().all(is_seen).then_some(facts).ok_or(Missing::FromNode)
     });
     answers.judge((Part::Credentials, None), evidence, |_| None);
     let subjects = facts

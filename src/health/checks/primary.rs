@@ -10,7 +10,7 @@ use quorate_model::size::Size;
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterState, Maker, NodeView, Verdict};
 use quorate_model::vitals::Vital;
-use quorate_model::words::CheckName;
+use quorate_model::wording::CheckName;
 use quorate_model::writes::Writes;
 use quorate_model::{DatabaseKind, NodeId, Span};
 
@@ -167,10 +167,14 @@ fn symptom(case: &Case<'_>) -> Option<Finding> {
             failed(case, case.node(node)?).writes(Writes::Unknown)
         }
         (StateReason::NoLease { node, .. }, _) => failed(case, case.node(node)?),
-        (StateReason::LetsNobodyIn { node, said }, _) => {
+        (StateReason::LetsNobodyIn { node, reported }, _) => {
             let summary = format!("primary {node} rejects all connections");
             return Some(
-                Code::WritesRefused.about(node).saying(summary).because(said).detailed(&view.why),
+                Code::WritesRefused
+                    .about(node)
+                    .saying(summary)
+                    .because(reported)
+                    .detailed(&view.why),
             );
         }
         (StateReason::CommitsWait { unaccounted: None, .. }, _)
@@ -193,7 +197,7 @@ fn symptom(case: &Case<'_>) -> Option<Finding> {
             }
             .writes(if unaccounted.is_some() { Writes::Partly } else { Writes::No })
         }
-        (StateReason::Words(_), _) if let Some(primary) = &view.primary => {
+        (StateReason::Text(_), _) if let Some(primary) = &view.primary => {
             Code::WritesRefused.about(primary).quoting(&view.why)
         }
         _ => Code::NoPrimary.about("cluster").quoting(&view.why),

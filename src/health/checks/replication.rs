@@ -4,7 +4,7 @@ use quorate_model::error::{ErrorKind, ServerError};
 use quorate_model::finding::{Action, Code, Finding, Part};
 use quorate_model::observation::{NodeReport, ResourceFacts, ResourceState};
 use quorate_model::protection::Domain;
-use quorate_model::reason::{Chore, NodeReason, Problem, Unaccounted};
+use quorate_model::reason::{NodeReason, NodeWarning, Problem, Unaccounted};
 use quorate_model::remedy::Remedy;
 use quorate_model::resilience::Hint;
 use quorate_model::size::Size;
@@ -57,16 +57,16 @@ pub(super) fn check(case: &Case<'_>, answers: &mut Answers) {
         });
     }
     let holding = case.primary().and_then(|report| report.get().holding.as_ref());
-    if let Some((doubt, node)) =
-        holding.map(|holding| &holding.doubt).zip(case.view.primary.as_ref())
-        && let Some(why) = doubt.why.clone()
+    if let Some((durability_warning, node)) =
+        holding.map(|holding| &holding.durability_warning).zip(case.view.primary.as_ref())
+        && let Some(why) = durability_warning.why.clone()
     {
         let is_cancelled = why.is(quorate_model::message::Kind::CancelledWait);
         let found = Code::DurabilityWarning
             .about(node)
             .quoting(Unaccounted { node: node.clone(), why }.message());
         let is_late_poll = case.primary().is_some_and(|own| own.get().resource.strain.late_poll);
-        let found = match doubt.why == doubt.inherited {
+        let found = match durability_warning.why == durability_warning.inherited {
             true => found.remedied("wait until the standbys have the earlier WAL").by(Action::Wait),
             false if is_late_poll => {
                 found.remedied(format!("wait until {node} answers in time again")).by(Action::Wait)
@@ -265,17 +265,17 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
             let unfit = blocked.map(|why| {
                 Code::SuccessorUnfit.about(id).quoting(why.message().after(&format!("{id} ")))
             });
-            let chores =
-                if let NodeReason::Chores { list } = own_reason(node) { &list[..] } else { &[] };
-            let differs = chores.iter().filter_map(move |chore| {
-                let summary = match chore {
-                    Chore::Preloads { less, .. } => {
+            let node_warnings =
+                if let NodeReason::Warnings { list } = own_reason(node) { &list[..] } else { &[] };
+            let differs = node_warnings.iter().filter_map(move |warning| {
+                let summary = match warning {
+                    NodeWarning::Preloads { less, .. } => {
                         format!("{id} does not preload {less}, as the primary does")
                     }
-                    Chore::Lacks { lines, .. } => {
+                    NodeWarning::Lacks { lines, .. } => {
                         format!("{id} lacks a setting of the primary: {}", lines.join(" and "))
                     }
-                    Chore::NoRebuild { from, .. } => {
+                    NodeWarning::NoRebuild { from, .. } => {
                         format!("{id} could not be rebuilt from {from}")
                     }
                     _ => return None,
@@ -284,7 +284,7 @@ pub(super) fn successors(case: &Case<'_>, answers: &mut Answers) {
                     Code::SuccessorDiffers
                         .about(id)
                         .saying(summary)
-                        .detailed(chore.message().about(id))
+                        .detailed(warning.message().about(id))
                         .self_explained(true),
                 )
             });

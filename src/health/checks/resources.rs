@@ -154,9 +154,9 @@ pub(super) fn disk(case: &Case<'_>, report: &NodeReport) -> Option<Finding> {
     let found = found
         .saying(&summary)
         .detailed(Message::from(&summary).because(format!("{free} free in {path}")));
-    let wal = report.rooms.iter().rfind(|room| ["data", "wal"].contains(&&*room.what));
+    let wal = report.disks.iter().rfind(|space| ["data", "wal"].contains(&&*space.what));
     let is_large = |bytes: &u64| {
-        wal.is_some_and(|room| room.path == path) && percent(*bytes, used) >= LARGE_PERCENT
+        wal.is_some_and(|space| space.path == path) && percent(*bytes, used) >= LARGE_PERCENT
     };
     let archive = trend.now.get(Vital::ArchiveWal).filter(is_large);
     let slots = || report.resource.serving.iter().flat_map(|serving| &serving.slots);

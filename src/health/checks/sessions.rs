@@ -27,7 +27,8 @@ fn ending(found: Finding, node: &NodeId, owner: Owner, state: Doing) -> Finding 
 pub(super) fn with_holder(found: Finding, node: &NodeId, now: Option<&Vitals>) -> Finding {
     let commonest = now.and_then(|now| now.largest(Vital::Sessions)).filter(|(_, all)| *all > 0);
     let Some((now, (state, all))) = now.zip(commonest) else { return found };
-    let idle = [Doing::Idle, Doing::IdleInTransaction].into_iter().find(|one| one.words() == state);
+    let idle =
+        [Doing::Idle, Doing::IdleInTransaction].into_iter().find(|one| one.describe() == state);
     let is_large = |count| percent(count, now.sum(Vital::Sessions).unwrap_or(0)) >= BLAMED_PERCENT;
     let Some((owner, count)) = now.largest_group(state).filter(|(_, count)| is_large(*count))
     else {
@@ -51,7 +52,7 @@ pub(super) fn filling(node: &NodeId, now: &Vitals) -> Option<Finding> {
 
 /// They may fill a pool without anyone waiting yet.
 pub(super) fn idle_transactions(node: &NodeId, now: &Vitals) -> Option<Finding> {
-    let (owner, count) = now.largest_group(Doing::IdleInTransaction.words())?;
+    let (owner, count) = now.largest_group(Doing::IdleInTransaction.describe())?;
     let summary = format!("{count} sessions of {owner} are idle in a transaction on {node}");
     let found = Code::IdleTransactions.about(node).saying(summary);
     (count >= IDLE_TRANSACTIONS_MAX).then(|| ending(found, node, owner, Doing::IdleInTransaction))
@@ -73,8 +74,8 @@ pub(super) fn pool(case: &Case<'_>, now: &Vitals) -> Option<Finding> {
 fn with_idle_transactions(case: &Case<'_>, found: &Finding, clients: &str) -> Option<Finding> {
     let (primary, state) = (case.view.primary.as_ref()?, Doing::IdleInTransaction);
     let now = &case.vitals(primary)?.now;
-    let idle = now.of(Vital::Sessions, state.words())?;
-    let group = now.largest_group(state.words());
+    let idle = now.of(Vital::Sessions, state.describe())?;
+    let group = now.largest_group(state.describe());
     let blamed = group.as_ref().map_or(idle, |(_, count)| *count);
     let poolers = case.view.nodes.iter().filter_map(|node| case.vitals(&node.node));
     let held: u64 = poolers.filter_map(|own| own.now.of(Vital::PoolServers, &found.subject)).sum();

@@ -24,7 +24,7 @@ fn without_agent(action: &Action) -> Option<(&NodeId, String)> {
         }
         Action::TerminateSessions { node, owner, state } => {
             let [application, user, state] =
-                [&owner.application, &owner.user, state.words()].map(literal);
+                [&owner.application, &owner.user, state.describe()].map(literal);
             let filter = format!(
                 "application_name = {application} AND usename = {user} AND state = {state}"
             );

@@ -11,7 +11,7 @@ pub use server::ServerChange;
 pub use server::ServerEvent;
 
 use crate::backup::BackupTask;
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::notification::EventKind;
 use crate::plan::PlanKind;
 use crate::record::Record;
@@ -82,7 +82,8 @@ pub enum EventFacts {
         is_planned: bool,
     },
     /// An operator drained, undrained or restarted a node.
-    NodeOrder {
+    #[serde(rename = "node_order")]
+    NodeRequest {
         node: NodeId,
     },
     Alert(AlertFacts),
@@ -115,11 +116,11 @@ pub enum Loss {
 }
 
 impl Loss {
-    pub fn of(assessment: Option<&LossAccount>) -> Self {
+    pub fn of(assessment: Option<&LossAssessment>) -> Self {
         match assessment {
-            Some(LossAccount::None { .. }) => Self::None,
-            Some(LossAccount::AtMost { bytes, .. }) => Self::AtMostBytes(*bytes),
-            Some(LossAccount::Unknown { .. }) | None => Self::Unknown,
+            Some(LossAssessment::None { .. }) => Self::None,
+            Some(LossAssessment::AtMost { bytes, .. }) => Self::AtMostBytes(*bytes),
+            Some(LossAssessment::Unknown { .. }) | None => Self::Unknown,
         }
     }
 }

@@ -166,7 +166,7 @@ mod tests {
     };
     const INDEX: Object = Object { oid: 2, table: 1, ..ORDERS };
 
-    fn words(new: &[(ObjectKind, &str, Object)]) -> Vec<String> {
+    fn describe(new: &[(ObjectKind, &str, Object)]) -> Vec<String> {
         let list = |all: &[(ObjectKind, &str, Object)]| {
             Objects::from_iter(all.iter().map(|(kind, name, object)| {
                 (
@@ -182,11 +182,11 @@ mod tests {
     #[test]
     fn a_change_is_named_without_those_that_it_implies() {
         let orders = (Table, "orders", ORDERS);
-        assert_eq!(words(&[]), ["Table orders was dropped"]);
-        assert_eq!(words(&[orders]), ["Index by_day was dropped"]);
-        assert_eq!(words(&[orders, (Index, "by_day", Object { oid: 3, ..INDEX })]), [""; 0]);
+        assert_eq!(describe(&[]), ["Table orders was dropped"]);
+        assert_eq!(describe(&[orders]), ["Index by_day was dropped"]);
+        assert_eq!(describe(&[orders, (Index, "by_day", Object { oid: 3, ..INDEX })]), [""; 0]);
         assert_eq!(
-            words(&[(Table, "old", ORDERS), (Index, "by_day", INDEX)]),
+            describe(&[(Table, "old", ORDERS), (Index, "by_day", INDEX)]),
             ["Table orders was renamed"]
         );
         let new = [
@@ -196,12 +196,12 @@ mod tests {
             (Index, "carts_pkey", Object { oid: 5, table: 4, ..INDEX }),
             (Setting, "work_mem", Object::default()),
         ];
-        assert_eq!(words(&new), ["Table carts was created", "work_mem was set for role a"]);
+        assert_eq!(describe(&new), ["Table carts was created", "work_mem was set for role a"]);
     }
 
     #[test]
     fn only_a_large_committed_loss_of_rows_counts() {
-        let after = |now| words(&[(Table, "orders", now), (Index, "by_day", INDEX)]).join("");
+        let after = |now| describe(&[(Table, "orders", now), (Index, "by_day", INDEX)]).join("");
         let deleted = |rows, live| after(Object { live, deleted: rows, ..ORDERS });
         assert_eq!(deleted(3_000, 2_000), "3000 rows of orders were deleted");
         assert_eq!(deleted(3_000, 5_000), "", "rolled back");

@@ -39,12 +39,12 @@ pub(super) fn parse(kind: &str, actor: &str, text: &str, data: &Value) -> Option
         "backup" => {
             let tasks = [BackupTask::Full, BackupTask::Diff, BackupTask::Incr, BackupTask::Verify];
             let has_failed =
-                |task: &BackupTask| text.starts_with(&format!("{} failed on ", task.words()));
+                |task: &BackupTask| text.starts_with(&format!("{} failed on ", task.describe()));
             if let Some(task) = tasks.into_iter().find(has_failed) {
                 return Some(EventFacts::BackupFailed { task });
             }
             let done = text.strip_prefix(actor)?.strip_prefix(" completed ")?;
-            let task = tasks.into_iter().find(|task| done.starts_with(task.words()))?;
+            let task = tasks.into_iter().find(|task| done.starts_with(task.describe()))?;
             EventFacts::BackupDone { node: actor.into(), task: task.as_taken(done) }
         }
         "refused" => EventFacts::Refused {

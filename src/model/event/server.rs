@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::objects::ObjectChange;
 use crate::observation::Found;
-use crate::words::joined;
+use crate::wording::joined;
 use crate::{NodeId, WallTime};
 
 /// A reload, a restart or a crash of a server, or a change of its synchronous standbys or its objects.

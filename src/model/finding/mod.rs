@@ -21,7 +21,7 @@ use crate::reason::Problem;
 use crate::remedy::{Offered, Remedy};
 use crate::sessions::{Doing, Owner};
 use crate::view::{ClusterState, ClusterView};
-use crate::words::joined;
+use crate::wording::joined;
 use crate::writes::Writes;
 use crate::{NodeId, WallTime};
 pub use cause::{Cause, FindingId};
@@ -271,7 +271,7 @@ impl Action {
                 " terminate {node} --application={} --user={} --state={}",
                 shell_words::quote(&owner.application),
                 shell_words::quote(&owner.user),
-                state.words().replace(' ', "-")
+                state.describe().replace(' ', "-")
             ),
         };
         Some(format!("quorate {}{arguments}", self.operation()?.command()))

@@ -8,7 +8,7 @@ use super::{Link, Versioning, sql};
 use crate::Digest;
 use crate::message::{Message, message};
 use crate::plan::digest_of;
-use crate::words::joined;
+use crate::wording::joined;
 
 /// One cluster's declaration of a link, and what its database has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use super::schema::{End, Table};
 use super::{Link, Versioning};
 use crate::plan::digest_of;
-use crate::words::joined;
+use crate::wording::joined;
 
 /// The schema of the functions and the conflict counter.
 const SCHEMA: &str = "quorate_link";

@@ -1,7 +1,7 @@
 //! The reasons behind a node's health and a cluster's state, as values that programs can match on.
 //!
 //! The engine (or an agent, when no control plane is reachable) puts a `NodeReason` for each node
-//! and a `StateReason` for the cluster into the cluster view. `Chore` lists the maintenance
+//! and a `StateReason` for the cluster into the cluster view. `NodeWarning` lists the maintenance
 //! warnings of a healthy node, and `Problem` the problems of a degraded cluster. The `words`
 //! submodule has the message for each.
 
@@ -23,11 +23,13 @@ pub use problem::Problem;
 pub enum NodeReason {
     /// The sender gave the reason as text only.
     #[default]
-    NotSaid,
+    #[serde(rename = "not_said")]
+    NotReported,
     /// The node is healthy.
     Well,
     /// The node has never reported.
-    NeverHeard,
+    #[serde(rename = "never_heard")]
+    NeverSeen,
     /// The last report is stale. Used in views built by an agent, which does not infer failure from
     /// that.
     Old {
@@ -56,7 +58,8 @@ pub enum NodeReason {
         lasts: Span,
     },
     /// The node reports but does not apply commands.
-    Deaf {
+    #[serde(rename = "deaf")]
+    Unresponsive {
         /// How long this has lasted.
         lasts: Span,
         /// Whether the command is being retried.
@@ -82,10 +85,12 @@ pub enum NodeReason {
     /// The server is not responding.
     Hangs {
         /// The last observation; may be empty.
-        said: Message,
+        #[serde(rename = "said")]
+        reported: Message,
     },
     /// The agent has not checked the server yet.
-    NotLookedAt,
+    #[serde(rename = "not_looked_at")]
+    NotChecked,
     /// The server is starting or being rebuilt.
     Comes {
         /// The current activity.
@@ -116,34 +121,40 @@ pub enum NodeReason {
     /// No guard would stop the server when the lease ends.
     Unguarded {
         /// Why the guard cannot start.
-        said: String,
+        #[serde(rename = "said")]
+        reported: String,
     },
     /// The standby is not streaming from any node.
     FollowsNobody {
         /// The cause; empty if unknown.
-        said: Message,
+        #[serde(rename = "said")]
+        reported: Message,
     },
     /// The server runs as a primary without a lease.
     NoLease,
     /// The agent is letting its lease expire.
     Lapses {
         /// The reason that the agent reported.
-        said: String,
+        #[serde(rename = "said")]
+        reported: String,
     },
     /// The agent cannot persist its votes.
     CannotSave {
         /// The agent's message.
-        said: String,
+        #[serde(rename = "said")]
+        reported: String,
     },
     /// The server rejects new connections.
     TurnsAway {
         /// The server's message.
-        said: Message,
+        #[serde(rename = "said")]
+        reported: Message,
     },
     /// The node is healthy but needs maintenance.
-    Chores {
+    #[serde(rename = "chores")]
+    Warnings {
         /// The maintenance warnings.
-        list: Vec<Chore>,
+        list: Vec<NodeWarning>,
     },
     /// The node is drained so that its host can be stopped.
     Drained {
@@ -155,14 +166,14 @@ pub enum NodeReason {
     /// Plain text: from an earlier release, or a reason that has no variant because format version 1
     /// readers reject variants they do not know.
     #[serde(untagged)]
-    Words(Message),
+    Text(Message),
 }
 
 /// A maintenance warning on a healthy node: retained WAL will fill the disk, or something will fail
 /// later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Chore {
+pub enum NodeWarning {
     /// WAL archiving is failing.
     Archive(ArchiveFails),
     /// An inactive replication slot retains WAL, or has lost it.
@@ -224,12 +235,14 @@ pub enum Chore {
         /// The peer that refuses the database connection.
         from: NodeId,
         /// The peer's error message.
-        said: String,
+        #[serde(rename = "said")]
+        reported: String,
     },
     /// The files of unlogged tables that a role change has emptied are saved on the node.
     Unlogged(crate::unlogged::KeptUnlogged),
     /// Diverged WAL is saved on the node.
-    Forks {
+    #[serde(rename = "forks")]
+    DivergedWal {
         /// Its total size.
         bytes: u64,
     },
@@ -251,7 +264,8 @@ fn some_node() -> NodeId {
 pub enum StateReason {
     /// The sender gave the reason as text only.
     #[default]
-    NotSaid,
+    #[serde(rename = "not_said")]
+    NotReported,
     /// All nodes are healthy, and commits are acknowledged as configured.
     Well,
     /// All nodes are healthy, and several of them share the load.
@@ -260,9 +274,11 @@ pub enum StateReason {
         load: u64,
     },
     /// No agent has reported yet.
-    NobodyHeard,
+    #[serde(rename = "nobody_heard")]
+    NoneSeen,
     /// The plane has just started, and some agents have not reported yet.
-    NotAllHeard,
+    #[serde(rename = "not_all_heard")]
+    NotAllSeen,
     /// A primary is running but has not been adopted yet.
     NotOwned {
         /// The node it runs on.
@@ -305,14 +321,16 @@ pub enum StateReason {
         /// Whether it can still accept writes.
         writes: LastWrites,
         /// The reason it reported for stepping down; may be empty.
-        said: String,
+        #[serde(rename = "said")]
+        reported: String,
     },
     /// The primary's server is running but rejects all connections.
     LetsNobodyIn {
         /// The primary that rejects connections.
         node: NodeId,
         /// The server's message.
-        said: Message,
+        #[serde(rename = "said")]
+        reported: Message,
     },
     /// A node won the election, but its server is not promoted yet.
     NotPromoted {
@@ -365,10 +383,12 @@ pub enum StateReason {
         /// The voter whose store cannot be written.
         node: NodeId,
         /// The agent's message.
-        said: String,
+        #[serde(rename = "said")]
+        reported: String,
     },
     /// A directory is low on disk space.
-    ShortOfRoom {
+    #[serde(rename = "short_of_room")]
+    ShortOfSpace {
         /// The affected node.
         node: NodeId,
         /// The free space, as text.
@@ -400,7 +420,7 @@ pub enum StateReason {
     /// Plain text: from an earlier release, or a reason that has no variant because format version 1
     /// readers reject variants they do not know.
     #[serde(untagged)]
-    Words(Message),
+    Text(Message),
 }
 
 /// A durability warning: commits that the primary acknowledges may be missing from its standbys.

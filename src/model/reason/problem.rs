@@ -9,7 +9,7 @@ use crate::observation::Certificate;
 use crate::plan::Check;
 use crate::route::RouteStatus;
 use crate::view::Verdict;
-use crate::words::joined;
+use crate::wording::joined;
 use crate::{Epoch, NodeId};
 
 /// One such problem. Clients of 0.16.2 reject the variants after `NotAsDeclared`, so a view has only their message.
@@ -17,37 +17,113 @@ use crate::{Epoch, NodeId};
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "each variant's message says what it means")]
 pub enum Problem {
-    Node { node: NodeId, verdict: Verdict },
-    Certificate { whose: String, certificate: Certificate },
-    Undeclared { nodes: Vec<NodeId> },
-    PlaneRoom { free: u64, path: String },
-    NoFailover { failing: Vec<(NodeId, Check)> },
-    Load { carried: u64, wanted: u64 },
-    FewHeard { heard: usize, agents: usize },
+    Node {
+        node: NodeId,
+        verdict: Verdict,
+    },
+    Certificate {
+        whose: String,
+        certificate: Certificate,
+    },
+    Undeclared {
+        nodes: Vec<NodeId>,
+    },
+    #[serde(rename = "plane_room")]
+    PlaneDiskSpace {
+        free: u64,
+        path: String,
+    },
+    NoFailover {
+        failing: Vec<(NodeId, Check)>,
+    },
+    Load {
+        carried: u64,
+        wanted: u64,
+    },
+    #[serde(rename = "few_heard")]
+    FewSeen {
+        #[serde(rename = "heard")]
+        last_seen: usize,
+        agents: usize,
+    },
     SharesApart,
-    NotAsDeclared { epoch: Epoch },
+    NotAsDeclared {
+        epoch: Epoch,
+    },
 
     State(Box<StateReason>),
     Reported(Message),
     Route(RouteStatus),
     Loss(AvoidableLoss),
-    ClockSkew { node: NodeId, minutes: u64, is_ahead: bool },
-    Resolver { node: NodeId, error: String },
-    OtherManager { node: NodeId, tool: String },
-    StillVoter { node: NodeId },
-    SlotsLeftBehind { slots: Vec<String> },
-    SlotBlocksVacuum { node: NodeId, slot: String, primary: NodeId },
-    MissingDatabase { database: String },
-    DelayedStandbys { primary: NodeId, standbys: String },
-    Unprotected { primary: NodeId },
-    Confined { place: String, kind: String },
-    FewStandbys { least: usize, needed: usize },
-    RedisBusy { node: NodeId, with: Message },
-    RedisRefuses { node: NodeId, why: Message },
-    RedisDetached { node: NodeId, state: String, cause: Message },
-    LocksOut { node: NodeId, from: NodeId, lacks: String },
-    CannotArchive { node: NodeId, error: String },
-    NoPooler { node: NodeId, address: String, pooler: String },
+    ClockSkew {
+        node: NodeId,
+        minutes: u64,
+        is_ahead: bool,
+    },
+    Resolver {
+        node: NodeId,
+        error: String,
+    },
+    OtherManager {
+        node: NodeId,
+        tool: String,
+    },
+    StillVoter {
+        node: NodeId,
+    },
+    SlotsLeftBehind {
+        slots: Vec<String>,
+    },
+    SlotBlocksVacuum {
+        node: NodeId,
+        slot: String,
+        primary: NodeId,
+    },
+    MissingDatabase {
+        database: String,
+    },
+    DelayedStandbys {
+        primary: NodeId,
+        standbys: String,
+    },
+    Unprotected {
+        primary: NodeId,
+    },
+    Confined {
+        place: String,
+        kind: String,
+    },
+    FewStandbys {
+        least: usize,
+        needed: usize,
+    },
+    RedisBusy {
+        node: NodeId,
+        with: Message,
+    },
+    RedisRefuses {
+        node: NodeId,
+        why: Message,
+    },
+    RedisDetached {
+        node: NodeId,
+        state: String,
+        cause: Message,
+    },
+    LocksOut {
+        node: NodeId,
+        from: NodeId,
+        lacks: String,
+    },
+    CannotArchive {
+        node: NodeId,
+        error: String,
+    },
+    NoPooler {
+        node: NodeId,
+        address: String,
+        pooler: String,
+    },
 }
 
 display_message!(Problem);
@@ -68,7 +144,7 @@ impl Problem {
                     .about(joined(nodes, ", "))
                     .hint(format!("add the entry back, or run quorate node remove {first}"))
             }
-            Self::PlaneRoom { free, path } => {
+            Self::PlaneDiskSpace { free, path } => {
                 message!("the plane has only {} MiB free in {path}", free >> 20)
                     .because("free up disk space, or it will stop making decisions")
             }
@@ -83,8 +159,8 @@ impl Problem {
             Self::Load { carried, wanted } => {
                 message!("{carried} of {wanted} load units are served")
             }
-            Self::FewHeard { heard, agents } => {
-                message!("{heard} of {agents} agents reachable").because("shares cannot change")
+            Self::FewSeen { last_seen, agents } => {
+                message!("{last_seen} of {agents} agents reachable").because("shares cannot change")
             }
             Self::SharesApart => "agents disagree on the shares".into(),
             Self::NotAsDeclared { epoch } => {

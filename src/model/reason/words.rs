@@ -2,20 +2,20 @@
 
 use std::fmt;
 
-use super::{Chore, LastLease, LastWrites, NodeReason, Problem, StateReason, Unaccounted};
+use super::{LastLease, LastWrites, NodeReason, NodeWarning, Problem, StateReason, Unaccounted};
 use crate::message::{Message, display_message, message};
 use crate::observation::{Blocked, ResourceState};
 use crate::readiness::Held;
 use crate::view::Drained;
-use crate::words::joined;
+use crate::wording::joined;
 
-display_message!(NodeReason, Chore, StateReason, Unaccounted);
+display_message!(NodeReason, NodeWarning, StateReason, Unaccounted);
 
 impl NodeReason {
     pub fn message(&self) -> Message {
         match self {
-            Self::NotSaid | Self::Well => Message::default(),
-            Self::NeverHeard => "never seen".into(),
+            Self::NotReported | Self::Well => Message::default(),
+            Self::NeverSeen => "never seen".into(),
             Self::Old { age } => {
                 message!("last seen {age} ago").and("health is unknown without a plane")
             }
@@ -44,7 +44,7 @@ impl NodeReason {
             Self::Stuck { lasts } => {
                 message!("the agent reports that no writes have been accepted for {lasts}")
             }
-            Self::Deaf { lasts, again } => {
+            Self::Unresponsive { lasts, again } => {
                 message!("reachable, but has not applied its new shares for {lasts}")
                     .because(if *again { "retrying" } else { "commands are not getting through" })
             }
@@ -52,8 +52,8 @@ impl NodeReason {
             Self::Data { fault } => fault.message(),
             Self::Empty => "no data yet".into(),
             Self::Stopped { evidence } => evidence.message(),
-            Self::Hangs { said } => message!("the server is not responding").because(said),
-            Self::NotLookedAt => "not checked yet".into(),
+            Self::Hangs { reported } => message!("the server is not responding").because(reported),
+            Self::NotChecked => "not checked yet".into(),
             Self::Comes { now, before } if before.is_empty() => now.clone(),
             Self::Comes { now, before } => now.clone().and(before.clone().about("previously")),
             Self::Copies { found } => found.iter().map(Message::from).collect(),
@@ -69,18 +69,18 @@ impl NodeReason {
             Self::WouldRefuse { blocked } => {
                 message!("would reject writes if promoted").because(blocked.message())
             }
-            Self::Unguarded { said } => {
+            Self::Unguarded { reported } => {
                 message!("the guard cannot start, so this node could not stay primary")
-                    .because(said)
+                    .because(reported)
             }
-            Self::FollowsNobody { said } if said.is_empty() => "not streaming".into(),
-            Self::FollowsNobody { said } | Self::Words(said) => said.clone(),
+            Self::FollowsNobody { reported } if reported.is_empty() => "not streaming".into(),
+            Self::FollowsNobody { reported } | Self::Text(reported) => reported.clone(),
             Self::NoLease => "primary without a confirmed lease".into(),
-            Self::Lapses { said } | Self::CannotSave { said } => said.into(),
-            Self::TurnsAway { said } => {
-                message!("the server rejects new connections").because(said)
+            Self::Lapses { reported } | Self::CannotSave { reported } => reported.into(),
+            Self::TurnsAway { reported } => {
+                message!("the server rejects new connections").because(reported)
             }
-            Self::Chores { list } => list.iter().map(Chore::message).collect(),
+            Self::Warnings { list } => list.iter().map(NodeWarning::message).collect(),
             Self::Drained { drained: Drained { by, at, reason }, besides } => {
                 message!("drained by {by} since {}", at.clock())
                     .because(reason)
@@ -90,7 +90,7 @@ impl NodeReason {
     }
 }
 
-impl Chore {
+impl NodeWarning {
     pub fn message(&self) -> Message {
         const FILLS: &str = "WAL is accumulating and will fill the disk";
         match self {
@@ -105,7 +105,8 @@ impl Chore {
                     0 => format!("archive_command not found or killed, on {file} for {age}"),
                     times => format!("{times} failures, the last {age} ago on {file}"),
                 };
-                let error = if fails.said.is_empty() { "see the server log" } else { &fails.said };
+                let error =
+                    if fails.reported.is_empty() { "see the server log" } else { &fails.reported };
                 message!("WAL archiving is failing ({how})").because(FILLS).and(error)
             }
             Self::Slot(slot) if slot.lost => message!(
@@ -157,14 +158,16 @@ impl Chore {
                 owed.files,
                 owed.first
             )
-            .and(&owed.said)
-            .and(match owed.said.is_empty() {
+            .and(&owed.reported)
+            .and(match owed.reported.is_empty() {
                 true => "the agent is archiving them",
                 false => "fix archive_command on this node, or archive and remove them manually",
             }),
-            Self::NoRebuild { from, said } => message!("a rewind or clone from {from} would fail")
-                .because(said)
-                .and("allow that user to connect to that database in its pg_hba.conf"),
+            Self::NoRebuild { from, reported } => {
+                message!("a rewind or clone from {from} would fail")
+                    .because(reported)
+                    .and("allow that user to connect to that database in its pg_hba.conf")
+            }
             Self::Unlogged(kept) => {
                 message!("this node has the rows of unlogged tables that a role change emptied")
                     .because(crate::text::visible(&kept.tables).into_owned())
@@ -173,7 +176,7 @@ impl Chore {
                         crate::text::visible(&kept.name)
                     ))
             }
-            Self::Forks { bytes } => message!(
+            Self::DivergedWal { bytes } => message!(
                 "{} MiB of diverged WAL saved on this node (quorate diverged-wal list, prune)",
                 bytes >> 20
             ),
@@ -189,13 +192,13 @@ impl StateReason {
     pub fn message(&self) -> Message {
         const UNKNOWN: &str = "unknown whether it accepts writes";
         match self {
-            Self::NotSaid => Message::default(),
+            Self::NotReported => Message::default(),
             Self::Well => "all nodes are healthy and commits are acknowledged as configured".into(),
             Self::WellShared { load } => {
                 message!("all nodes are healthy and {load} of {load} load units are served")
             }
-            Self::NobodyHeard => "no agent has reported yet".into(),
-            Self::NotAllHeard => "not all agents have reported yet".into(),
+            Self::NoneSeen => "no agent has reported yet".into(),
+            Self::NotAllSeen => "not all agents have reported yet".into(),
             Self::NotOwned { node } => message!("{node} is not adopted yet")
                 .because("its server accepts writes that quorate does not protect")
                 .and("run `quorate adopt` there to see what is missing"),
@@ -217,14 +220,16 @@ impl StateReason {
                 message!("{node} is unreachable").because(UNKNOWN)
             }
             Self::Failed { node, lease } => message!("{node} failed").because(lease.message()),
-            Self::NoLease { node, writes, said } => {
-                let report = (!said.is_empty()).then(|| format!("its agent reports: {said}"));
+            Self::NoLease { node, writes, reported } => {
+                let report =
+                    (!reported.is_empty()).then(|| format!("its agent reports: {reported}"));
                 message!("{node} has no confirmed lease")
                     .because(writes.to_string())
                     .and(report.unwrap_or_default())
             }
-            Self::LetsNobodyIn { node, said } => {
-                message!("{node} is primary, but its server rejects all connections").because(said)
+            Self::LetsNobodyIn { node, reported } => {
+                message!("{node} is primary, but its server rejects all connections")
+                    .because(reported)
             }
             Self::NotPromoted { node } => {
                 message!("{node} was elected primary, but its server is not promoted yet")
@@ -259,8 +264,8 @@ impl StateReason {
                 message!("primary {node} violates data residency")
                     .because(format!("{found} (allowed: {allowed})"))
             }
-            Self::CannotSave { node, said } => Message::from(said).about(node),
-            Self::ShortOfRoom { node, found, wanted } => {
+            Self::CannotSave { node, reported } => Message::from(reported).about(node),
+            Self::ShortOfSpace { node, found, wanted } => {
                 message!("{node} is low on disk space").because(format!("{found} (needs {wanted})"))
             }
             Self::Unaccounted(warning) => warning.message(),
@@ -276,7 +281,7 @@ impl StateReason {
             Self::NoPlane { holder: None, .. } => message!("no known primary")
                 .because("no reachable agent holds the lease, and no plane is reachable"),
             Self::NobodyCarries => "no node with a share is serving".into(),
-            Self::Plane { trouble: message } | Self::Words(message) => message.clone(),
+            Self::Plane { trouble: message } | Self::Text(message) => message.clone(),
         }
     }
 }

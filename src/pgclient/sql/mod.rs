@@ -1,10 +1,10 @@
 //! The agent's SQL queries to its local server.
 //!
 //! Each function takes a `Session` and returns plain data for `Driver` to act on. `poll` is the
-//! regular health check and returns a `Look`. `settings` and `slots` run less often, and `replay`
+//! regular health check and returns a `ServerPoll`. `settings` and `slots` run less often, and `replay`
 //! runs when sessions block a standby's replay.
 //!
-//! A `LookError` distinguishes an error from the server, a connection failure and a timeout.
+//! A `QueryError` distinguishes an error from the server, a connection failure and a timeout.
 
 mod backends;
 pub mod poll;
@@ -36,7 +36,7 @@ pub const CANNOT_CONNECT_NOW: &str = "57P03";
 
 /// The failure of a query.
 #[derive(Debug, thiserror::Error)]
-pub enum LookError {
+pub enum QueryError {
     /// The server returned an error.
     #[error("{message} ({code}){}", remedy(code, message))]
     Answered {
@@ -47,7 +47,7 @@ pub enum LookError {
     },
     /// The connection failed or was lost.
     #[error("{0}")]
-    Said(String),
+    Failed(String),
     /// The server did not respond within [`QUERY_TIMEOUT`].
     #[error("no response for {} s", QUERY_TIMEOUT.as_secs())]
     Silent,
@@ -69,14 +69,14 @@ fn remedy(code: &str, message: &str) -> &'static str {
     }
 }
 
-impl From<tokio_postgres::Error> for LookError {
+impl From<tokio_postgres::Error> for QueryError {
     fn from(error: tokio_postgres::Error) -> Self {
         if let Some(message) = error.as_db_error() {
             let code = message.code().code().to_owned();
             return Self::Answered { code, message: message.message().to_owned() };
         }
         let source = std::error::Error::source(&error).map(ToString::to_string);
-        Self::Said(source.unwrap_or_else(|| error.to_string()))
+        Self::Failed(source.unwrap_or_else(|| error.to_string()))
     }
 }
 
@@ -99,17 +99,17 @@ pub async fn unbounded<T>(queries: impl Future<Output = T>) -> T {
 /// Runs `query` with a timeout of [`QUERY_TIMEOUT`].
 ///
 /// # Errors
-/// [`LookError`].
+/// [`QueryError`].
 pub(crate) async fn bounded<T>(
     query: impl Future<Output = Result<T, tokio_postgres::Error>>,
-) -> Result<T, LookError> {
+) -> Result<T, QueryError> {
     OWN_TRANSACTIONS.fetch_add(1, Ordering::Relaxed);
     if UNBOUNDED.try_with(|()| ()).is_ok() {
         return Ok(query.await?);
     }
     match tokio::time::timeout(QUERY_TIMEOUT, query).await {
         Ok(result) => Ok(result?),
-        Err(_) => Err(LookError::Silent),
+        Err(_) => Err(QueryError::Silent),
     }
 }
 
@@ -117,8 +117,8 @@ pub(crate) async fn bounded<T>(
 /// whose counters date from its time as primary.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn archiver(client: &Session) -> Result<Option<Archiver>, LookError> {
+/// [`QueryError`].
+pub async fn archiver(client: &Session) -> Result<Option<Archiver>, QueryError> {
     let sql = concat!(
         "SELECT current_setting('archive_mode') = 'always' OR \
                current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery() AS archives, \
@@ -143,7 +143,7 @@ pub async fn archiver(client: &Session) -> Result<Option<Archiver>, LookError> {
         age: millis(&row, "ms").unwrap_or_default(),
         times: u64::try_from(row.get::<_, i64>("times")).unwrap_or(0),
         ends: false,
-        said: String::new(),
+        reported: String::new(),
     });
     let took = millis(&row, "took").unwrap_or_default();
     Ok(Some(Archiver { fails, took, lives: millis(&row, "lives") }))
@@ -164,8 +164,8 @@ pub struct Archiver {
 /// Tests the write path by writing a WAL record and waiting for the local flush only.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn write_path(client: &Session) -> Result<(), LookError> {
+/// [`QueryError`].
+pub async fn write_path(client: &Session) -> Result<(), QueryError> {
     // A single statement, so that a failure cannot leave a transaction open.
     let sql = "SELECT set_config('synchronous_commit', 'local', true), \
         pg_logical_emit_message(true, 'quorate', '')::text";
@@ -202,7 +202,7 @@ impl Archiver {
     pub(crate) fn stall(&self, file: String, waited: Span) -> Option<ArchiveFails> {
         let age = waited.min(self.took);
         let ends = self.lives.is_some_and(|lives| lives < HANGS_MIN && age >= lives + ENDS_MIN);
-        let fails = ArchiveFails { file, age, times: 0, ends, said: String::new() };
+        let fails = ArchiveFails { file, age, times: 0, ends, reported: String::new() };
         (ends || age >= HANGS_MIN).then_some(fails)
     }
 }

@@ -6,12 +6,12 @@ use quorate_model::{Lsn, NodeId, Span};
 use quorate_os as os;
 use quorate_pgdata::settings::Moving;
 
-use super::{LookError, Row, Session, millis};
+use super::{QueryError, Row, Session, millis};
 use crate::overrides::{OwnSetting, own_settings};
 
 /// The result of polling a standby.
 #[derive(Clone, Debug, Default)]
-pub struct StandbyLook {
+pub struct StandbyPoll {
     /// Whether the server is in recovery; false if it has been promoted.
     pub recovery: bool,
     /// The LSN received and flushed; `None` if nothing was received since the server started.
@@ -57,7 +57,7 @@ pub struct StandbyLook {
 
 /// The result of polling a primary.
 #[derive(Clone, Debug, Default)]
-pub struct PrimaryLook {
+pub struct PrimaryPoll {
     /// The WAL write position.
     pub written: Lsn,
     /// The WAL flush position.
@@ -111,11 +111,11 @@ pub struct Guarded {
 
 /// The result of polling a server in either role.
 #[derive(Clone, Debug)]
-pub enum Look {
+pub enum ServerPoll {
     /// The server is in recovery.
-    Standby(StandbyLook),
+    Standby(StandbyPoll),
     /// Not in recovery.
-    Primary(PrimaryLook),
+    Primary(PrimaryPoll),
 }
 
 const STANDBY: &str = concat!(
@@ -234,20 +234,20 @@ fn sessions(row: &Row) -> u32 {
 /// Polls the server.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn look(client: &Session) -> Result<Look, LookError> {
+/// [`QueryError`].
+pub async fn poll_role(client: &Session) -> Result<ServerPoll, QueryError> {
     let recovery: bool = client.query_one("SELECT pg_is_in_recovery()", &[]).await?.get(0);
     if recovery {
-        return Ok(Look::Standby(look_standby(client).await?));
+        return Ok(ServerPoll::Standby(poll_standby(client).await?));
     }
-    look_primary(client, PRIMARY, own_settings(client)).await.map(Look::Primary)
+    poll_primary(client, PRIMARY, own_settings(client)).await.map(ServerPoll::Primary)
 }
 
-pub(crate) async fn look_primary(
+pub(crate) async fn poll_primary(
     client: &Session,
     query: &'static str,
-    overrides: impl Future<Output = Result<Vec<OwnSetting>, LookError>>,
-) -> Result<PrimaryLook, LookError> {
+    overrides: impl Future<Output = Result<Vec<OwnSetting>, QueryError>>,
+) -> Result<PrimaryPoll, QueryError> {
     // Read the acknowledgements before the waiting sessions; see `cancelled_waits`.
     let (rows, row, own) = tokio::try_join!(
         biased;
@@ -275,7 +275,7 @@ pub(crate) async fn look_primary(
             }
         })
         .collect();
-    Ok(PrimaryLook {
+    Ok(PrimaryPoll {
         written,
         flushed: lsn(&row, "flushed"),
         inserted: lsn(&row, "inserted"),
@@ -307,7 +307,7 @@ pub(crate) async fn look_primary(
 /// Sessions that wait for a lock count if one has waited 5 s, or its holder's transaction is that old: clients
 /// with a shorter timeout never wait so long. Advisory locks and `CREATE INDEX CONCURRENTLY` wait by design.
 /// The holder is looked up seldom and only for the first few, because that stalls the lock manager for a moment.
-async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, LookError> {
+async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, QueryError> {
     // A prepared transaction has the pid 0, and no session.
     const BLOCKER: &str = "SELECT b.pid, concat_ws(', ', nullif(left(application_name, 40), ''), state), \
         wait_event_type IS NOT DISTINCT FROM 'Lock' AS waits, \
@@ -353,7 +353,7 @@ async fn lock_waits(client: &Session, row: &Row) -> Result<Option<LockWaits>, Lo
 /// Returns the connection limit for ordinary roles if it is reached. The agent can use reserved
 /// connections, so it must count sessions instead of trying to connect. The exact count is queried
 /// only near the limit.
-async fn is_full(client: &Session, row: &Row) -> Result<Option<u32>, LookError> {
+async fn is_full(client: &Session, row: &Row) -> Result<Option<u32>, QueryError> {
     /// An upper bound on the agent's own sessions.
     const OWN_MAX: u32 = 10;
     let ordinary = u32::try_from(row.get::<_, i32>("ordinary")).unwrap_or(0);
@@ -411,8 +411,8 @@ fn twice(rows: &[Row]) -> Vec<String> {
 /// The current timeline of a primary.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn timeline(client: &Session) -> Result<u32, LookError> {
+/// [`QueryError`].
+pub async fn timeline(client: &Session) -> Result<u32, QueryError> {
     let sql = "SELECT pg_walfile_name(pg_current_wal_lsn())";
     Ok(timeline_of(&client.query_one(sql, &[]).await?.get::<_, String>(0)))
 }
@@ -424,13 +424,13 @@ fn timeline_of(segment: &str) -> u32 {
 /// Polls a standby.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn look_standby(client: &Session) -> Result<StandbyLook, LookError> {
+/// [`QueryError`].
+pub async fn poll_standby(client: &Session) -> Result<StandbyPoll, QueryError> {
     let asked = os::now();
     let row = client.query_one(STANDBY, &[]).await?;
     let waits: String = row.get("waits");
     let upstream_age = millis(&row, "upstream_age");
-    Ok(StandbyLook {
+    Ok(StandbyPoll {
         took: os::now().since(asked),
         recovery: row.get("recovery"),
         received: row.get::<_, Option<String>>("received").and_then(|t| t.parse().ok()),

@@ -4,7 +4,7 @@ use quorate_model::observation::LockWaits;
 use quorate_model::text::counted;
 use quorate_model::{NodeId, Span};
 
-use super::{LookError, Row, Session};
+use super::{QueryError, Row, Session};
 use crate::sql;
 
 /// Finds the sessions that block replay: those holding a lock that it waits for, or else those
@@ -38,8 +38,8 @@ pub struct Holder {
 /// The sessions that currently block replay.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn holders(client: &Session) -> Result<Vec<Holder>, LookError> {
+/// [`QueryError`].
+pub async fn holders(client: &Session) -> Result<Vec<Holder>, QueryError> {
     let rows = client.query(HOLDERS, &[]).await?;
     let holder = |r: &Row| {
         let who = format!(
@@ -57,8 +57,8 @@ pub async fn holders(client: &Session) -> Result<Vec<Holder>, LookError> {
 /// Terminates these sessions.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn end_sessions(client: &Session, pids: &[i32]) -> Result<(), LookError> {
+/// [`QueryError`].
+pub async fn end_sessions(client: &Session, pids: &[i32]) -> Result<(), QueryError> {
     let sql = "SELECT pg_terminate_backend(pid) FROM unnest($1::int[]) pid";
     client.query(sql, &[&pids]).await.map(|_| ())
 }
@@ -66,8 +66,8 @@ pub async fn end_sessions(client: &Session, pids: &[i32]) -> Result<(), LookErro
 /// Resumes paused replay.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn resume_replay(client: &Session) -> Result<(), LookError> {
+/// [`QueryError`].
+pub async fn resume_replay(client: &Session) -> Result<(), QueryError> {
     client.execute("SELECT pg_wal_replay_resume()").await
 }
 

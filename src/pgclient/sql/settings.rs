@@ -3,14 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{LookError, Row, Session};
+use super::{QueryError, Row, Session};
 
 /// The databases whose sessions are read-only by default (`ALTER DATABASE … SET`). An empty name
 /// means all databases (`ALTER ROLE ALL SET`).
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn read_only_databases(client: &Session) -> Result<Vec<String>, LookError> {
+/// [`QueryError`].
+pub async fn read_only_databases(client: &Session) -> Result<Vec<String>, QueryError> {
     // The value is stored as typed. The server accepts any prefix of a boolean, and so does the
     // cast.
     let sql = "SELECT coalesce(d.datname::text, '') AS name FROM pg_db_role_setting s \
@@ -34,8 +34,8 @@ pub(crate) fn canonical(typed: &str) -> String {
 /// The file that a setting's current value comes from; empty if it is not from a file.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn source_of(client: &Session, name: &str) -> Result<String, LookError> {
+/// [`QueryError`].
+pub async fn source_of(client: &Session, name: &str) -> Result<String, QueryError> {
     let sql = "SELECT coalesce(sourcefile, '') FROM pg_settings WHERE name = $1";
     Ok(client.query_one(sql, &[&name]).await?.get(0))
 }
@@ -44,8 +44,8 @@ pub async fn source_of(client: &Session, name: &str) -> Result<String, LookError
 /// none.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn restore_command_of_files(client: &Session) -> Result<String, LookError> {
+/// [`QueryError`].
+pub async fn restore_command_of_files(client: &Session) -> Result<String, QueryError> {
     let sql = "SELECT setting FROM pg_file_settings WHERE lower(name) = 'restore_command' \
         AND sourcefile NOT LIKE '%postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1";
     let rows = client.query(sql, &[]).await?;
@@ -57,8 +57,8 @@ pub async fn restore_command_of_files(client: &Session) -> Result<String, LookEr
 /// and reports this only in its log.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn unreadable(client: &Session) -> Result<Option<String>, LookError> {
+/// [`QueryError`].
+pub async fn unreadable(client: &Session) -> Result<Option<String>, QueryError> {
     let sql = "SELECT coalesce(sourcefile, '?') || ':' || coalesce(sourceline, 0) || \
         coalesce(': ' || name, '') || ': ' || error AS what FROM pg_file_settings \
         WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM pg_file_settings WHERE applied) \
@@ -70,8 +70,8 @@ pub async fn unreadable(client: &Session) -> Result<Option<String>, LookError> {
 /// this only in the server log, and a start fails.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn unreadable_rule(client: &Session) -> Result<Option<String>, LookError> {
+/// [`QueryError`].
+pub async fn unreadable_rule(client: &Session) -> Result<Option<String>, QueryError> {
     // Since version 16 the line may be in an included file. A rule with a type was parsed and
     // merely never matches (`hostssl` without `ssl`).
     let sql = "SELECT coalesce(to_jsonb(r) ->> 'file_name', current_setting('hba_file')) || ':' || \
@@ -83,8 +83,8 @@ pub async fn unreadable_rule(client: &Session) -> Result<Option<String>, LookErr
 /// The server's `ssl_cert_file`; empty if `ssl` is off.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn certificate(client: &Session) -> Result<String, LookError> {
+/// [`QueryError`].
+pub async fn certificate(client: &Session) -> Result<String, QueryError> {
     let sql = "SELECT CASE WHEN current_setting('ssl') = 'on' THEN \
         current_setting('ssl_cert_file') ELSE '' END";
     Ok(client.query_one(sql, &[]).await?.get(0))
@@ -94,8 +94,8 @@ pub async fn certificate(client: &Session) -> Result<String, LookError> {
 /// replicate to a standby.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn offers(client: &Session) -> Result<Vec<String>, LookError> {
+/// [`QueryError`].
+pub async fn offers(client: &Session) -> Result<Vec<String>, QueryError> {
     let sql = "SELECT line FROM (VALUES \
         ('archive_mode = on, with a command', current_setting('archive_mode') <> 'off' AND \
             concat(current_setting('archive_command'), current_setting('archive_library', true)) <> ''), \
@@ -112,8 +112,8 @@ pub async fn offers(client: &Session) -> Result<Vec<String>, LookError> {
 /// library or ICU; empty if there are none. Needs PostgreSQL 15 or later.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn collations(client: &Session) -> Result<String, LookError> {
+/// [`QueryError`].
+pub async fn collations(client: &Session) -> Result<String, QueryError> {
     let sql = "SELECT coalesce(string_agg(format('%s (made with %s, here %s)', name, made, here), \
         ', '), '') FROM (SELECT datname::text AS name, datcollversion AS made, \
         pg_database_collation_actual_version(oid) AS here FROM pg_database \
@@ -125,11 +125,11 @@ pub async fn collations(client: &Session) -> Result<String, LookError> {
 /// line may override them.
 ///
 /// # Errors
-/// [`LookError`].
+/// [`QueryError`].
 pub async fn of_files(
     client: &Session,
     names: &[&str],
-) -> Result<Vec<(String, String, String)>, LookError> {
+) -> Result<Vec<(String, String, String)>, QueryError> {
     let sql = "SELECT DISTINCT ON (lower(name)) lower(name) AS name, coalesce(setting, '') AS value, \
         coalesce(sourcefile, '?') || ':' || coalesce(sourceline, 0) AS place \
         FROM pg_file_settings WHERE lower(name) = ANY($1) ORDER BY lower(name), seqno DESC";
@@ -141,8 +141,8 @@ pub async fn of_files(
 /// The server's logging configuration.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn logging(client: &Session) -> Result<Logging, LookError> {
+/// [`QueryError`].
+pub async fn logging(client: &Session) -> Result<Logging, QueryError> {
     let row = client
         .query_one(
             "SELECT current_setting('log_destination') AS destination, \
@@ -167,8 +167,8 @@ pub async fn logging(client: &Session) -> Result<Logging, LookError> {
 /// The directory of the server's message catalogs, and the encodings of its databases.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn languages(client: &Session) -> Result<(String, Vec<String>), LookError> {
+/// [`QueryError`].
+pub async fn languages(client: &Session) -> Result<(String, Vec<String>), QueryError> {
     let sql = "SELECT setting, ARRAY(SELECT DISTINCT pg_encoding_to_char(encoding)::text FROM pg_database \
         ORDER BY 1) FROM pg_config WHERE name = 'LOCALEDIR'";
     let row = client.query_one(sql, &[]).await?;
@@ -179,11 +179,11 @@ pub async fn languages(client: &Session) -> Result<(String, Vec<String>), LookEr
 /// files or the default).
 ///
 /// # Errors
-/// [`LookError`].
+/// [`QueryError`].
 pub async fn command_line_only(
     client: &Session,
     names: &[&str],
-) -> Result<Vec<(String, String, String)>, LookError> {
+) -> Result<Vec<(String, String, String)>, QueryError> {
     let sql = "SELECT s.name, s.setting, coalesce((SELECT f.setting FROM pg_file_settings f \
         WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1), s.boot_val, '') FROM pg_settings s \
         WHERE s.source = 'command line' AND s.name = ANY($1)";
@@ -194,8 +194,8 @@ pub async fn command_line_only(
 /// The current values of the integer settings `names`.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn numbers(client: &Session, names: &[&str]) -> Result<Vec<u64>, LookError> {
+/// [`QueryError`].
+pub async fn numbers(client: &Session, names: &[&str]) -> Result<Vec<u64>, QueryError> {
     let sql = "SELECT current_setting(name)::bigint FROM unnest($1::text[]) name";
     let rows = client.query(sql, &[&names]).await?;
     Ok(rows.iter().map(|r| u64::try_from(r.get::<_, i64>(0)).unwrap_or(0)).collect())

@@ -3,18 +3,18 @@
 use quorate_model::Lsn;
 use quorate_model::readiness::Slot;
 
-use super::{LookError, Row, Session};
+use super::{QueryError, Row, Session};
 
 /// The PIDs of the processes that use a logical slot.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn logical_senders(client: &Session) -> Result<Vec<u32>, LookError> {
+/// [`QueryError`].
+pub async fn logical_senders(client: &Session) -> Result<Vec<u32>, QueryError> {
     let sql = "SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active";
     pids(client, sql).await
 }
 
-async fn pids(client: &Session, sql: &'static str) -> Result<Vec<u32>, LookError> {
+async fn pids(client: &Session, sql: &'static str) -> Result<Vec<u32>, QueryError> {
     let rows = client.query(sql, &[]).await?;
     let pids = rows.iter().filter_map(|row| row.get::<_, Option<i32>>(0));
     Ok(pids.filter_map(|pid| u32::try_from(pid).ok()).collect())
@@ -23,8 +23,8 @@ async fn pids(client: &Session, sql: &'static str) -> Result<Vec<u32>, LookError
 /// The PIDs of all WAL senders.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn senders(client: &Session) -> Result<Vec<u32>, LookError> {
+/// [`QueryError`].
+pub async fn senders(client: &Session) -> Result<Vec<u32>, QueryError> {
     pids(client, "SELECT pid FROM pg_stat_replication").await
 }
 
@@ -54,8 +54,8 @@ const SLOTS_CARRIED: &str = slots!("synced", "failover");
 /// The user's replication slots, up to 256. Temporary slots and the agent's own are excluded.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn slots(client: &Session, major: u32) -> Result<Vec<Slot>, LookError> {
+/// [`QueryError`].
+pub async fn slots(client: &Session, major: u32) -> Result<Vec<Slot>, QueryError> {
     let sql = if major >= 17 { SLOTS_CARRIED } else { SLOTS };
     let rows = client.query(sql, &[]).await?;
     let slot = |r: &Row| Slot {
@@ -91,8 +91,8 @@ pub struct Kept {
 /// The names of the user's inactive physical slots.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn idle_slots(client: &Session) -> Result<Vec<String>, LookError> {
+/// [`QueryError`].
+pub async fn idle_slots(client: &Session) -> Result<Vec<String>, QueryError> {
     let sql = "SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'physical' \
         AND NOT active AND NOT starts_with(slot_name::text, 'quorate_') ORDER BY 1";
     Ok(client.query(sql, &[]).await?.iter().map(|r| r.get(0)).collect())
@@ -101,8 +101,8 @@ pub async fn idle_slots(client: &Session) -> Result<Vec<String>, LookError> {
 /// The agent's slots on this server.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError> {
+/// [`QueryError`].
+pub async fn kept_slots(client: &Session) -> Result<Vec<Kept>, QueryError> {
     // A primary that synchronizes slots waits for the peer until rows are old enough to be frozen.
     // Before 17, a peer streams through its slot only for that purpose.
     let sql = "SELECT slot_name::text AS name, active, coalesce(wal_status, '') = 'lost' AS lost, \
@@ -126,8 +126,8 @@ pub async fn kept_slots(client: &Session) -> Result<Vec<Kept>, LookError> {
 /// Creates a physical slot that reserves WAL immediately.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn make_slot(client: &Session, name: &str) -> Result<(), LookError> {
+/// [`QueryError`].
+pub async fn make_slot(client: &Session, name: &str) -> Result<(), QueryError> {
     let sql = "SELECT pg_create_physical_replication_slot($1::text::name, true)::text";
     client.query(sql, &[&name]).await.map(|_| ())
 }
@@ -135,8 +135,8 @@ pub async fn make_slot(client: &Session, name: &str) -> Result<(), LookError> {
 /// Creates a physical slot that reserves no WAL until a consumer connects.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn make_unused_slot(client: &Session, name: &str) -> Result<(), LookError> {
+/// [`QueryError`].
+pub async fn make_unused_slot(client: &Session, name: &str) -> Result<(), QueryError> {
     let sql = "SELECT pg_create_physical_replication_slot($1::text::name)::text";
     client.query(sql, &[&name]).await.map(|_| ())
 }
@@ -144,8 +144,8 @@ pub async fn make_unused_slot(client: &Session, name: &str) -> Result<(), LookEr
 /// Drops the slot if it is inactive.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn drop_slot(client: &Session, name: &str) -> Result<(), LookError> {
+/// [`QueryError`].
+pub async fn drop_slot(client: &Session, name: &str) -> Result<(), QueryError> {
     let sql = "SELECT pg_drop_replication_slot(slot_name)::text FROM pg_replication_slots \
         WHERE slot_name = $1::text AND NOT active";
     client.query(sql, &[&name]).await.map(|_| ())
@@ -155,8 +155,8 @@ pub async fn drop_slot(client: &Session, name: &str) -> Result<(), LookError> {
 /// that WAL anyway for crash recovery, and a rewound peer may need it.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn move_slot(client: &Session, name: &str, to: Lsn) -> Result<(), LookError> {
+/// [`QueryError`].
+pub async fn move_slot(client: &Session, name: &str, to: Lsn) -> Result<(), QueryError> {
     let sql = "SELECT pg_replication_slot_advance(s.slot_name, c.upto)::text \
         FROM (SELECT least($2::text::pg_lsn, redo_lsn) AS upto FROM pg_control_checkpoint()) c \
         JOIN pg_replication_slots s ON s.slot_name = $1::text AND NOT s.active \
@@ -167,8 +167,8 @@ pub async fn move_slot(client: &Session, name: &str, to: Lsn) -> Result<(), Look
 /// Whether `sync_replication_slots` is on (PostgreSQL 17 and later).
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn carries_slots(client: &Session) -> Result<bool, LookError> {
+/// [`QueryError`].
+pub async fn carries_slots(client: &Session) -> Result<bool, QueryError> {
     let sql = "SELECT coalesce(current_setting('sync_replication_slots', true), 'off') = 'on'";
     Ok(client.query_one(sql, &[]).await?.get(0))
 }
@@ -176,8 +176,8 @@ pub async fn carries_slots(client: &Session) -> Result<bool, LookError> {
 /// The value of `synchronized_standby_slots`; empty if logical consumers wait for no standby.
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn waited_for(client: &Session) -> Result<String, LookError> {
+/// [`QueryError`].
+pub async fn waited_for(client: &Session) -> Result<String, QueryError> {
     let sql = "SELECT coalesce(current_setting('synchronized_standby_slots', true), '')";
     Ok(client.query_one(sql, &[]).await?.get(0))
 }
@@ -185,8 +185,8 @@ pub async fn waited_for(client: &Session) -> Result<String, LookError> {
 /// The failover slots that a standby still has from its time as primary (PostgreSQL 17 and later).
 ///
 /// # Errors
-/// [`LookError`].
-pub async fn slots_of_before(client: &Session) -> Result<Vec<String>, LookError> {
+/// [`QueryError`].
+pub async fn slots_of_before(client: &Session) -> Result<Vec<String>, QueryError> {
     let sql = "SELECT slot_name::text FROM pg_replication_slots WHERE slot_type = 'logical' \
         AND failover AND NOT synced AND NOT active AND NOT temporary";
     Ok(client.query(sql, &[]).await?.iter().map(|r| r.get(0)).collect())

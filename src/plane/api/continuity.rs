@@ -10,7 +10,7 @@ use quorate_config as config;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::plan::{Approval, Plan, Proposal};
 use quorate_model::record::{ChainedRecord, RecordKind};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::{Cluster, Policy};
 use quorate_model::view::{ClusterView, StepState, StepView, Verdict, band};
 use quorate_model::{Digest, NodeId, NotDone, rules};
@@ -88,7 +88,7 @@ impl Caller {
     }
 
     pub(super) async fn propose(&self, proposal: Proposal) -> Result<(Plan, Digest), ApiError> {
-        match self.ask(CallRequest::Order(PersonOrder::Propose(proposal))).await? {
+        match self.ask(CallRequest::Operate(OperatorRequest::Propose(proposal))).await? {
             CallReply::Plan { plan, digest } => Ok((*plan, digest)),
             _ => Err(ApiError::unexpected()),
         }

@@ -9,7 +9,7 @@ use axum::{Extension, Json};
 use quorate_messages::{CallReply, CallRequest, HistoryRequest};
 use quorate_model::incident::IncidentRequest;
 use quorate_model::plan::Approval;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::runbook::RunbookRequest;
 use quorate_model::view::ClusterView;
 use serde::Deserialize;
@@ -89,7 +89,7 @@ pub(super) async fn dismiss(
     Body(Dismissal { reason }): Body<Dismissal>,
 ) -> Answer {
     let plan = pending(&caller.view().await?, &plan)?;
-    caller.document(CallRequest::Order(PersonOrder::Dismiss { plan, reason })).await
+    caller.document(CallRequest::Operate(OperatorRequest::Dismiss { plan, reason })).await
 }
 
 /// List the runbooks and their recent runs.

@@ -10,7 +10,7 @@ use quorate_model::NotDone;
 use quorate_model::plan::digest_of;
 use quorate_model::topology::{Cluster, Policy};
 use quorate_model::view::{Outcome as RunOutcome, RunView, StepState};
-use quorate_model::words::PartName;
+use quorate_model::wording::PartName;
 use quorate_sim as sim;
 use quorate_sim::scenario::{self, requirements};
 use quorate_sim::{Conditions, Outcome};

@@ -86,7 +86,7 @@ fn cluster(view: &ClusterView, page: &mut Metrics) {
         (
             "quorate_operator_needed",
             "1 if an operator must approve, decide or intervene.",
-            view.phase.owner == Owner::Person,
+            view.phase.owner == Owner::Operator,
         ),
         (
             "quorate_automation_suspended",
@@ -268,7 +268,7 @@ fn nodes(view: &ClusterView, page: &mut Metrics) {
     let free = ("quorate_disk_free_ratio", "The free fraction of the node's fullest volume.");
     per_node((view, page), free, |node| {
         let report = node.report.as_ref()?;
-        let others = report.rooms.iter().map(|volume| (volume.free, volume.total));
+        let others = report.disks.iter().map(|volume| (volume.free, volume.total));
         let volumes = others.chain([(report.resource.disk_free, report.resource.disk_total)]);
         let known = volumes.filter(|(_, total)| *total > 0);
         known.map(|(free, total)| free as f64 / total as f64).min_by(f64::total_cmp)

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_config as config;
 use quorate_model::plan::{Plan, PlanKind, Proposal};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::{Outcome, RunView, Verdict};
 use quorate_sim::{Conditions, whatif};
 
@@ -19,7 +19,7 @@ fn healthy() -> (ClusterView, Plan) {
     let policy = config::policy::read(Path::new("../../packaging/examples/policy.yaml"), &cluster);
     let conditions = Conditions::default();
     let warm = whatif::declared(&cluster, &policy.unwrap(), &conditions, Span::secs(2), false);
-    (warm.view(), warm.propose(PersonOrder::Propose(Proposal::default())).unwrap())
+    (warm.view(), warm.propose(OperatorRequest::Propose(Proposal::default())).unwrap())
 }
 
 fn run(plan: &Plan, number: u64, kind: PlanKind, outcome: Option<Outcome>) -> RunView {

@@ -83,7 +83,7 @@ impl Plane {
             }
             CallRequest::Revision(query) => CallReply::Revision(self.revision(query).map(Box::new)),
             // The controller or the gRPC server answers these.
-            CallRequest::Order(_)
+            CallRequest::Operate(_)
             | CallRequest::Approval(_)
             | CallRequest::Approvals
             | CallRequest::Runbook(_)
@@ -106,7 +106,7 @@ impl Plane {
             | CallRequest::Clusters
             | CallRequest::Regions
             | CallRequest::ReloadClusters(_) => {
-                let why = format!("{} cannot be requested in this way", request.words());
+                let why = format!("{} cannot be requested in this way", request.describe());
                 CallReply::Refused(NotDone::new("plane", why))
             }
         };

@@ -8,7 +8,7 @@ use quorate_engine::Decision;
 use quorate_model::keys::{FirstSeen, KeyAge};
 use quorate_model::record::Origin;
 use quorate_model::text::visible;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{NodeId, Span, Timestamp};
 use quorate_os as os;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_engine::evidence::disk_space::is_short;
-use quorate_model::observation::Room;
+use quorate_model::observation::DiskSpace;
 use quorate_os as os;
 use quorate_wire::tls::Credentials;
 use tokio::sync::{mpsc, watch};
@@ -61,13 +61,13 @@ pub(super) async fn watch_disk_space(
             return;
         };
         let path = state_dir.display().to_string();
-        let found = Room::new("state", path, (free, total));
+        let found = DiskSpace::new("state", path, (free, total));
         let short = Some(is_short(&found, &running.borrow().setup.policy));
         if short == told {
             continue;
         }
         told = short;
-        if requests.send(Request::Room(found)).await.is_err() {
+        if requests.send(Request::DiskSpace(found)).await.is_err() {
             return;
         }
     }

@@ -30,7 +30,7 @@ struct Pending {
 
 impl Plane {
     pub(super) fn intervene(&mut self, who: &str, asked: &Intervention, caller: Caller) {
-        let text = format!("{who} requested {}: {}", asked.words(), asked.reason);
+        let text = format!("{who} requested {}: {}", asked.describe(), asked.reason);
         let is_stored = self.record_intervention(who, &text, json!(asked));
         let node = &asked.node;
         let number = self.audit_log.count();
@@ -86,10 +86,10 @@ impl Plane {
         let (word, text) = match &outcome {
             Intervened::Done(what) => ("done", format!("{}: {what}", asked.node)),
             Intervened::Refused(why) => {
-                ("refused", format!("{} was refused: {why}", asked.words()))
+                ("refused", format!("{} was refused: {why}", asked.describe()))
             }
             Intervened::Unknown(why) => {
-                ("unknown", format!("the outcome of {} is unknown: {why}", asked.words()))
+                ("unknown", format!("the outcome of {} is unknown: {why}", asked.describe()))
             }
         };
         self.record_intervention(

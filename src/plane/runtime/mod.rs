@@ -40,7 +40,7 @@ use quorate_control::{Controller, Saved, Setup};
 use quorate_engine::{Decision, Effect, Input};
 use quorate_messages::{CallReply, CallRequest, FromAgent, ToAgent};
 use quorate_model::incident::Incident;
-use quorate_model::observation::{Certificate, Room};
+use quorate_model::observation::{Certificate, DiskSpace};
 use quorate_model::record::RecordKind;
 use quorate_model::text::visible;
 use quorate_model::view::{ClusterState, ClusterView, Phase, Verdict};
@@ -116,7 +116,7 @@ pub(super) enum Request {
     /// The remaining validity of the plane's certificates.
     Certificates(Vec<Certificate>),
     /// The free space in the state directory, sent when it becomes too low or sufficient again.
-    Room(Room),
+    DiskSpace(DiskSpace),
     /// The configuration files were read again.
     Reviewed(Box<Reviewed>),
     /// News from the tool that runs a supervised cluster.
@@ -456,7 +456,7 @@ impl Plane {
                 self.input(Input::Supervisor(event));
             }
             Request::Reads(node, reads) => drop(self.reads.received.insert(node, reads)),
-            Request::Room(found) => self.input(Input::Room(found)),
+            Request::DiskSpace(found) => self.input(Input::DiskSpace(found)),
             Request::Call { request: CallRequest::View, answer, .. } if answer.is_closed() => {}
             Request::Call { who, from, request, answer } => {
                 self.watch.caller = from.map(|from| (who.clone(), from));

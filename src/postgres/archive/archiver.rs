@@ -37,10 +37,10 @@ impl Archiving {
             Archiver { took, ..found }.trouble(&setup.config.data_dir)
         });
         if let Some(fails) = fails.as_mut().filter(|fails| !fails.hangs()) {
-            fails.said = server_log::archiver_error(setup).await;
+            fails.reported = server_log::archiver_error(setup).await;
         }
         match (&self.failure, &fails) {
-            (None, Some(ArchiveFails { said: message, .. })) => {
+            (None, Some(ArchiveFails { reported: message, .. })) => {
                 let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
                 let what = format!("WAL archiving is failing{why}");
                 report.note_found_once(

@@ -74,7 +74,7 @@ impl Backlog {
         self.owed = owed.first().map(|(aside, name)| Owed {
             files: owed.len(),
             first: log(aside, name).display().to_string(),
-            said: self.message.clone(),
+            reported: self.message.clone(),
         });
         if owed.is_empty() {
             return;

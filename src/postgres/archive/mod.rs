@@ -113,7 +113,7 @@ pub struct Fetching {
 
 impl Fetching {
     /// Reads the current progress.
-    pub fn look(state_dir: &Path) -> Self {
+    pub fn observe(state_dir: &Path) -> Self {
         let path = state_dir.join(FETCHING);
         let Ok(file) = std::fs::File::open(&path) else { return Self::default() };
         let running = matches!(file.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock));
@@ -361,7 +361,7 @@ mod tests {
         let text = std::fs::read_to_string(&path).unwrap();
         assert_eq!(text, "000000050000000000000009 of R, 100%\n");
         let over = Fetching { running: false, last: "000000050000000000000009".into() };
-        assert_eq!(Fetching::look(directory.path()), over);
+        assert_eq!(Fetching::observe(directory.path()), over);
         Archive { accepts: None, ..open }.save(directory.path()).unwrap();
         assert!(!fetch(directory.path(), "000000050000000000000009", &path, "R"));
     }
@@ -387,10 +387,10 @@ mod tests {
             assert!(Instant::now() < end, "the command did not start");
             std::thread::yield_now();
         };
-        assert!(Fetching::look(&state).running);
+        assert!(Fetching::observe(&state).running);
         Archive { accepts: None, ..open }.save(&state).unwrap();
         assert!(!fetching.join().unwrap());
-        assert_eq!(Fetching::look(&state), Fetching::default());
+        assert_eq!(Fetching::observe(&state), Fetching::default());
         assert!(!os::runs(pid));
     }
 

@@ -11,7 +11,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use quorate_config::{AgentConfig, hba};
 use quorate_model::text::visible;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_pgclient::secrets::without_secrets;
 use quorate_pgdata::conf::{self as files, NESTING_MAX};
 use quorate_pgdata::needs::Needs;

@@ -11,7 +11,7 @@ use quorate_model::link::sql::literal;
 use quorate_model::text::visible;
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use quorate_pgdata::needs::Needs;
 use quorate_pgdata::programs::Programs;
 use quorate_pgdata::{conf as files, directory};
@@ -142,7 +142,7 @@ impl FirstPrimary {
         })
     }
 
-    async fn cut_loose(&self, server: &PostgresConfig) -> Result<Vec<String>, LookError> {
+    async fn cut_loose(&self, server: &PostgresConfig) -> Result<Vec<String>, QueryError> {
         let session = Session::connect(server).await?;
         session.execute(UNHINDERED).await?;
         for (role, password) in &self.passwords {

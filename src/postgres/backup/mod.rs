@@ -136,7 +136,7 @@ impl Backups {
             .task
             .as_ref()
             .filter(|task| task.result.is_none())
-            .map(|task| task.task.words());
+            .map(|task| task.task.describe());
         task.or(matches!(self.stage(), Some(RestoreStage::Checking | RestoreStage::Recovering))
             .then_some("a restore"))
     }

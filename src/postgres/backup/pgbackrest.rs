@@ -183,7 +183,7 @@ impl<'a> PgBackRest<'a> {
         let mut results = join_all(tools.into_iter().map(one)).await;
         results.sort_by_key(Result::is_ok);
         let text =
-            quorate_model::words::joined(results.iter().map(|(Ok(text) | Err(text))| text), "; ");
+            quorate_model::wording::joined(results.iter().map(|(Ok(text) | Err(text))| text), "; ");
         if results.iter().all(Result::is_ok) { Ok(text) } else { Err(text) }
     }
 

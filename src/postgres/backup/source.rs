@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_config::agent::PostgresConfig;
 use quorate_model::backup::BackupSettings;
 use quorate_model::text::visible;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Span, WallTime};
 use quorate_pgdata::needs::Needs;
 use quorate_pgdata::programs::Programs;

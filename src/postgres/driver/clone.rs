@@ -43,7 +43,7 @@ impl Driver {
         self.rebuilds.rule.check().map_err(Failed::new)?;
         self.state(ResourceState::Rebuilding);
         self.report.facts.trouble = message!("cloning from {}", upstream.node);
-        self.tell().await;
+        self.send_report().await;
         self.setup.programs.end_leftovers().await.map_err(Failed::new)?;
         let data_dir = self.setup.config.data_dir.clone();
         let replaced = control_file(&data_dir);
@@ -188,7 +188,7 @@ impl Driver {
                 biased;
                 done = &mut run => return Ok(done?),
                 _ = shown.tick() => {
-                    if still.look(&self.setup.programs.running(), 1, os::now()) > STALL_TIMEOUT {
+                    if still.observe(&self.setup.programs.running(), 1, os::now()) > STALL_TIMEOUT {
                         return failed(format!("{doing}: {program} stalled for {STALL_TIMEOUT}"));
                     }
                     Box::pin(self.poll_during_rebuild()).await;
@@ -199,7 +199,7 @@ impl Driver {
                         None if line.is_empty() => doing.into(),
                         None => message!("{doing}: {line}"),
                     };
-                    self.tell().await;
+                    self.send_report().await;
                 }
             }
         }

@@ -6,7 +6,7 @@ use quorate_model::observation::{ResourceState, StopEvidence};
 use quorate_model::{Lsn, Position};
 use quorate_os as os;
 use quorate_os::processes;
-use quorate_pgclient::sql::StandbyLook;
+use quorate_pgclient::sql::StandbyPoll;
 use quorate_pgdata::control::is_in_production;
 
 use super::Driver;
@@ -82,10 +82,10 @@ impl Driver {
                 how: "not started: another cluster's data".into(),
                 killed: 0,
                 remaining: 0,
-                looked: String::new(),
+                checked: String::new(),
                 final_position: None,
             };
-            self.report.resource.deaf = true;
+            self.report.resource.receives_no_wal = true;
             self.report.resource.writable = false;
             self.report.resource.position = None;
             self.state(ResourceState::Stopped(evidence));
@@ -116,7 +116,7 @@ impl Driver {
             }
             Goal::Primary { epoch, .. } if self.report.resource.writable => {
                 let found = self.report.facts.position.timeline;
-                let accepted = self.data.expected.borrow().line.as_ref().map(|l| l.timeline);
+                let accepted = self.data.expected.borrow().history.as_ref().map(|l| l.timeline);
                 let right = u64::from(found) == epoch.0 || accepted.is_none_or(|t| t == found);
                 if !right {
                     let why = format!(
@@ -144,7 +144,7 @@ impl Driver {
 
     /// Stops a standby that was promoted manually. Regular polling does not run until the goal is
     /// reached, so the loops that work toward it call this.
-    pub(super) async fn stop_if_promoted(&mut self, poll: &StandbyLook) -> Done {
+    pub(super) async fn stop_if_promoted(&mut self, poll: &StandbyPoll) -> Done {
         if poll.recovery {
             return Ok(());
         }

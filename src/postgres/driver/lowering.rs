@@ -22,7 +22,7 @@ impl Driver {
         let pid = self.launch(None, Queries::AfterPromotion { lowered }).await?;
         // The WAL is unchanged, and so is what the voters were told about it.
         self.report.resource.position = before.position;
-        self.report.resource.doubt = before.doubt;
+        self.report.resource.durability_warning = before.durability_warning;
         self.report.resource.excluded = before.excluded;
         let data_dir = self.setup.config.data_dir.clone();
         let until = os::now() + PROMOTE_MAX;

@@ -25,7 +25,7 @@ mod streaming;
 mod unlogged;
 
 use quorate_adapter::write_log::WriteLog;
-use quorate_adapter::{Rest, Seen};
+use quorate_adapter::{Idle, Seen};
 use quorate_machine::Restore;
 use tokio::sync::watch;
 
@@ -48,7 +48,7 @@ pub(crate) struct Driver {
     out: tokio::sync::mpsc::Sender<Seen>,
     connection: Connection,
     report: Report,
-    rest: Rest,
+    idle: Idle,
     server: ServerProcess,
     upstream: UpstreamLink,
     downstream: Downstream,

@@ -24,7 +24,7 @@ impl Driver {
     pub(super) async fn until_due(&self) {
         let events = self.checks.schedule.events.as_ref().filter(|_| self.checks.schedule.steady);
         if let Some((events, checked)) =
-            events.zip(self.checks.schedule.polled_at).filter(|_| self.rest.is_on())
+            events.zip(self.checks.schedule.polled_at).filter(|_| self.idle.is_on())
         {
             let mut longest = self.checks.schedule.idle_interval_max(self.setup.write_checks);
             if self.report.resource.writable && self.downstream.sync.k == 0 {
@@ -71,19 +71,19 @@ impl Driver {
             && !self.checks.liveness.is_unhealthy()
             && self.report.facts.trouble.is_empty()
             && self.report.facts.setback.is_none()
-            && self.report.resource.doubt.is_none()
+            && self.report.resource.durability_warning.is_none()
             && self.settings.monitor.is_unhindered()
             && !self.upstream.replay_block.is_any();
         let now = os::now();
         let at = self.report.facts.position.lsn;
         let idle = self.checks.schedule.has_checks_only(now, at, self.setup.write_checks);
         self.checks.schedule.record_poll(now, at, quiet);
-        let rests = idle
+        let is_idle = idle
             && self.checks.schedule.steady
             && self.checks.schedule.was_accepting
             && self.has_no_open_problems();
         let events = self.checks.schedule.events.as_mut();
         let data_dir = &self.setup.config.data_dir;
-        self.rest.note(events.is_some_and(|events| events.watch_log(data_dir, rests)));
+        self.idle.note(events.is_some_and(|events| events.watch_log(data_dir, is_idle)));
     }
 }

@@ -5,7 +5,9 @@ use quorate_model::observation::{CheckTimes, ResourceState};
 use quorate_model::{Lsn, Position, Span};
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{self, CANNOT_CONNECT_NOW, Look, LookError, PrimaryLook, StandbyLook};
+use quorate_pgclient::sql::{
+    self, CANNOT_CONNECT_NOW, PrimaryPoll, QueryError, ServerPoll, StandbyPoll,
+};
 use quorate_pgdata::wal_records;
 
 use super::Driver;
@@ -29,10 +31,10 @@ impl Driver {
     /// Records a poll of a standby and returns the end of its WAL. `certain`: only a WAL receiver
     /// could add more, so this poll shows the end. `None` if the end is not certain, or needs a
     /// second poll.
-    pub(super) fn note_standby(&mut self, poll: &StandbyLook, certain: bool) -> Option<Position> {
+    pub(super) fn note_standby(&mut self, poll: &StandbyPoll, certain: bool) -> Option<Position> {
         let lsn = poll.received.unwrap_or_default().max(poll.replayed);
         self.data.identify(&self.setup, &mut self.report);
-        let line = self.report.resource.data.line.clone().unwrap_or_default();
+        let line = self.report.resource.data.history.clone().unwrap_or_default();
         let place = |lsn| Position { timeline: line.timeline_at(lsn), lsn };
         let mut position = certain.then_some(place(lsn));
         // Replayed WAL has been flushed, and ends at a record boundary.
@@ -99,7 +101,7 @@ impl Driver {
         position
     }
 
-    pub(super) fn note_primary(&mut self, poll: &PrimaryLook) {
+    pub(super) fn note_primary(&mut self, poll: &PrimaryPoll) {
         let position = Position { timeline: poll.timeline, lsn: poll.written };
         self.data.identify(&self.setup, &mut self.report);
         self.note_flushed(poll.timeline, poll.inserted, poll.flushed);
@@ -142,10 +144,10 @@ impl Driver {
         // A starting server has not written its state to the control file yet.
         let admits = matches!(
             &poll,
-            Err(LookError::Answered { code, .. }) if code != CANNOT_CONNECT_NOW
+            Err(QueryError::Answered { code, .. }) if code != CANNOT_CONNECT_NOW
         );
         match &poll {
-            Ok(Look::Standby(poll)) => {
+            Ok(ServerPoll::Standby(poll)) => {
                 self.checks.schedule.note_loaded(started, poll.loaded);
                 let received = poll.received.is_some() && !self.archiving.archive.tail;
                 self.note_standby(poll, poll.exhausted || received);
@@ -153,7 +155,7 @@ impl Driver {
                 self.server.recovering = self.server.pid();
                 self.check_standby(poll).await;
             }
-            Ok(Look::Primary(poll)) => {
+            Ok(ServerPoll::Primary(poll)) => {
                 self.checks.schedule.note_loaded(started, poll.loaded);
                 self.note_primary(poll);
                 self.report.resource.written = Some((self.report.facts.position, started));
@@ -163,12 +165,12 @@ impl Driver {
             }
             // The server responds, so it is not hung. Keep the last state until it accepts
             // connections again.
-            Err(error @ LookError::Answered { .. }) => {
+            Err(error @ QueryError::Answered { .. }) => {
                 self.connection.close();
                 // The time of the last message from the upstream is now unknown.
                 self.report.facts.upstream_age = None;
                 self.report.facts.check.live = Some(took);
-                if let LookError::Answered { code, .. } = error
+                if let QueryError::Answered { code, .. } = error
                     && let Some(state) =
                         state_after_error_reply(&self.report.facts.state, &self.server.seen, code)
                 {
@@ -187,7 +189,7 @@ impl Driver {
                     .ok
                     .is_some_and(|ok| started.since(ok) < LIVENESS_MAX_AGE);
                 let port_answers =
-                    matches!(error, LookError::Said(_)) && (lately || self.rest.is_on());
+                    matches!(error, QueryError::Failed(_)) && (lately || self.idle.is_on());
                 if !port_answers {
                     // Whether it is streaming is unknown too.
                     (self.report.facts.receiving_from, self.report.facts.upstream_age) =
@@ -208,7 +210,7 @@ impl Driver {
         self.apply_liveness();
     }
 
-    async fn poll_now(&mut self) -> Result<Look, LookError> {
+    async fn poll_now(&mut self) -> Result<ServerPoll, QueryError> {
         let client = match self.connection.current() {
             Some(client) => client,
             None => {
@@ -219,15 +221,16 @@ impl Driver {
                 self.connection.keep(client, began).clone()
             }
         };
-        self.while_progressing(Awaited::Backend(client.pid), Box::pin(sql::look(&client))).await
+        self.while_progressing(Awaited::Backend(client.pid), Box::pin(sql::poll_role(&client)))
+            .await
     }
 
     /// Awaits a part of a poll until the server stalls, and keeps reporting meanwhile.
     async fn while_progressing<T>(
         &mut self,
         awaited: Awaited,
-        query: impl Future<Output = Result<T, LookError>>,
-    ) -> Result<T, LookError> {
+        query: impl Future<Output = Result<T, QueryError>>,
+    ) -> Result<T, QueryError> {
         let mut query = std::pin::pin!(sql::unbounded(query));
         let mut wait = self.checks.liveness.progress.wait(awaited);
         loop {
@@ -235,7 +238,7 @@ impl Driver {
                 return result;
             }
             if wait.has_stalled() {
-                return Err(LookError::Silent);
+                return Err(QueryError::Silent);
             }
             if wait.is_overdue() {
                 self.report.facts.check.live = Some(wait.elapsed());
@@ -244,13 +247,13 @@ impl Driver {
                     &self.setup,
                     &mut self.report,
                     &self.checks.liveness,
-                    &LookError::Silent,
+                    &QueryError::Silent,
                 );
                 self.apply_liveness();
                 if self.report.facts.refuses.is_empty() {
-                    self.report.facts.refuses = message!("poll: {}", LookError::Silent);
+                    self.report.facts.refuses = message!("poll: {}", QueryError::Silent);
                 }
-                self.tell().await;
+                self.send_report().await;
             }
         }
     }

@@ -6,7 +6,7 @@ use quorate_model::event::ServerChange;
 use quorate_model::message::message;
 use quorate_model::{Epoch, Lsn, NodeId, Span, SyncSet, Timestamp};
 use quorate_os as os;
-use quorate_pgclient::sql::{self, PrimaryLook};
+use quorate_pgclient::sql::{self, PrimaryPoll};
 use quorate_pgdata::wal;
 use tokio::task::JoinHandle;
 
@@ -75,7 +75,7 @@ impl Driver {
             // Keep reporting, so that a primary that is still writing does not appear stalled.
             if !recovery && told.elapsed() >= POLL_INTERVAL {
                 told = std::time::Instant::now();
-                self.tell().await;
+                self.send_report().await;
                 if let Some(why) = sql::unreadable(self.connection.session().await?).await? {
                     return failed(format!("configuration reloads have no effect: {why}"));
                 }
@@ -137,7 +137,7 @@ impl Driver {
                 (shown, furthest) = (os::now(), replayed);
                 until = shown + PROMOTE_MAX;
                 self.report.resource.replays_first = Some(left);
-                self.tell().await;
+                self.send_report().await;
             }
             if os::now() > until {
                 return failed(why_not_promoted(&mut self.connection).await);
@@ -169,7 +169,7 @@ impl Driver {
         Ok(())
     }
 
-    pub(super) async fn note_promoted(&mut self, poll: &PrimaryLook, former: Former) {
+    pub(super) async fn note_promoted(&mut self, poll: &PrimaryPoll, former: Former) {
         let recovery = former == Former::Standby;
         self.note_primary(poll);
         if (recovery || keep::exists(&self.setup.config.data_dir))
@@ -190,12 +190,12 @@ impl Driver {
     /// Waits until a changed synchronous set is in effect: every walsender has applied it and a
     /// write has been acknowledged under it. All earlier commits are then on the new set too.
     pub(super) async fn verify_sync_set(&mut self, sync: &SyncSet) -> Done {
-        let mut write: Option<JoinHandle<Result<Span, sql::LookError>>> = None;
+        let mut write: Option<JoinHandle<Result<Span, sql::QueryError>>> = None;
         let mut since = None;
         let began = os::now();
         loop {
             self.inspect().await;
-            self.tell().await;
+            self.send_report().await;
             if !self.adopt() {
                 return failed("the server exited while the synchronous set was being changed");
             }
@@ -224,7 +224,7 @@ impl Driver {
                 Some(under_way) if under_way.is_finished() => match under_way.await? {
                     Ok(_) => return Ok(()),
                     // The write is still waiting for a standby; keep waiting for it.
-                    Err(sql::LookError::Silent) => write = None,
+                    Err(sql::QueryError::Silent) => write = None,
                     Err(error) => {
                         self.report.facts.trouble = message!(
                             "test write under the changed synchronous set failed: {error}"

@@ -81,7 +81,7 @@ impl Driver {
             preloaded: self.checks.libraries.borrow().preloaded.clone(),
             offers: self.settings.offers.clone(),
             owed: self.archiving.backlog.owed.clone(),
-            forks: self.data.diverged_bytes,
+            diverged: self.data.diverged_bytes,
             kept_unlogged: self.data.kept_unlogged.clone(),
             senders: self.downstream.senders.clone(),
             unlogged: self.checks.unlogged.tables(),
@@ -115,20 +115,20 @@ impl Driver {
                     && postgres_requires_tls(&self.setup.config)
             })
             || !self.settings.monitor.read_only.is_empty();
-        let rests = self.downstream.slots.checked.is_some_and(|at| self.rest.is_on_since(at));
-        let usual = if rests { SLOTS_IDLE_INTERVAL } else { SLOTS_INTERVAL };
+        let is_idle = self.downstream.slots.checked.is_some_and(|at| self.idle.is_on_since(at));
+        let usual = if is_idle { SLOTS_IDLE_INTERVAL } else { SLOTS_INTERVAL };
         let interval = if soon { MISSING_INTERVAL } else { usual };
         if self.downstream.slots.checked.is_some_and(|at| now.since(at) < interval) {
             // The next poll tries again.
             let _ = self.list_slots(false).await;
-            if self.report.resource.writable && !rests {
+            if self.report.resource.writable && !is_idle {
                 self.settings.monitor.find_read_only(&mut self.connection).await;
             }
             return;
         }
         if self.checks.liveness.write_ok().is_some() && !self.checks.liveness.is_unhealthy() {
             // These checks are slow on a loaded host, and the lease needs the last write reported.
-            self.tell().await;
+            self.send_report().await;
         }
         let major = self.setup.programs.major;
         if self.connection.session().await.is_err() {

@@ -27,7 +27,7 @@ impl Driver {
     pub(super) async fn init(&mut self) -> Done {
         self.state(ResourceState::Rebuilding);
         self.report.facts.trouble.clear();
-        self.tell().await;
+        self.send_report().await;
         let config = self.setup.config.clone();
         tracing::info!("initializing a new database in {}", config.data_dir.display());
         self.setup
@@ -74,7 +74,7 @@ impl Driver {
         self.rebuilds.admit(upstream, os::now())?;
         let mut cloned = self.clone_from(upstream).await;
         if let Err(Failed(why)) = &mut cloned
-            && self.data.expected.borrow().line.is_some()
+            && self.data.expected.borrow().history.is_some()
         {
             let data_dir = self.setup.config.data_dir.display();
             *why = message!(
@@ -129,9 +129,9 @@ impl Driver {
                     let doing = format!("rewinding to follow {}", rewinding.from);
                     let message = if line.is_empty() { doing } else { format!("{doing}: {line}") };
                     self.report.facts.trouble = message.into();
-                    self.tell().await;
+                    self.send_report().await;
                     let running = self.setup.programs.running();
-                    if still.look(&running, 1, os::now()) > STALL_TIMEOUT {
+                    if still.observe(&running, 1, os::now()) > STALL_TIMEOUT {
                         return self.rebuilds.give_up_rewind(&self.setup).await;
                     }
                 }
@@ -175,7 +175,7 @@ impl Driver {
                     upstream.node
                 );
             }
-            self.tell().await;
+            self.send_report().await;
             tokio::time::sleep(INTERVAL.std()).await;
         }
         Ok(())

@@ -7,7 +7,7 @@ use quorate_model::observation::Blocked;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::secrets::without_secrets;
-use quorate_pgclient::sql::{PrimaryLook, StandbyLook};
+use quorate_pgclient::sql::{PrimaryPoll, StandbyPoll};
 use quorate_pgdata::settings::Moving;
 
 use super::Driver;
@@ -20,7 +20,7 @@ use crate::settings::monitored::{guarded, strange};
 const FAST_RETRY_MAX: Span = Span::secs(10);
 
 impl Driver {
-    pub(super) async fn check_standby(&mut self, poll: &StandbyLook) {
+    pub(super) async fn check_standby(&mut self, poll: &StandbyPoll) {
         self.revert_managed_settings(&poll.moving).await;
         self.settings.monitor.check_commits_wait(&self.setup, &poll.moving.sync).await;
         self.settings.managed.adjust_receiver_timeout(
@@ -50,7 +50,7 @@ impl Driver {
         self.report.forget_note();
     }
 
-    pub(super) async fn check_primary(&mut self, poll: &PrimaryLook) {
+    pub(super) async fn check_primary(&mut self, poll: &PrimaryPoll) {
         let ordered = self.settings.managed.written().map(|o| o.sync.clone());
         let (mut wrong, listed) = guarded(
             poll,
@@ -91,7 +91,7 @@ impl Driver {
                 &self.setup,
                 (&mut self.connection, &mut self.report),
                 &self.downstream.sync,
-                &self.rest,
+                &self.idle,
                 poll,
                 self.downstream.slots.checked,
             )
@@ -103,7 +103,7 @@ impl Driver {
 
     /// The connections that could acknowledge commits under a member's name but are not verified as
     /// that member.
-    async fn unverified_connections(&mut self, poll: &PrimaryLook) -> Vec<Wrong> {
+    async fn unverified_connections(&mut self, poll: &PrimaryPoll) -> Vec<Wrong> {
         let now = os::now();
         let words = self.downstream.peer_receivers.borrow().clone();
         self.downstream.receivers.flushed = poll.flushed;

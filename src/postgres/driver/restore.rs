@@ -91,7 +91,7 @@ impl Driver {
         }
         self.state(ResourceState::Rebuilding);
         self.report.facts.trouble = "checking the backup repository".into();
-        self.tell().await;
+        self.send_report().await;
         self.set_backlog_aside(history).await?;
         let (tool, catalog) =
             nearest_repository(&tool, &setup.region, &self.source(upstream).mark_wal().await?.1)
@@ -104,7 +104,7 @@ impl Driver {
         owners_files::save(&setup, Rebuild::Clone).await?;
         // The primary and the repository both have everything, so the old data may go.
         (self.report.resource.stopped, self.report.resource.position) = (None, None);
-        self.tell().await;
+        self.send_report().await;
         stage_old_data(data_dir, places, setup.programs.major)?;
         self.data.identify(&self.setup, &mut self.report);
         let next = data_dir.join(NEXT);
@@ -185,7 +185,7 @@ impl Driver {
             }
             self.report.facts.trouble =
                 message!("replaying archived WAL: at {reached}, up to {last}");
-            self.tell().await;
+            self.send_report().await;
         }
     }
 }

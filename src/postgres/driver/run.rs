@@ -39,13 +39,13 @@ pub(crate) const CRASH_LOOP_WINDOW: Span = Span::secs(60);
 pub(crate) const RETRY: Duration = Duration::from_millis(300);
 
 pub(crate) async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
-    let checks = HealthChecks::start(&setup, &port.rest);
+    let checks = HealthChecks::start(&setup, &port.idle);
     let mut driver = Driver {
         report: Report::new(),
         connection: Connection::new(setup.config.clone(), checks.liveness.last_login.clone()),
         server: ServerProcess { since: os::now(), ..ServerProcess::default() },
         upstream: UpstreamLink::default(),
-        downstream: Downstream::new(default_sync(&setup), port.words),
+        downstream: Downstream::new(default_sync(&setup), port.peer_reports),
         data: DataState::new(port.data),
         rebuilds: Default::default(),
         settings: SettingsState::default(),
@@ -53,7 +53,7 @@ pub(crate) async fn run_sharing(setup: Setup, mut port: Port, shared: Shared) {
         checks,
         setup,
         out: port.seen,
-        rest: port.rest,
+        idle: port.idle,
         backup: port.backup,
         restore: port.restore,
         last_wal: port.last_wal,
@@ -111,9 +111,9 @@ impl Driver {
         let mut short_lived: Option<Setback> = None;
         self.report.resource.failure.clear();
         self.report.facts.setback = None;
-        self.report.resource.deaf = false;
+        self.report.resource.receives_no_wal = false;
         loop {
-            self.rest.note(false);
+            self.idle.note(false);
             match roles::reach(self, goal).await {
                 Ok(Reached::Goal) => {
                     self.report.resource.settled = id;
@@ -121,7 +121,7 @@ impl Driver {
                     self.report.facts.setback = short_lived.clone().filter(|s| s.times > 1);
                     self.report.resource.failure.clear();
                     // Report without another poll: the state is fresh, and a failover is waiting.
-                    self.tell().await;
+                    self.send_report().await;
                 }
                 Ok(Reached::Rebuilt) => {
                     self.report.facts.setback = None;
@@ -131,7 +131,7 @@ impl Driver {
                 Err(failure) => {
                     let is_repeated = shape(&self.report.resource.failure) == shape(&failure.0);
                     if !is_repeated {
-                        tracing::warn!("the server cannot {}: {}", goal.words(), failure.0);
+                        tracing::warn!("the server cannot {}: {}", goal.describe(), failure.0);
                     }
                     let before = self.report.facts.setback.take();
                     self.report.facts.setback =
@@ -145,7 +145,7 @@ impl Driver {
             {
                 self.inspect().await;
             }
-            self.tell().await;
+            self.send_report().await;
             self.checks.poll_quickly();
             let reached = os::now();
             let mut restore = self.restore.clone();
@@ -154,7 +154,7 @@ impl Driver {
                     biased;
                     () = exited(self.server.exit.as_ref()) => {
                         self.note_death(goal).await;
-                        self.tell().await;
+                        self.send_report().await;
                         match goal {
                             // Restart a standby, but not a primary, which must win a new epoch
                             // first.
@@ -168,7 +168,7 @@ impl Driver {
                                 }
                                 let pauses = short_lived.as_ref().map_or(1, Setback::pauses);
                                 self.report.facts.setback = short_lived.clone().filter(|s| s.times > 1);
-                                self.tell().await;
+                                self.send_report().await;
                                 tokio::time::sleep(Duration::from_millis(200) * pauses).await;
                                 break;
                             }
@@ -199,14 +199,14 @@ impl Driver {
                                 written
                             };
                             *checkpointing = Some(Checkpointing::begin(&mut self.report.facts, step, write));
-                            self.tell().await;
+                            self.send_report().await;
                         }
                     }
                     failure = Checkpointing::end(checkpointing) => {
                         if let Some(ended) = checkpointing.take() {
                             ended.note(&mut self.report.facts, failure);
                             let _ = self.list_slots(true).await;
-                            self.tell().await;
+                            self.send_report().await;
                         }
                     }
                     changed = asked.prove.changed(), if proving.is_none() => {
@@ -227,7 +227,7 @@ impl Driver {
                                 self.report.note(format!("the test write failed: {why}"));
                             }
                             proof.note(&mut self.report.facts, message);
-                            self.tell().await;
+                            self.send_report().await;
                         }
                     }
                     () = self.until_due() => {
@@ -236,7 +236,7 @@ impl Driver {
                             (short_lived, self.report.facts.setback) = (None, None);
                         }
                         if self.kill_if_data_dir_moved().await {
-                            self.tell().await;
+                            self.send_report().await;
                             if matches!(goal, Goal::Standby { .. }) { break; }
                         }
                         self.inspect().await;
@@ -246,11 +246,11 @@ impl Driver {
                         let again = self.enforce_goal(goal).await
                             || self.restart_if_settings_too_low(goal).await
                             || self.restart_if_broken(goal).await;
-                        self.tell().await;
+                        self.send_report().await;
                         if again || self.must_rebuild(goal).await { break; }
                         self.back_off(goal, reached);
                         let managed = &mut self.settings.managed;
-                        managed.fill_again(&self.setup, &mut self.report, &self.server, &self.rest);
+                        managed.fill_again(&self.setup, &mut self.report, &self.server, &self.idle);
                         self.note_pace(goal);
                     }
                 }
@@ -287,18 +287,18 @@ impl Driver {
             self.note_death(goal).await;
         }
         self.inspect().await;
-        self.settings.managed.fill_again(&self.setup, &mut self.report, &self.server, &self.rest);
+        self.settings.managed.fill_again(&self.setup, &mut self.report, &self.server, &self.idle);
         if matches!(goal, Goal::Standby { .. }) && self.report.resource.writable {
             // A writable server streams from no upstream, so it need not delay a vote even if it
             // cannot be killed.
-            self.report.resource.deaf = true;
+            self.report.resource.receives_no_wal = true;
             self.enforce_goal(goal).await;
         }
-        self.tell().await;
+        self.send_report().await;
     }
 
-    pub(super) async fn tell(&mut self) {
-        for what in self.setup.ours.take_ended() {
+    pub(super) async fn send_report(&mut self) {
+        for what in self.setup.managed_server.take_ended() {
             let hint = "to inspect the data, start a copy of it or create standby.signal first";
             self.report.note_found(what, hint.into());
         }

@@ -44,7 +44,7 @@ impl Driver {
             killed: 0,
             remaining: 0,
             final_position: None,
-            looked: String::new(),
+            checked: String::new(),
         }));
     }
 
@@ -74,8 +74,8 @@ impl Driver {
         if self.settings.managed.without_upstream.is_some()
             && self.settings.managed.without_upstream == self.server.pid()
         {
-            self.report.resource.deaf = true;
-            self.tell().await;
+            self.report.resource.receives_no_wal = true;
+            self.send_report().await;
             return Ok(());
         }
         let since = os::now().since(self.server.since);
@@ -129,7 +129,7 @@ impl Driver {
         let mut written = began;
         loop {
             let client = self.connection.session().await?;
-            let poll = sql::look_standby(client).await?;
+            let poll = sql::poll_standby(client).await?;
             self.stop_if_promoted(&poll).await?;
             // Once this session sees the empty setting, the postmaster has signalled every process.
             // A receiver that was just starting appears within a moment, and exits. WAL from the
@@ -176,17 +176,17 @@ impl Driver {
             }
             if cut
                 && poll.receiver.is_none()
-                && !self.report.resource.deaf
+                && !self.report.resource.receives_no_wal
                 && since > DETACH_TIMEOUT
             {
                 // The end of WAL is unknown until replay finishes, which may be blocked. But the
                 // standby certainly acknowledges no commits.
-                self.report.resource.deaf = true;
+                self.report.resource.receives_no_wal = true;
                 self.report.note(format!(
                     "the end of WAL is unknown until replay finishes (now at {})",
                     poll.replayed
                 ));
-                self.tell().await;
+                self.send_report().await;
             }
             if !quiet {
                 quiet_since = None;
@@ -217,7 +217,7 @@ impl Driver {
     /// Kills the server and removes a partially received segment, if there is one. A promotion or
     /// restart would otherwise end recovery before the known end of WAL.
     async fn discard_partial_segment(&mut self, replayed: Lsn) -> Done {
-        let Some(line) = self.report.resource.data.line.clone() else { return Ok(()) };
+        let Some(line) = self.report.resource.data.history.clone() else { return Ok(()) };
         let from = Position { timeline: line.timeline_at(replayed), lsn: replayed };
         let data_dir = self.setup.config.data_dir.clone();
         if crate::lifecycle::partial_wal::partial_first_segment(&data_dir, &line, from).is_none() {
@@ -241,7 +241,7 @@ impl Driver {
             self.settings(Some(upstream)),
         )?;
         if joined {
-            let poll = sql::look_standby(self.connection.session().await?).await?;
+            let poll = sql::poll_standby(self.connection.session().await?).await?;
             self.upstream.joining = poll.receiver.map(|receiver| (receiver, os::now()));
         }
         Ok(())
@@ -253,7 +253,7 @@ impl Driver {
         loop {
             let tail = self.archiving.archive.tail;
             let client = self.connection.session().await?;
-            let poll = sql::look_standby(client).await?;
+            let poll = sql::poll_standby(client).await?;
             self.stop_if_promoted(&poll).await?;
             if (poll.exhausted || (poll.received.is_some() && !tail))
                 && let Some(end) = self.note_standby(&poll, true)

@@ -38,7 +38,7 @@ impl Driver {
     /// connections. A rewound server needs WAL from its upstream before it does.
     pub(super) async fn start(&mut self, upstream: Option<&Upstream>) -> Done {
         self.launch(upstream, Queries::AsStandby).await?;
-        self.tell().await;
+        self.send_report().await;
         self.server.starting.reset_stall_timer();
         let mut checked = tokio::time::interval(POLL_INTERVAL);
         loop {
@@ -170,7 +170,7 @@ impl Driver {
             children.into_iter().map(|pid| (pid, os::processes::command_of(pid))).collect();
         let mut startup: Vec<u32> = vec![];
         startup.extend(titles.iter().filter(|(_, t)| t.contains("startup")).map(|(pid, _)| pid));
-        if Fetching::look(&self.setup.state_dir).running {
+        if Fetching::observe(&self.setup.state_dir).running {
             startup.clear();
         }
         let now = os::now();
@@ -178,7 +178,7 @@ impl Driver {
         let still = if all {
             self.server.starting.still.goes_on(now)
         } else {
-            self.server.starting.still.look(&startup, REPLAY_MIN_BYTES, now)
+            self.server.starting.still.observe(&startup, REPLAY_MIN_BYTES, now)
         };
         if still <= STALL_TIMEOUT {
             return Ok(());

@@ -4,7 +4,7 @@ use quorate_fencing::managed_server::Stopped;
 use quorate_machine::Upstream;
 use quorate_model::observation::ResourceState;
 use quorate_model::{Epoch, Position, SyncSet, TimelineHistory, Timestamp};
-use quorate_pgclient::sql::{self, Look, PrimaryLook};
+use quorate_pgclient::sql::{self, PrimaryPoll, ServerPoll};
 use quorate_pgdata::control::Control;
 use quorate_pgdata::{directory, wal, wal_records};
 
@@ -21,7 +21,7 @@ use crate::unlogged::keep;
 
 impl Server for Driver {
     type Gone = Stopped;
-    type Poll = PrimaryLook;
+    type Poll = PrimaryPoll;
 
     fn report(&mut self) -> &mut Report {
         &mut self.report
@@ -33,13 +33,13 @@ impl Server for Driver {
         &mut self.downstream
     }
     async fn send_report(&mut self) {
-        self.tell().await;
+        Driver::send_report(self).await;
     }
     fn adopt(&mut self) -> bool {
         Driver::adopt(self)
     }
     fn is_gone(&self) -> bool {
-        self.setup.ours.is_gone().is_some()
+        self.setup.managed_server.is_gone().is_some()
     }
     async fn start(&mut self, upstream: Option<&Upstream>) -> Done {
         Driver::start(self, upstream).await
@@ -266,9 +266,9 @@ impl Server for Driver {
         Driver::end_recovery(self, epoch, until).await
     }
     async fn poll_primary(&mut self) -> Result<Option<(u32, Self::Poll)>, Failed> {
-        Ok(match sql::look(self.connection.session().await?).await? {
-            Look::Primary(poll) => Some((poll.timeline, poll)),
-            Look::Standby(_) => None,
+        Ok(match sql::poll_role(self.connection.session().await?).await? {
+            ServerPoll::Primary(poll) => Some((poll.timeline, poll)),
+            ServerPoll::Standby(_) => None,
         })
     }
     fn reported_wal_end(&self) -> Option<Position> {

@@ -56,7 +56,7 @@ impl Driver {
         }
         self.server.exit = None;
         let Some(pid) = os::postmaster(&self.setup.config.data_dir) else { return false };
-        self.setup.ours.is_recorded(pid) && self.watch(pid)
+        self.setup.managed_server.is_recorded(pid) && self.watch(pid)
     }
 
     /// Monitors the server and records its identity, so that it can be found even if its directory
@@ -72,10 +72,10 @@ impl Driver {
             pid,
             &self.setup.config,
             self.setup.write_checks,
-            self.rest.clone(),
+            self.idle.clone(),
         );
         if self.server.exit.is_some()
-            && let Err(error) = self.setup.ours.note(pid)
+            && let Err(error) = self.setup.managed_server.note(pid)
         {
             tracing::error!(
                 "cannot record the server process: {error}; promotion is blocked \
@@ -88,7 +88,7 @@ impl Driver {
     /// Kills the server if its data directory was renamed, replaced or removed, and returns true if
     /// so. The agent would otherwise write settings where the server does not read them.
     pub(super) async fn kill_if_data_dir_moved(&mut self) -> bool {
-        if self.server.exit.is_none() || !self.setup.ours.moved_away() {
+        if self.server.exit.is_none() || !self.setup.managed_server.moved_away() {
             return false;
         }
         let data_dir = self.setup.config.data_dir.display().to_string();
@@ -108,7 +108,7 @@ impl Driver {
 
     /// Before a start, kills any process of an earlier server that remains or still holds its port.
     pub(super) async fn kill_previous_server(&mut self) -> Done {
-        let server = self.setup.ours.clone();
+        let server = self.setup.managed_server.clone();
         let until = os::now() + Span::secs(5);
         let running = os::postmaster(&self.setup.config.data_dir);
         let foreign = running.filter(|pid| !server.is_recorded(*pid));
@@ -129,7 +129,7 @@ impl Driver {
             && self.server.exit.as_ref().is_some_and(|(_, gone)| *gone.borrow())
         {
             self.report.resource.ended = true;
-            self.tell().await;
+            self.send_report().await;
         }
     }
 
@@ -163,8 +163,8 @@ impl Driver {
         let end = clean_end(&self.setup.config.data_dir);
         let Some((end, found)) = end.zip(self.report.resource.stopped.clone()) else { return };
         // A process that had to be killed, or a server started since, may have written more WAL.
-        if found.killed == 0 && self.setup.ours.is_gone().is_some() {
-            let found = Stopped { killed: 0, looked: found.looked };
+        if found.killed == 0 && self.setup.managed_server.is_gone().is_some() {
+            let found = Stopped { killed: 0, checked: found.checked };
             self.stopped("shut down cleanly, not by its agent", found, Some(end));
         }
     }
@@ -176,7 +176,7 @@ impl Driver {
         self.report.resource.ended = false;
         self.report.resource.replays_first = None;
         self.checks.liveness.stop();
-        self.rest.note(false);
+        self.idle.note(false);
         self.settings.managed.unfilled_until = os::now();
         self.archiving.backlog.interrupt();
         self.report.facts.refuses.clear();
@@ -196,7 +196,7 @@ impl Driver {
     /// Kills all processes of this node's server. The evidence is that none remains and that
     /// nothing answers in its place.
     pub(super) async fn kill(&mut self, how: impl Into<Message>) -> Done {
-        if self.report.resource.stopped.is_some() && self.setup.ours.is_gone().is_some() {
+        if self.report.resource.stopped.is_some() && self.setup.managed_server.is_gone().is_some() {
             return Ok(());
         }
         let started = self.report.resource.stopped.is_some()
@@ -204,7 +204,7 @@ impl Driver {
         if started {
             self.report.note_running(&self.setup, STARTED_BY_OTHERS);
         }
-        let server = self.setup.ours.clone();
+        let server = self.setup.managed_server.clone();
         let until = os::now() + Span::secs(5);
         let ended = tokio::task::spawn_blocking(move || server.kill(until)).await?;
         self.forget_server();
@@ -231,19 +231,19 @@ impl Driver {
             killed: found.killed,
             remaining: 0,
             final_position,
-            looked: found.looked,
+            checked: found.checked,
         };
         self.report.resource.writable = false;
         self.report.resource.position = final_position;
         self.report.resource.history = None;
         // Clear these only now: until the stop is proven, the lease holder keeps renewing and would
         // withdraw its durability warning.
-        (self.report.resource.doubt, self.report.resource.excluded) = (None, vec![]);
+        (self.report.resource.durability_warning, self.report.resource.excluded) = (None, vec![]);
         self.report.facts.strain.late_poll = false;
         self.downstream.inserted = None;
         self.data.identify(&self.setup, &mut self.report);
         self.report.resource.newest_timeline =
-            self.report.resource.data.line.as_ref().map(|l| l.timeline);
+            self.report.resource.data.history.as_ref().map(|l| l.timeline);
         self.report.resource.stopped = Some(evidence.clone());
         self.state(ResourceState::Stopped(evidence));
     }
@@ -290,7 +290,7 @@ impl Driver {
             }
             // Report early, so the standbys are detached while the server frees its memory.
             self.report.resource.ended = self.report.resource.writable;
-            self.tell().await;
+            self.send_report().await;
             self.server.exited().await;
         };
         tokio::select! {
@@ -314,11 +314,11 @@ impl Driver {
 
     pub(super) async fn prove_gone(&mut self) -> Option<Stopped> {
         self.report_exit().await;
-        if let Some(gone) = self.setup.ours.is_gone() {
+        if let Some(gone) = self.setup.managed_server.is_gone() {
             return Some(gone);
         }
         end_bystanders(&self.setup).await;
-        self.setup.ours.is_gone()
+        self.setup.managed_server.is_gone()
     }
 
     pub(super) fn note_shutdown(&mut self, how: &str, gone: Stopped) {
@@ -340,7 +340,7 @@ impl Driver {
 }
 
 pub(crate) async fn end_bystanders(setup: &Setup) {
-    let server = setup.ours.clone();
+    let server = setup.managed_server.clone();
     let until = os::now() + BYSTANDERS_MAX;
     // The next check finds any survivors.
     let _ = tokio::task::spawn_blocking(move || server.end_bystanders(until)).await;

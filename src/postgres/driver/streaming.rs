@@ -121,7 +121,7 @@ impl Driver {
             .archive
             .reread_command(&self.setup, &mut self.connection, &mut self.report)
             .await;
-        let fetching = Fetching::look(&self.setup.state_dir);
+        let fetching = Fetching::observe(&self.setup.state_dir);
         if self.archiving.archive.exists()
             && let Some(history) = &upstream.history
             && self.upstream.stall.waits_for_archive(os::now(), replayed, &fetching)

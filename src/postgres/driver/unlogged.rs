@@ -171,7 +171,7 @@ impl Driver {
     async fn await_replay(&mut self, end: Position) -> Done {
         let (mut reached, mut since) = (Lsn(0), os::now());
         while reached < end.lsn && os::now().since(since) < REPLAY_STALL_MAX {
-            let poll = sql::look_standby(self.connection.session().await?).await?;
+            let poll = sql::poll_standby(self.connection.session().await?).await?;
             if poll.replayed > reached {
                 (reached, since) = (poll.replayed, os::now());
             } else {

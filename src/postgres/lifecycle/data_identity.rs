@@ -43,8 +43,8 @@ impl DataState {
         let known = &report.resource.data;
         report.resource.data = DataFound {
             system: system_identifier(data_dir),
-            line: wal::newest_timeline(data_dir).map(|t| wal::history(data_dir, t)),
-            stray: mark.exists(),
+            history: wal::newest_timeline(data_dir).map(|t| wal::history(data_dir, t)),
+            rogue: mark.exists(),
             flushed: known.flushed,
             print: known.print,
             rebuilt: known.rebuilt,
@@ -64,12 +64,12 @@ impl DataState {
         let data_dir = setup.config.data_dir.clone();
         self.identify(setup, report);
         let pardoned = self.expected.borrow().pardoned;
-        if report.resource.data.stray || pardoned || data_dir.join("backup_label").exists() {
+        if report.resource.data.rogue || pardoned || data_dir.join("backup_label").exists() {
             return Ok(());
         }
         let (line, own) = {
             let expected = self.expected.borrow();
-            (expected.line.as_ref().map(|l| l.timeline), expected.own)
+            (expected.history.as_ref().map(|l| l.timeline), expected.own)
         };
         // Until the cluster has a timeline, there is nothing to diverge from.
         if line.is_none() {
@@ -89,7 +89,7 @@ impl DataState {
         let control = Control::read(&setup.programs, &data_dir).await?;
         // Use the timeline of the WAL, not of the last checkpoint, which can come minutes after a
         // promotion, whether automatic or manual.
-        let newest = report.resource.data.line.as_ref().map(|l| l.timeline);
+        let newest = report.resource.data.history.as_ref().map(|l| l.timeline);
         let wrote = own.is_some() && own == newest;
         if !control.was_standby() && !wrote {
             self.reject(
@@ -130,13 +130,13 @@ pub(crate) fn require_tablespaces(setup: &Setup) -> Done {
 /// Fails if the data volume is not mounted. Data cloned into the bare mount point would be
 /// hidden once the volume is mounted again.
 pub(crate) fn require_volume(setup: &Setup) -> Done {
-    let Some(volume) = setup.ours.missing_volume() else { return Ok(()) };
+    let Some(volume) = setup.managed_server.missing_volume() else { return Ok(()) };
     failed(format!(
         "{} is empty, and its data was on the volume at {}, which is not mounted: mount it. \
          To store the data here instead, remove {} and the node is cloned again",
         setup.config.data_dir.display(),
         volume.display(),
-        setup.ours.folders_file().display()
+        setup.managed_server.folders_file().display()
     ))
 }
 
@@ -195,13 +195,13 @@ impl DataState {
     ) {
         let server = server.pid();
         let Some(had) = self.expected.borrow().print else { return };
-        let line = report.resource.data.line.as_ref();
+        let line = report.resource.data.history.as_ref();
         // Shorter WAL (an older copy) and another timeline (foreign data) are reported elsewhere.
         let comparable = line.is_some_and(|l| l.continues(had.at)) && replayed.lsn >= had.at.lsn;
         if server.is_none()
             || self.fingerprints.compared == server
             || !comparable
-            || report.resource.data.stray
+            || report.resource.data.rogue
         {
             return;
         }

@@ -38,9 +38,9 @@ pub async fn give_back(
     upstream: Option<&NodeId>,
 ) -> Result<Vec<String>, String> {
     let mut done = vec![];
-    let files_say = |e: std::io::Error| format!("{}: {e}", postgres.data_dir.display());
+    let file_error = |e: std::io::Error| format!("{}: {e}", postgres.data_dir.display());
     crate::tls::stop_requiring(postgres)?;
-    files::uncover_user_values(&postgres.data_dir).map_err(files_say)?;
+    files::uncover_user_values(&postgres.data_dir).map_err(file_error)?;
     done.push("restore_command is taken from your configuration files again".to_owned());
     // An empty `primary_slot_name` was masking the user's value.
     let mut own = vec![("restore_command", user_restore_command(&config.state_dir))];
@@ -66,7 +66,7 @@ pub async fn give_back(
     let session = Session::connect(postgres).await;
     if let Ok(session) = &session {
         if let Ok(whose) = sql::waited_for(session).await
-            && slots::are_ours(&whose)
+            && slots::are_managed(&whose)
         {
             own.push((quorate_pgdata::settings::WAITED_FOR, None));
         }
@@ -96,12 +96,12 @@ pub async fn give_back(
         ));
     }
     let own: Vec<_> = own.iter().map(|(name, value)| (*name, value.as_deref())).collect();
-    files::write_own(&postgres.data_dir, &own).map_err(files_say)?;
+    files::write_own(&postgres.data_dir, &own).map_err(file_error)?;
     if let Some(upstream) = upstream
         && let Some(slot) = missing_upstream_slot(config, postgres, upstream).await
     {
         let none = [("primary_slot_name", Some(""))];
-        files::write_own(&postgres.data_dir, &none).map_err(files_say)?;
+        files::write_own(&postgres.data_dir, &none).map_err(file_error)?;
         done.push(format!(
             "your configuration names the slot {slot}, which does not exist on {upstream}, so \
              this standby streams without a slot: run SELECT \
@@ -125,7 +125,7 @@ pub async fn give_back(
     }
     done.extend(backlog::left_to_its_owner(&config.state_dir, &postgres.data_dir));
     // `pg_ctl restart` would reuse the agent's command line.
-    files::forget_options(&postgres.data_dir).map_err(files_say)?;
+    files::forget_options(&postgres.data_dir).map_err(file_error)?;
     done.push(
         "the settings on the server's command line (quorate doctor: fixed) apply until the next \
          restart, including restart_after_crash = off: if a backend crashes, the server stops \

@@ -53,7 +53,7 @@ pub(crate) async fn end_for_restart(pid: u32, config: PostgresConfig) {
 
 /// Saves the record of the running server to disk, which a promotion requires.
 pub(crate) fn record_server(setup: &Setup) -> Done {
-    setup.ours.save().map_err(|error| {
+    setup.managed_server.save().map_err(|error| {
         Failed::new(format!(
             "cannot record the server process in the state directory ({error}), so the server \
              is not promoted: free disk space there, or repair the disk"
@@ -90,7 +90,7 @@ pub async fn waits_for_receivers(
         let checkpointer = others.into_iter().filter(|(_, title)| title.contains("checkpointer"));
         let checkpointer: Vec<u32> = checkpointer.map(|(pid, _)| pid).collect();
         let now = os::now();
-        let stands = still.look(&checkpointer, 1, now) >= ARCHIVER_STALL_MAX;
+        let stands = still.observe(&checkpointer, 1, now) >= ARCHIVER_STALL_MAX;
         let Some((_, sender)) = senders.into_iter().next() else { continue };
         if now.since(began) < most {
             continue;
@@ -144,7 +144,7 @@ pub async fn waits_for_its_archiver(programs: &Programs, data_dir: &Path, pid: u
         let now = os::now();
         let archivers = its.into_iter().filter(|(_, title)| title.contains("archiver"));
         let at_work = os::processes::with_descendants(archivers.map(|(pid, _)| pid));
-        let stands = still.look(&at_work, 1, now) >= ARCHIVER_STALL_MAX;
+        let stands = still.observe(&at_work, 1, now) >= ARCHIVER_STALL_MAX;
         if !stands && now.since(*since.get_or_insert(now)) < most {
             continue;
         }

@@ -17,7 +17,7 @@ use quorate_model::message::message;
 use quorate_model::{Lsn, NodeId, Span};
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{self, LookError};
+use quorate_pgclient::sql::{self, QueryError};
 use serde::Deserialize;
 
 use super::{Result, as_json, is_true, parse, rows};
@@ -209,7 +209,7 @@ impl Standby<'_> {
         );
         let reached = session.values(&sql).await;
         // undefined_file: its WAL is gone, so it has to be copied again.
-        if matches!(&reached, Err(LookError::Answered { code, .. }) if code == "58P01") {
+        if matches!(&reached, Err(QueryError::Answered { code, .. }) if code == "58P01") {
             sql::drop_slot(&session, name).await?;
         }
         let reached =

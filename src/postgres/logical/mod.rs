@@ -13,7 +13,7 @@ use quorate_config::agent::PostgresConfig;
 use quorate_model::link::Link;
 use quorate_model::link::sql::literal;
 use quorate_model::message::message;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_pgclient::session::Session;
 use quorate_pgdata::{conf as files, directory};
 use serde::de::DeserializeOwned;

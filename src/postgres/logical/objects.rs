@@ -5,7 +5,7 @@ use quorate_model::Span;
 use quorate_model::link::schema::End;
 use quorate_model::link::sql::{literal, qualified};
 use quorate_model::link::{Action, Link, LinkReply};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os as os;
 use quorate_pgclient::session::PSQL_SEARCH_PATH;
 use quorate_pgdata::programs::Programs;

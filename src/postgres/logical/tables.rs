@@ -3,7 +3,7 @@
 use quorate_model::link::schema::{End, Table};
 use quorate_model::link::sql::{identifier, literal, qualified};
 use quorate_model::link::{GROUPS_MAX, Group, HASH_DIGITS};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use super::{LinkSession, Result, literals, parse};
 

@@ -35,7 +35,7 @@ pub(crate) struct HealthChecks {
 
 impl HealthChecks {
     /// Starts watching the installed programs and libraries.
-    pub(crate) fn start(setup: &crate::setup::Setup, rest: &quorate_adapter::Rest) -> Self {
+    pub(crate) fn start(setup: &crate::setup::Setup, idle: &quorate_adapter::Idle) -> Self {
         let (next_start, start_problem) = crate::settings::startup_check::NextStart::watch(setup);
         Self {
             next_start,
@@ -51,7 +51,7 @@ impl HealthChecks {
             test_writer: Default::default(),
             writes: monitor::write_proof::Writes::default(),
             installed: monitor::readiness::watch_installed(&setup.programs),
-            libraries: monitor::libraries::watch_libraries(&setup.config, rest),
+            libraries: monitor::libraries::watch_libraries(&setup.config, idle),
         }
     }
 }

@@ -269,31 +269,31 @@ mod tests {
 
     #[test]
     fn a_server_is_idle_while_only_write_checks_generate_wal() {
-        let rests_after = |looks: &[(u64, u64)]| {
-            let (mut pace, mut now, mut rests) = (PollSchedule::default(), 0, false);
-            for (pause, bytes) in looks {
+        let idle_after = |polls: &[(u64, u64)]| {
+            let (mut pace, mut now, mut is_idle) = (PollSchedule::default(), 0, false);
+            for (pause, bytes) in polls {
                 now += pause;
                 let end = Lsn(pace.at.0 + bytes);
-                rests = pace.has_checks_only(at(now), end, WriteChecks::for_lease(Span::secs(5)));
+                is_idle = pace.has_checks_only(at(now), end, WriteChecks::for_lease(Span::secs(5)));
                 pace.record_poll(at(now), end, true);
             }
-            rests
+            is_idle
         };
-        assert!(rests_after(&[(1_000, 104); 50]));
-        assert!(rests_after(&[(1_000, 104), (300, 176), (700, 104)]), "a checkpoint");
-        assert!(!rests_after(&[(100, 104); 5]), "small commits add up");
-        assert!(rests_after(&[(2_040, 104); 50]));
-        assert!(!rests_after(&[(1_000, 104), (2_520, 0)]), "its upstream says nothing");
+        assert!(idle_after(&[(1_000, 104); 50]));
+        assert!(idle_after(&[(1_000, 104), (300, 176), (700, 104)]), "a checkpoint");
+        assert!(!idle_after(&[(100, 104); 5]), "small commits add up");
+        assert!(idle_after(&[(2_040, 104); 50]));
+        assert!(!idle_after(&[(1_000, 104), (2_520, 0)]), "its upstream says nothing");
         let after_work = [[(100, 1 << 30)].as_slice(), &[(1_000, 104); 7]].concat();
-        assert!(!rests_after(&after_work[..3]) && rests_after(&after_work));
+        assert!(!idle_after(&after_work[..3]) && idle_after(&after_work));
     }
 
     #[test]
     fn new_wal_is_polled_again_when_the_next_high_water_mark_is_due() {
         let (mut pace, checks) = (PollSchedule::default(), WriteChecks::for_lease(Span::secs(5)));
-        let looks =
+        let polls =
             [(2_000, 100, 2_500), (2_200, 200, 1_000), (2_400, 200, 1_000), (3_420, 200, 2_500)];
-        for (ms, end, next) in looks {
+        for (ms, end, next) in polls {
             pace.has_checks_only(at(ms), Lsn(end), checks);
             pace.record_poll(at(ms), Lsn(end), true);
             assert_eq!(pace.idle_interval_max(checks), Span::millis(next), "at {ms}");

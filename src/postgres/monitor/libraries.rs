@@ -5,12 +5,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_adapter::Rest;
+use quorate_adapter::Idle;
 use quorate_config::agent::PostgresConfig;
 use quorate_model::maintenance::Changes;
 use quorate_model::readiness::SEPARATOR;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use tokio::sync::watch;
 
 /// The minimum time between checks. Each check connects to every database, so the interval grows to
@@ -34,9 +34,9 @@ pub(crate) struct Libraries {
 }
 
 /// Runs the check periodically in its own task.
-pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Receiver<Libraries> {
+pub(crate) fn watch_libraries(config: &PostgresConfig, idle: &Idle) -> watch::Receiver<Libraries> {
     let config = config.clone();
-    let rest = rest.clone();
+    let idle = idle.clone();
     let (out, found) = watch::channel(Libraries::default());
     quorate_os::tasks::spawn(async move {
         while !out.is_closed() {
@@ -45,7 +45,7 @@ pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Re
                 Ok(found) => {
                     let most = if found.missing.is_empty() { IDLE_FACTOR } else { 1 };
                     out.send_replace(found);
-                    rest.pause(INTERVAL.max(began.elapsed() * 200), most).await;
+                    idle.pause(INTERVAL.max(began.elapsed() * 200), most).await;
                 }
                 Err(_) => tokio::time::sleep(RETRY).await,
             }
@@ -54,7 +54,7 @@ pub(crate) fn watch_libraries(config: &PostgresConfig, rest: &Rest) -> watch::Re
     found
 }
 
-async fn inspect(config: &PostgresConfig) -> Result<Libraries, LookError> {
+async fn inspect(config: &PostgresConfig) -> Result<Libraries, QueryError> {
     let session = Session::connect_spare(config).await?;
     let row = session.query_one(SETTINGS, &[]).await?;
     let search = Search { own: row.get(0), path: row.get(1) };
@@ -66,7 +66,7 @@ async fn inspect(config: &PostgresConfig) -> Result<Libraries, LookError> {
             Ok(session) => session,
             // Connections fail because this host lacks a file (`session_preload_libraries`) or a
             // locale.
-            Err(LookError::Answered { code, message }) if ["58P01", "XX000"].contains(&&*code) => {
+            Err(QueryError::Answered { code, message }) if ["58P01", "XX000"].contains(&&*code) => {
                 missing.push(format!("{message} (database {database})"));
                 continue;
             }

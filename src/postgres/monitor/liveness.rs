@@ -18,13 +18,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_adapter::Rest;
+use quorate_adapter::Idle;
 use quorate_config::agent::PostgresConfig;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{self, LookError, QUERY_TIMEOUT};
+use quorate_pgclient::sql::{self, QUERY_TIMEOUT, QueryError};
 use quorate_wire::resolver;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -207,7 +207,7 @@ impl LivenessMonitor {
         postmaster: u32,
         config: &PostgresConfig,
         checks: WriteChecks,
-        rest: Rest,
+        idle: Idle,
     ) {
         self.stop();
         self.progress.begin(postmaster);
@@ -228,17 +228,17 @@ impl LivenessMonitor {
                 tcp_is_next: false,
             };
             while !out.is_closed() {
-                let is_calm = steady.is.load(Ordering::Relaxed);
-                let every = if rest.is_on() { IDLE_INTERVAL } else { STEADY_INTERVAL };
+                let is_steady = steady.is.load(Ordering::Relaxed);
+                let every = if idle.is_on() { IDLE_INTERVAL } else { STEADY_INTERVAL };
                 let began = tokio::time::Instant::now();
                 let writes = writes.load(Ordering::Relaxed);
                 let checker = Checker { config: &config, progress: &progress, out: &out };
-                round(&checker, &mut probes, writes, is_calm.then_some(every)).await;
-                let rests = rest.is_on();
-                let pause = if rests { checks.at_rest } else { checks.usual };
+                round(&checker, &mut probes, writes, is_steady.then_some(every)).await;
+                let is_idle = idle.is_on();
+                let pause = if is_idle { checks.at_rest } else { checks.usual };
                 out.send_modify(|signs| signs.pause = pause);
                 let pause = pause.std();
-                let pause = if rests {
+                let pause = if is_idle {
                     // Polls follow these writes. The margin keeps a poll from coming just too early
                     // for the high-water mark, which is updated once a second.
                     pause + pause / 50
@@ -248,7 +248,7 @@ impl LivenessMonitor {
                 };
                 tokio::select! {
                     () = tokio::time::sleep(pause) => {}
-                    () = steady.over.notified(), if is_calm => {}
+                    () = steady.over.notified(), if is_steady => {}
                 }
             }
         }));
@@ -342,7 +342,7 @@ impl Checker<'_> {
                 self.out.send_if_modified(|signs| {
                     let is_first = signs.refuses.is_empty();
                     if is_first {
-                        signs.refuses = format!("{name}: {}", LookError::Silent);
+                        signs.refuses = format!("{name}: {}", QueryError::Silent);
                     }
                     is_first
                 });
@@ -407,7 +407,7 @@ async fn round(checker: &Checker<'_>, probes: &mut Probes, writes: bool, steady:
 async fn by_socket(checker: &Checker<'_>, session: &mut Option<Session>) -> ConnectResult {
     let config = checker.config;
     let connected = checker.run("Unix socket", Awaited::Connection, Session::connect(config)).await;
-    match connected.unwrap_or(Err(LookError::Silent)) {
+    match connected.unwrap_or(Err(QueryError::Silent)) {
         Ok(client) => {
             *session = Some(client);
             ConnectResult::Open
@@ -415,9 +415,9 @@ async fn by_socket(checker: &Checker<'_>, session: &mut Option<Session>) -> Conn
         Err(error) if is_internal(&error) && fails_everyone(config).await => {
             ConnectResult::Broken(error.to_string())
         }
-        Err(answer @ LookError::Answered { .. }) => ConnectResult::Refuses(answer.to_string()),
-        Err(LookError::Silent) => ConnectResult::Silent,
-        Err(LookError::Said(why)) => ConnectResult::Closed(why),
+        Err(answer @ QueryError::Answered { .. }) => ConnectResult::Refuses(answer.to_string()),
+        Err(QueryError::Silent) => ConnectResult::Silent,
+        Err(QueryError::Failed(why)) => ConnectResult::Closed(why),
     }
 }
 
@@ -430,8 +430,8 @@ async fn fails_everyone(config: &PostgresConfig) -> bool {
 }
 
 /// A full disk, a system error (class 58) or an internal error (class XX).
-fn is_internal(error: &LookError) -> bool {
-    matches!(error, LookError::Answered { code, .. }
+fn is_internal(error: &QueryError) -> bool {
+    matches!(error, QueryError::Answered { code, .. }
         if code == "53100" || code.starts_with("58") || code.starts_with("XX"))
 }
 
@@ -452,12 +452,12 @@ async fn by_tcp(checker: &Checker<'_>) -> ConnectResult {
     };
     match checker.run("TCP port", Awaited::Connection, ask).await {
         Some(Ok(_)) => ConnectResult::Open,
-        Some(Err(error)) => ConnectResult::Closed(format!("{address}: {}", words(&error))),
+        Some(Err(error)) => ConnectResult::Closed(format!("{address}: {}", describe(&error))),
         None => ConnectResult::Silent,
     }
 }
 
-fn words(error: &io::Error) -> String {
+fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
         _ => error.to_string(),
@@ -484,7 +484,7 @@ async fn write(checker: &Checker<'_>, session: &Session) -> Write {
     let began = os::now();
     let written =
         checker.run("write check", Awaited::Backend(session.pid), sql::write_path(session)).await;
-    match written.unwrap_or(Err(LookError::Silent)) {
+    match written.unwrap_or(Err(QueryError::Silent)) {
         Ok(()) => Write::Done(os::now().since(began)),
         Err(error) => classify_write_error(&error),
     }
@@ -492,9 +492,9 @@ async fn write(checker: &Checker<'_>, session: &Session) -> Write {
 
 /// Classifies a write error. An error reply counts as a failure only if it indicates a full or
 /// failing disk, or a broken server.
-fn classify_write_error(error: &LookError) -> Write {
+fn classify_write_error(error: &QueryError) -> Write {
     match error {
-        LookError::Answered { .. } if !is_internal(error) => Write::Refused(error.to_string()),
+        QueryError::Answered { .. } if !is_internal(error) => Write::Refused(error.to_string()),
         _ => Write::Failed(error.to_string()),
     }
 }
@@ -506,8 +506,8 @@ mod tests {
     fn at(ms: u64) -> Timestamp {
         Timestamp(ms * 1_000_000)
     }
-    fn said(code: &str) -> LookError {
-        LookError::Answered { code: code.into(), message: "no".into() }
+    fn reported(code: &str) -> QueryError {
+        QueryError::Answered { code: code.into(), message: "no".into() }
     }
 
     #[test]
@@ -574,13 +574,13 @@ mod tests {
     #[test]
     fn a_refused_write_counts_as_a_response_unless_it_is_a_disk_error() {
         for (error, fails) in [
-            (said("53300"), false),
-            (said("57014"), false),
-            (said("28000"), false),
-            (said("53100"), true),
-            (said("58030"), true),
-            (said("XX000"), true),
-            (LookError::Silent, true),
+            (reported("53300"), false),
+            (reported("57014"), false),
+            (reported("28000"), false),
+            (reported("53100"), true),
+            (reported("58030"), true),
+            (reported("XX000"), true),
+            (QueryError::Silent, true),
         ] {
             let write = classify_write_error(&error);
             assert_eq!(matches!(write, Write::Failed(_)), fails, "{error:?}");

@@ -6,7 +6,7 @@ use quorate_model::readiness::Held;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::sql::replay::{CONFLICT_MIN, held_by_sessions, manual_pause};
-use quorate_pgclient::sql::{self, StandbyLook};
+use quorate_pgclient::sql::{self, StandbyPoll};
 use quorate_pgdata::control::{Control, DEMANDED};
 
 use crate::connection::Connection;
@@ -56,7 +56,7 @@ impl ReplayBlock {
         &mut self,
         setup: &Setup,
         connection: &mut Connection,
-        poll: &StandbyLook,
+        poll: &StandbyPoll,
     ) -> Result<(String, String, bool), Failed> {
         let me = setup.me.clone();
         self.wait = None;
@@ -94,7 +94,7 @@ impl ReplayBlock {
         &mut self,
         setup: &Setup,
         connection: &mut Connection,
-        poll: &StandbyLook,
+        poll: &StandbyPoll,
     ) {
         if !poll.paused && !poll.conflicts && poll.delay.is_empty() {
             *self = ReplayBlock::default();

@@ -8,7 +8,7 @@ use quorate_model::event::ServerChange;
 use quorate_model::plan::digest_of;
 use quorate_model::{Digest, WallTime};
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use quorate_pgdata::conf as files;
 
 const TIMES: &str = concat!(
@@ -30,7 +30,7 @@ pub(crate) struct ServerTimes {
 }
 
 impl ServerTimes {
-    pub(crate) async fn read(session: &Session) -> Result<Self, LookError> {
+    pub(crate) async fn read(session: &Session) -> Result<Self, QueryError> {
         let row = session.query_one(TIMES, &[]).await?;
         Ok(Self {
             started: WallTime(row.get(0)),

@@ -13,7 +13,7 @@ use quorate_model::observation::{Blocked, ResourceState};
 use quorate_os as os;
 use quorate_pgclient::secrets::without_secrets;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{self, LookError};
+use quorate_pgclient::sql::{self, QueryError};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -120,18 +120,18 @@ impl Writes {
                 return true;
             }
             // Class 57 is a cancel or a shutdown.
-            Err(LookError::Answered { code, message }) if !code.starts_with("57") => {
+            Err(QueryError::Answered { code, message }) if !code.starts_with("57") => {
                 self.log.refuse(without_secrets(&message));
             }
             // A hung server that is killed has not answered.
-            Err(LookError::Said(_) | LookError::Silent) => {}
-            Ok(_) | Err(LookError::Answered { .. }) => self.log.skip(),
+            Err(QueryError::Failed(_) | QueryError::Silent) => {}
+            Ok(_) | Err(QueryError::Answered { .. }) => self.log.skip(),
         }
         false
     }
 }
 
-async fn connect(config: &PostgresConfig) -> Result<Session, LookError> {
+async fn connect(config: &PostgresConfig) -> Result<Session, QueryError> {
     let session = Session::connect(config).await?;
     session.query(END_ORPHANS, &[&WRITE]).await?;
     let session = session.unless_reserved().await?;

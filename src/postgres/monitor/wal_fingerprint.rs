@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use quorate_model::{LogPrint, Lsn, Position, Span, Timestamp};
+use quorate_model::{Lsn, Position, Span, Timestamp, WalFingerprint};
 use quorate_os::FolderId;
 use quorate_pgdata::wal_bytes::{hashes, segments};
 
@@ -24,10 +24,10 @@ pub(crate) struct WalFingerprints {
     /// The PID of the server whose WAL was compared with the voter's stored fingerprint.
     pub(crate) compared: Option<u32>,
     /// The control file of data whose WAL was verified as this node's, and the fingerprint used.
-    pub(crate) proved: Option<(FolderId, LogPrint)>,
+    pub(crate) proved: Option<(FolderId, WalFingerprint)>,
     /// The control file of the last rebuilt data, and the voter's fingerprint from before the
     /// rebuild.
-    pub(crate) over: Option<(FolderId, LogPrint)>,
+    pub(crate) over: Option<(FolderId, WalFingerprint)>,
     /// The control file of the data last checked. Any other means that the data was replaced.
     pub(crate) judged: Option<FolderId>,
     /// The data was started unverified. A WAL receiver would overwrite the fingerprinted range with
@@ -42,7 +42,7 @@ pub(crate) struct WalFingerprints {
 impl WalFingerprints {
     /// Accepts the checked data after a rewind or clone, even though the voter still has the
     /// fingerprint of the old data.
-    pub(crate) fn rebuilt(&mut self, had: Option<LogPrint>) {
+    pub(crate) fn rebuilt(&mut self, had: Option<WalFingerprint>) {
         (self.unknown, self.ends, self.gap) = (false, None, None);
         self.over = self.judged.zip(had);
         self.proved = self.over;
@@ -51,16 +51,19 @@ impl WalFingerprints {
 
 /// The fingerprint of the WAL that ends at `at`; `None` if that WAL is missing. Only the timeline
 /// that wrote it is used, because the next timeline's segment may not be filled yet.
-pub(crate) fn take(data_dir: &Path, at: Position) -> Option<LogPrint> {
+pub(crate) fn take(data_dir: &Path, at: Position) -> Option<WalFingerprint> {
     let (size, all) = segments(data_dir)?;
     let message = hashes(size, &all, at.lsn.0);
-    message.iter().find(|(t, _)| *t == at.timeline).map(|(_, hash)| LogPrint { at, hash: *hash })
+    message
+        .iter()
+        .find(|(t, _)| *t == at.timeline)
+        .map(|(_, hash)| WalFingerprint { at, hash: *hash })
 }
 
 /// Whether the local WAL matches the fingerprint; `None` if that WAL is gone. At a timeline switch
 /// the segment exists on several timelines, and the newest may not be filled yet, so one match is
 /// enough.
-pub(crate) fn matches(data_dir: &Path, fingerprint: &LogPrint) -> Option<bool> {
+pub(crate) fn matches(data_dir: &Path, fingerprint: &WalFingerprint) -> Option<bool> {
     let (size, all) = segments(data_dir)?;
     let message = hashes(size, &all, fingerprint.at.lsn.0);
     (!message.is_empty()).then(|| message.iter().any(|(_, hash)| *hash == fingerprint.hash))

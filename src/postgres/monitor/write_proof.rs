@@ -6,7 +6,7 @@ use quorate_config::agent::PostgresConfig;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{LookError, QUERY_TIMEOUT};
+use quorate_pgclient::sql::{QUERY_TIMEOUT, QueryError};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -21,7 +21,7 @@ pub(crate) struct Writes(Arc<Mutex<Option<Write>>>);
 #[derive(Debug)]
 struct Write {
     began: Timestamp,
-    ends: JoinHandle<Result<Span, LookError>>,
+    ends: JoinHandle<Result<Span, QueryError>>,
 }
 
 impl Writes {
@@ -34,7 +34,7 @@ impl Writes {
         &self,
         config: &PostgresConfig,
         since: Timestamp,
-    ) -> Result<Span, LookError> {
+    ) -> Result<Span, QueryError> {
         let until = Instant::now() + QUERY_TIMEOUT;
         let mut under_way = self.0.lock().await;
         loop {
@@ -43,11 +43,11 @@ impl Writes {
                 let ends = os::tasks::spawn(async move { prove(&config).await });
                 Write { began: os::now(), ends }
             });
-            let ended = timeout_at(until, &mut write.ends).await.map_err(|_| LookError::Silent)?;
+            let ended = timeout_at(until, &mut write.ends).await.map_err(|_| QueryError::Silent)?;
             let counts = write.began >= since;
             *under_way = None;
             if counts {
-                return ended.unwrap_or_else(|e| Err(LookError::Said(e.to_string())));
+                return ended.unwrap_or_else(|e| Err(QueryError::Failed(e.to_string())));
             }
         }
     }
@@ -59,7 +59,7 @@ impl Writes {
 ///
 /// # Errors
 /// If the write fails, raises a warning, or reads back another value.
-async fn prove(config: &PostgresConfig) -> Result<Span, LookError> {
+async fn prove(config: &PostgresConfig) -> Result<Span, QueryError> {
     let client = Session::connect_to(config, &config.database).await?;
     // The agent's role may have other defaults. Those of clients are checked elsewhere.
     client.execute("SET default_transaction_read_only = off; SET synchronous_commit = on").await?;
@@ -89,7 +89,7 @@ async fn prove(config: &PostgresConfig) -> Result<Span, LookError> {
     let took = os::now().since(started);
     let warning = client.warning().await;
     if !warning.is_empty() {
-        return Err(LookError::Said(warning));
+        return Err(QueryError::Failed(warning));
     }
     // Not `SELECT … FROM quorate.proved`: the database owner could have replaced it with a view.
     let read_back = "SELECT coalesce(pg_sequence_last_value('quorate.proved'), 0)";
@@ -97,6 +97,6 @@ async fn prove(config: &PostgresConfig) -> Result<Span, LookError> {
     if read == token {
         Ok(took)
     } else {
-        Err(LookError::Said(format!("wrote {token} and read back {read}")))
+        Err(QueryError::Failed(format!("wrote {token} and read back {read}")))
     }
 }

@@ -114,9 +114,9 @@ fn is_of_the_database(path: &Path) -> bool {
 
 /// Truncates `path` at its first symbolic link, since preserving the link preserves its target.
 fn truncate_at_symlink(data_dir: &Path, path: &Path) -> PathBuf {
-    let ways: Vec<&Path> = path.ancestors().collect();
-    let mut ways = ways.into_iter().rev().filter(|way| !way.as_os_str().is_empty());
-    ways.find(|way| data_dir.join(way).is_symlink()).unwrap_or(path).to_owned()
+    let options: Vec<&Path> = path.ancestors().collect();
+    let mut options = options.into_iter().rev().filter(|way| !way.as_os_str().is_empty());
+    options.find(|way| data_dir.join(way).is_symlink()).unwrap_or(path).to_owned()
 }
 
 /// Removes `.` and `..` from `path` without resolving symbolic links.

@@ -35,7 +35,7 @@ pub(crate) fn name(kind: &str, timeline: u32, from: Lsn) -> String {
 
 /// A saved copy of one timeline's WAL that is not part of the cluster's history.
 #[derive(Clone, Debug, Serialize)]
-pub struct Fork {
+pub struct DivergedWal {
     /// The name of the directory.
     pub name: String,
     /// The directory that contains the segments.
@@ -66,7 +66,7 @@ fn bytes_below(path: &Path) -> u64 {
 ///
 /// # Errors
 /// If a directory exists but cannot be read.
-pub fn all(state_dir: &Path, data_dir: &Path) -> std::io::Result<Vec<Fork>> {
+pub fn all(state_dir: &Path, data_dir: &Path) -> std::io::Result<Vec<DivergedWal>> {
     let mut saved = vec![];
     for place in directories(state_dir, data_dir).into_iter().chain(older(data_dir)) {
         match std::fs::read_dir(&place) {
@@ -92,7 +92,7 @@ fn older(data_dir: &Path) -> Option<PathBuf> {
     (older != data_dir.with_added_extension("forks")).then_some(older)
 }
 
-fn inspect(directory: &Path) -> Option<Fork> {
+fn inspect(directory: &Path) -> Option<DivergedWal> {
     let name = directory.file_name()?.to_str()?;
     let (timeline, from) = begins(name)?;
     let files = std::fs::read_dir(directory).ok()?.flatten().filter_map(|e| e.metadata().ok());
@@ -117,7 +117,7 @@ fn inspect(directory: &Path) -> Option<Fork> {
             Some(os::read_text(directory.join(abandoned::TABLES)).unwrap_or_default());
     }
     let (name, folder) = (name.to_owned(), directory.to_owned());
-    Some(Fork { name, folder, timeline, from, segments, bytes, kept, unlogged_tables })
+    Some(DivergedWal { name, folder, timeline, from, segments, bytes, kept, unlogged_tables })
 }
 
 /// Parses the timeline and start LSN from the directory name of a saved copy.
@@ -129,7 +129,7 @@ fn begins(name: &str) -> Option<(u32, Lsn)> {
 
 /// The oldest copies that must be removed for the rest to fit in `limit` bytes. Never includes one
 /// saved less than [`KEPT_MIN`] before `now`.
-fn surplus(saved: &[Fork], limit: u64, now: WallTime) -> &[Fork] {
+fn surplus(saved: &[DivergedWal], limit: u64, now: WallTime) -> &[DivergedWal] {
     let mut left: u64 = saved.iter().map(|diverged| diverged.bytes).sum();
     let mut goes = 0;
     for diverged in saved {
@@ -146,7 +146,7 @@ fn surplus(saved: &[Fork], limit: u64, now: WallTime) -> &[Fork] {
 /// Saves the WAL of a rogue primary's timeline, which a rebuild would erase although its number
 /// also appears in the cluster's history.
 pub(crate) fn save_rogue(setup: &Setup, report: &mut Report, control: &Control) -> Done {
-    let Some(line) = report.resource.data.line.clone() else { return Ok(()) };
+    let Some(line) = report.resource.data.history.clone() else { return Ok(()) };
     let from = line.left.last().map_or(Lsn(0), |(_, at)| *at);
     let dir = &setup.config.data_dir;
     let segment_bytes = control.segment_bytes;
@@ -168,9 +168,9 @@ pub(crate) fn save(
 ) -> Done {
     let data_dir = &setup.config.data_dir.clone();
     for timeline in wal::timelines(data_dir).into_iter().filter(|t| *t != history.timeline) {
-        let began = || report.resource.data.line.as_ref().and_then(|own| own.began_at(timeline));
+        let began = || report.resource.data.history.as_ref().and_then(|own| own.began_at(timeline));
         let from = history.left_at(timeline).or_else(began).unwrap_or(Lsn(0));
-        let end = end_of(timeline, report.resource.data.line.as_ref(), report.resource.position);
+        let end = end_of(timeline, report.resource.data.history.as_ref(), report.resource.position);
         // A timeline that this node left where the cluster did has nothing of its own.
         let start = Position { timeline, lsn: from };
         if end == Some(from) && last_end(data_dir, start, Lsn(u64::MAX)) == start {
@@ -201,7 +201,7 @@ pub(crate) fn prune(setup: &Setup, report: &mut Report) -> (u64, Option<KeptUnlo
     });
     saved.retain(|copy| copy.unlogged_tables.is_none());
     let limit = config.forks_max_mb.saturating_mul(1 << 20);
-    if let Some(Fork { name, folder: directory, kept, .. }) =
+    if let Some(DivergedWal { name, folder: directory, kept, .. }) =
         surplus(&saved, limit, os::wall()).first()
     {
         // Rename first, because a rebuild may save the same WAL again during the removal.
@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn the_oldest_are_pruned_over_the_size_limit_but_not_within_a_week() {
         let day = 86_400_000;
-        let diverged = |days: i64| Fork {
+        let diverged = |days: i64| DivergedWal {
             name: format!("{days} days old"),
             folder: PathBuf::new(),
             timeline: 1,

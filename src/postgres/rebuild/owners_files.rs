@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use quorate_config::real;
 use quorate_model::text::visible;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_os as os;
 use quorate_os::files::is_mount_point;
 use quorate_os::mounts::is_left_alone;
@@ -82,7 +82,7 @@ pub(crate) fn is_known_on_a_volume(name: &str) -> bool {
 }
 
 /// The files below one of PostgreSQL's directories whose ending shows that they are not the server's.
-fn strays(directory: &Path) -> Vec<PathBuf> {
+fn unknown_files(directory: &Path) -> Vec<PathBuf> {
     let is_foreign = |end: &str| end.contains(char::is_alphabetic) && !EXTENSIONS.contains(&end);
     let mut found = vec![];
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -91,7 +91,7 @@ fn strays(directory: &Path) -> Vec<PathBuf> {
         if is_reserved(&name) {
             continue;
         } else if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            found.extend(strays(&entry.path()));
+            found.extend(unknown_files(&entry.path()));
         } else if name.rsplit_once('.').is_some_and(|(_, end)| is_foreign(end)) {
             found.push(entry.path());
         }
@@ -155,7 +155,8 @@ fn find(data_dir: &Path, config_file: Option<&Path>, rebuild: Rebuild) -> Vec<Pa
     let spaces = spaces.filter(|(name, _)| is_known_on_a_volume(name) && !is_reserved(name));
     let servers =
         SERVERS.iter().map(|name| data_dir.join(name)).chain(spaces.map(|(_, path)| path));
-    let roots = roots.map(|(_, path)| path).chain(servers.flat_map(|directory| strays(&directory)));
+    let roots =
+        roots.map(|(_, path)| path).chain(servers.flat_map(|directory| unknown_files(&directory)));
     let mut found = walk(roots.collect(), &skipped);
     found.dedup();
     let relative = found.iter().filter_map(|path| path.strip_prefix(data_dir).ok());

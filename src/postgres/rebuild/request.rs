@@ -78,7 +78,7 @@ mod tests {
             let made = std::time::SystemTime::now() - Duration::from_secs(age);
             std::fs::File::create(&path).unwrap().set_modified(made).unwrap();
             let mut report = Report::default();
-            report.resource.data.stray = has_diverged;
+            report.resource.data.rogue = has_diverged;
             let history = is_promoted.then(Default::default);
             let upstream = Upstream {
                 node: "b".into(),

@@ -1,6 +1,6 @@
 //! Replication from this server to the others.
 
-use quorate_adapter::Words;
+use quorate_adapter::PeerReports;
 use quorate_model::{NodeId, Position, SyncSet};
 use tokio::sync::watch;
 
@@ -8,7 +8,7 @@ use super::receivers::Receivers;
 use crate::replication;
 
 /// The latest report of each peer's agent.
-pub(crate) type PeerReports = watch::Receiver<Words>;
+pub(crate) type LatestReports = watch::Receiver<PeerReports>;
 
 /// Replication from this server to the others.
 pub(crate) struct Downstream {
@@ -16,7 +16,7 @@ pub(crate) struct Downstream {
     /// The synchronous set was changed, and no write has been acknowledged under it yet.
     pub(crate) unproved_set: bool,
     /// What the peers' agents report about their WAL receivers.
-    pub(crate) peer_receivers: PeerReports,
+    pub(crate) peer_receivers: LatestReports,
     /// The replication connections to this server, and the names they use.
     pub(crate) receivers: Receivers,
     /// The primary's WAL insert position at the last poll.
@@ -42,7 +42,7 @@ impl Downstream {
         self.peer_receivers.borrow().get(peer).is_some_and(|report| report.is_damaged)
     }
 
-    pub(crate) fn new(sync: SyncSet, peer_receivers: PeerReports) -> Self {
+    pub(crate) fn new(sync: SyncSet, peer_receivers: LatestReports) -> Self {
         Self {
             sync,
             unproved_set: false,

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_adapter::{Receiver, Words};
+use quorate_adapter::{PeerReports, Receiver};
 use quorate_model::{Lsn, Span, SyncSet, Timestamp};
 use quorate_pgclient::sql::poll::Connection;
 
@@ -50,7 +50,7 @@ impl Receivers {
         now: Timestamp,
         sync: &SyncSet,
         found: &[Connection],
-        words: &Words,
+        peer_reports: &PeerReports,
     ) -> Vec<Connection> {
         if sync.k == 0 {
             self.seen.clear();
@@ -78,7 +78,8 @@ impl Receivers {
                 return false;
             }
             let ended_at = (!here).then(|| *seen.ended_at.get_or_insert(self.flushed));
-            let word = words.iter().find(|(node, _)| is_name(node.as_str(), &seen.connection.name));
+            let word =
+                peer_reports.iter().find(|(node, _)| is_name(node.as_str(), &seen.connection.name));
             match word {
                 Some((_, word)) if word.receiver == Receiver::Here && word.asked >= seen.first => {
                     seen.unspoken = None;
@@ -144,7 +145,7 @@ pub(crate) fn is_name(node: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_adapter::Word;
+    use quorate_adapter::PeerReport;
     use quorate_model::{Member, NodeId};
 
     fn at(ms: u64) -> Timestamp {
@@ -162,9 +163,9 @@ mod tests {
             flushed: Lsn(100),
         }
     }
-    fn says(asked: u64, receiver: Receiver) -> Words {
+    fn shows(asked: u64, receiver: Receiver) -> PeerReports {
         let (flushed, keeps, logical) = (Lsn(0), vec![], vec![]);
-        let word = Word {
+        let word = PeerReport {
             asked: at(asked),
             receiver,
             flushed,
@@ -183,16 +184,16 @@ mod tests {
     fn a_verified_connection_stays_verified_while_its_member_is_unreachable() {
         let mut receivers = Receivers::default();
         let own = [connection(1, "a")];
-        assert!(receivers.see(at(0), &set(1), &own, &Words::new()).is_empty());
+        assert!(receivers.see(at(0), &set(1), &own, &PeerReports::new()).is_empty());
         assert_eq!(receivers.whom_to_ask(at(300), &set(1)), [NodeId::new("a")]);
         assert!(receivers.whom_to_ask(at(400), &set(1)).is_empty(), "not at every poll");
         for word in [Receiver::Here, Receiver::Perhaps] {
-            assert!(receivers.see(at(400), &set(1), &own, &says(300, word)).is_empty());
+            assert!(receivers.see(at(400), &set(1), &own, &shows(300, word)).is_empty());
         }
-        let hangs = receivers.see(at(80_000), &set(1), &own, &says(79_000, Receiver::Perhaps));
+        let hangs = receivers.see(at(80_000), &set(1), &own, &shows(79_000, Receiver::Perhaps));
         assert!(hangs.is_empty(), "once verified");
         assert!(receivers.whom_to_ask(at(900), &set(1)).is_empty());
-        let silent = receivers.see(at(90_000), &set(1), &own, &says(300, Receiver::Here));
+        let silent = receivers.see(at(90_000), &set(1), &own, &shows(300, Receiver::Here));
         assert!(silent.is_empty(), "a member whose hellos are dropped keeps streaming");
     }
 
@@ -201,16 +202,16 @@ mod tests {
         let mut receivers = Receivers::default();
         let own = [connection(1, "a")];
         for ms in [0, 5_000, 59_000] {
-            let found = receivers.see(at(ms), &set(1), &own, &says(ms, Receiver::Perhaps));
+            let found = receivers.see(at(ms), &set(1), &own, &shows(ms, Receiver::Perhaps));
             assert!(found.is_empty(), "{ms}");
         }
-        let found = receivers.see(at(61_000), &set(1), &own, &says(60_500, Receiver::Perhaps));
+        let found = receivers.see(at(61_000), &set(1), &own, &shows(60_500, Receiver::Perhaps));
         assert_eq!(found, own, "it streams, and its database never lets its agent in");
     }
 
     #[test]
     fn an_unverified_connection_is_foreign_even_if_it_has_closed_since() {
-        for word in [Words::new(), says(500, Receiver::Here), says(1_200, Receiver::Not)] {
+        for word in [PeerReports::new(), shows(500, Receiver::Here), shows(1_200, Receiver::Not)] {
             let mut receivers = Receivers::default();
             let found = [connection(1, "A"), connection(2, "tool")];
             assert!(receivers.see(at(1_000), &set(1), &found, &word).is_empty());
@@ -229,17 +230,17 @@ mod tests {
     fn an_old_verification_is_ignored_and_a_withdrawn_one_ends() {
         let mut receivers = Receivers::default();
         let own = [connection(1, "a")];
-        receivers.see(at(0), &set(1), &own, &says(0, Receiver::Here));
-        assert!(receivers.see(at(9_000), &set(1), &own, &says(0, Receiver::Here)).is_empty());
+        receivers.see(at(0), &set(1), &own, &shows(0, Receiver::Here));
+        assert!(receivers.see(at(9_000), &set(1), &own, &shows(0, Receiver::Here)).is_empty());
         // The connection closed, and the next one with that name is foreign.
         let other = [connection(2, "a")];
-        receivers.see(at(9_100), &set(1), &other, &says(9_050, Receiver::Here));
-        let strange = receivers.see(at(12_200), &set(1), &other, &says(9_050, Receiver::Here));
+        receivers.see(at(9_100), &set(1), &other, &shows(9_050, Receiver::Here));
+        let strange = receivers.see(at(12_200), &set(1), &other, &shows(9_050, Receiver::Here));
         assert_eq!(strange, other);
         let mut receivers = Receivers::default();
-        receivers.see(at(0), &set(1), &own, &says(0, Receiver::Here));
-        receivers.see(at(100), &set(1), &own, &says(100, Receiver::Not));
-        assert_eq!(receivers.see(at(3_100), &set(1), &own, &says(100, Receiver::Not)), own);
+        receivers.see(at(0), &set(1), &own, &shows(0, Receiver::Here));
+        receivers.see(at(100), &set(1), &own, &shows(100, Receiver::Not));
+        assert_eq!(receivers.see(at(3_100), &set(1), &own, &shows(100, Receiver::Not)), own);
     }
 
     #[test]
@@ -247,10 +248,10 @@ mod tests {
         for (follows, flushed, harmless) in
             [(true, 200, true), (true, 199, false), (false, 200, false)]
         {
-            let mut words = says(1_000, Receiver::Not);
+            let mut words = shows(1_000, Receiver::Not);
             let a = words.get_mut(&"a".into()).unwrap();
             a.follows = follows;
-            let b = Word { receiver: Receiver::Here, ..a.clone() };
+            let b = PeerReport { receiver: Receiver::Here, ..a.clone() };
             words.insert("b".into(), b);
             let b = Connection { flushed: Lsn(flushed), ..connection(2, "b") };
             let mut receivers = Receivers::default();
@@ -265,10 +266,11 @@ mod tests {
     fn connections_that_cannot_acknowledge_commits_are_ignored() {
         let mut receivers = Receivers::default();
         let behind = [Connection { confirms: false, ..connection(1, "a") }];
-        receivers.see(at(0), &set(1), &behind, &Words::new());
-        assert!(receivers.see(at(9_000), &set(1), &behind, &Words::new()).is_empty());
-        receivers.see(at(0), &set(0), &[connection(1, "a")], &Words::new());
-        let nobody_waits = receivers.see(at(9_000), &set(0), &[connection(1, "a")], &Words::new());
+        receivers.see(at(0), &set(1), &behind, &PeerReports::new());
+        assert!(receivers.see(at(9_000), &set(1), &behind, &PeerReports::new()).is_empty());
+        receivers.see(at(0), &set(0), &[connection(1, "a")], &PeerReports::new());
+        let nobody_waits =
+            receivers.see(at(9_000), &set(0), &[connection(1, "a")], &PeerReports::new());
         assert!(nobody_waits.is_empty());
     }
 }

@@ -20,7 +20,7 @@ use quorate_os as os;
 use quorate_pgclient::sql::{self, Kept};
 use sha2::{Digest as _, Sha256};
 
-use super::downstream::PeerReports;
+use super::downstream::LatestReports;
 use super::physical_copies::Shared;
 use crate::connection::Connection;
 use crate::failure::{Done, Failed};
@@ -81,7 +81,7 @@ impl Slots {
     pub(crate) fn should_carry(
         &self,
         setup: &Setup,
-        peers: &PeerReports,
+        peers: &LatestReports,
         upstream: Option<&Upstream>,
     ) -> bool {
         let has_one = |upstream: &Upstream| {
@@ -100,7 +100,7 @@ impl Slots {
     pub(crate) fn own_slot(
         &self,
         setup: &Setup,
-        peers: &PeerReports,
+        peers: &LatestReports,
         upstream: &Upstream,
     ) -> String {
         let words = peers.borrow();
@@ -181,7 +181,7 @@ impl Slots {
         connection: &mut Connection,
         report: &mut Report,
         sync: &SyncSet,
-        peers: &PeerReports,
+        peers: &LatestReports,
         upstream: Option<&Upstream>,
     ) -> Result<bool, Failed> {
         let found = sql::kept_slots(connection.session().await?).await?;
@@ -236,7 +236,7 @@ impl Slots {
         let client = connection.session().await?;
         let (carries, waited_for) =
             (sql::carries_slots(client).await?, sql::waited_for(client).await?);
-        let is_managed = carries || are_ours(&waited_for);
+        let is_managed = carries || are_managed(&waited_for);
         self.carries = carries;
         self.choose_waited_for(setup, report, sync, &found, is_managed);
         if let Some(upstream) = upstream.filter(|u| carries && u.history.is_some()) {
@@ -249,7 +249,8 @@ impl Slots {
     /// copies of the primary's.
     pub(crate) fn report_lost(&self, report: &mut Report) {
         let is_shared = |slot: &Slot| self.shared.as_ref().is_some_and(|shared| shared.has(slot));
-        let others = self.all.iter().filter(|s| !s.carried && !are_ours(&s.name) && !is_shared(s));
+        let others =
+            self.all.iter().filter(|s| !s.carried && !are_managed(&s.name) && !is_shared(s));
         let names: Vec<&str> = others.map(|s| s.name.as_str()).collect();
         if !names.is_empty() {
             let what = format!(
@@ -315,7 +316,7 @@ pub fn needed(peers: usize) -> usize {
 }
 
 /// Whether the comma-separated list `names` is non-empty and contains only the agent's slots.
-pub fn are_ours(names: &str) -> bool {
+pub fn are_managed(names: &str) -> bool {
     !names.is_empty() && names.split(',').all(|name| name.trim().starts_with(PREFIX))
 }
 
@@ -323,7 +324,7 @@ pub fn are_ours(names: &str) -> bool {
 /// would prevent synchronizing them back.
 async fn drop_stale_failover_slots(
     connection: &mut Connection,
-    peers: &PeerReports,
+    peers: &LatestReports,
     upstream: &Upstream,
 ) -> Done {
     let there = peers.borrow().get(&upstream.node).map(|w| w.logical.clone());

@@ -11,7 +11,7 @@ use quorate_pgclient::session;
 use quorate_pgdata::control::Control;
 use quorate_pgdata::{wal, wal_bytes};
 
-use super::downstream::PeerReports;
+use super::downstream::LatestReports;
 use super::upstream::{ANSWER_MAX, Answer, segment_query};
 use crate::backup::pgbackrest::SWITCH;
 use crate::conninfo::{self, in_database};
@@ -24,7 +24,7 @@ const CHECKPOINT_MAX: Duration = Duration::from_secs(60);
 /// The server that this node streams, rewinds or clones from.
 pub(crate) struct Source<'a> {
     pub(crate) setup: &'a Setup,
-    pub(crate) peers: &'a PeerReports,
+    pub(crate) peers: &'a LatestReports,
     pub(crate) upstream: &'a Upstream,
 }
 

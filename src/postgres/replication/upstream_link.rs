@@ -84,7 +84,7 @@ impl UpstreamLink {
         &mut self,
         connection: &mut Connection,
         report: &mut Report,
-        poll: &sql::StandbyLook,
+        poll: &sql::StandbyPoll,
     ) {
         let (conninfo, streams) = (&*poll.receiver_conninfo, poll.streaming);
         let receiver = poll.receiver.map(|pid| Receiver { pid, conninfo, streams });

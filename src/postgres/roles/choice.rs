@@ -72,7 +72,7 @@ pub(crate) enum Rejoin {
 impl Comparison<'_> {
     /// Whether the local timeline has a number that occurs in the history, but other switch points.
     fn has_conflicting_timeline(self) -> bool {
-        let Some(own) = &self.data.line else { return false };
+        let Some(own) = &self.data.history else { return false };
         let has_same_number =
             own.timeline == self.history.timeline || self.history.left_at(own.timeline).is_some();
         has_same_number
@@ -84,15 +84,15 @@ impl Comparison<'_> {
         let is_known = |own: &TimelineHistory| {
             own.timeline == self.history.timeline || self.history.left_at(own.timeline).is_some()
         };
-        self.data.line.as_ref().is_some_and(is_known) && !self.has_conflicting_timeline()
+        self.data.history.as_ref().is_some_and(is_known) && !self.has_conflicting_timeline()
     }
 
     /// Whether the data has diverged, wherever its WAL ends.
     pub(crate) fn has_diverged(self) -> bool {
         // A promotion may have opened the timeline, and died before its first record.
         let is_abandoned =
-            self.data.line.as_ref().is_some_and(|own| self.history.skips(own.timeline));
-        self.data.stray || is_abandoned || self.has_conflicting_timeline()
+            self.data.history.as_ref().is_some_and(|own| self.history.skips(own.timeline));
+        self.data.rogue || is_abandoned || self.has_conflicting_timeline()
     }
 
     /// Whether the WAL is the history's, at least up to a switch point.
@@ -103,7 +103,7 @@ impl Comparison<'_> {
     /// Whether a primary that has crashed can follow without a rewind. `end` is the end of its WAL.
     pub(crate) fn continues_crash(self, end: Position) -> bool {
         let is_last_timeline =
-            self.data.line.as_ref().is_some_and(|own| own.timeline == end.timeline);
+            self.data.history.as_ref().is_some_and(|own| own.timeline == end.timeline);
         self.is_related() && is_last_timeline && self.history.continues(end)
     }
 
@@ -139,9 +139,12 @@ impl Comparison<'_> {
     /// timelines share a number, or if one has no checkpoint yet (pg_rewind.c, `main`). It also removes
     /// the files that the source does not have, which matters if the node `has_own_files`.
     pub(crate) fn rejoin(self, control: &Control, has_own_files: bool) -> Rejoin {
-        let lacks_checkpoint =
-            self.data.line.as_ref().is_some_and(|own| own.timeline != control.checkpoint.timeline);
-        let would_mislead = self.data.stray || self.has_conflicting_timeline() || lacks_checkpoint;
+        let lacks_checkpoint = self
+            .data
+            .history
+            .as_ref()
+            .is_some_and(|own| own.timeline != control.checkpoint.timeline);
+        let would_mislead = self.data.rogue || self.has_conflicting_timeline() || lacks_checkpoint;
         if would_mislead || has_own_files || !self.is_own_wal {
             Rejoin::Replace
         } else {
@@ -184,7 +187,7 @@ mod tests {
     }
 
     fn on(timeline: u32, left: &[(u32, u64)]) -> DataFound {
-        DataFound { line: Some(history(timeline, left)), ..DataFound::default() }
+        DataFound { history: Some(history(timeline, left)), ..DataFound::default() }
     }
 
     #[test]
@@ -240,7 +243,7 @@ mod tests {
         for (case, data, is_own_wal, timeline, expected) in [
             (
                 "a rogue primary",
-                DataFound { stray: true, ..former.clone() },
+                DataFound { rogue: true, ..former.clone() },
                 true,
                 2,
                 Rejoin::Replace,

@@ -1,6 +1,6 @@
 //! A server that only records the steps that it is asked to take, and fails those that a test names.
 
-use quorate_adapter::{Word, Words};
+use quorate_adapter::{PeerReport, PeerReports};
 use quorate_machine::Upstream;
 use quorate_model::fixtures::report;
 use quorate_model::{DataFound, Epoch, Lsn, Position, SyncSet, TimelineHistory, Timestamp};
@@ -113,7 +113,7 @@ impl Fake {
             fast_shutdown: Some(FastShutdown::Complete),
             has_stuck_process: false,
             has_data: true,
-            data: DataFound { line: Some(history(2, &[(1, 100)])), ..DataFound::default() },
+            data: DataFound { history: Some(history(2, &[(1, 100)])), ..DataFound::default() },
             is_own_wal: true,
             has_own_files: false,
             state: STANDBY,
@@ -124,14 +124,15 @@ impl Fake {
             opens: 3,
             report: Report::new(),
             rebuilds: Rebuilds::default(),
-            downstream: Downstream::new(SyncSet::default(), watch::channel(Words::new()).1),
+            downstream: Downstream::new(SyncSet::default(), watch::channel(PeerReports::new()).1),
         }
     }
 
     pub(super) fn with_damaged_peer(mut self, peer: &str) -> Self {
-        let mut damaged = Word::of(&report(peer), Timestamp(0), &"a".into());
+        let mut damaged = PeerReport::of(&report(peer), Timestamp(0), &"a".into());
         damaged.is_damaged = true;
-        self.downstream.peer_receivers = watch::channel(Words::from([(peer.into(), damaged)])).1;
+        self.downstream.peer_receivers =
+            watch::channel(PeerReports::from([(peer.into(), damaged)])).1;
         self
     }
 

@@ -19,7 +19,7 @@ pub(super) async fn stand_by(
     may_init: bool,
 ) -> Result<Reached, Failed> {
     if server.is_rewinding() {
-        server.report().resource.deaf = upstream.is_none();
+        server.report().resource.receives_no_wal = upstream.is_none();
         if let Err(why) = server.end_rewind().await {
             tracing::warn!("pg_rewind did not complete: {}; the node must be cloned", why.0);
         }
@@ -27,7 +27,7 @@ pub(super) async fn stand_by(
     let runs = server.adopt() && !server.kill_if_data_dir_moved().await;
     if !runs {
         // A stopped server receives no WAL, even if it then fails to start.
-        server.report().resource.deaf = upstream.is_none();
+        server.report().resource.receives_no_wal = upstream.is_none();
         server.carry_on_exchange().await?;
     }
     if server.has_data() {
@@ -113,7 +113,7 @@ async fn attach(server: &mut impl Server, upstream: Option<&Upstream>) -> Result
     let resource = &mut server.report().resource;
     resource.stopped = None;
     resource.writable = false;
-    resource.deaf = false;
+    resource.receives_no_wal = false;
     server.expect_writes(false);
     match upstream {
         None => server.detach().await.map(|()| Reached::Goal),

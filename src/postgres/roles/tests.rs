@@ -105,7 +105,10 @@ async fn a_failed_start_never_streams_and_still_counts_as_detached() {
     );
     let mut server = Fake { fails: vec!["start_detached"], ..Fake::stopped() };
     assert!(attempt(&mut server, &standby_of(None)).await.1.is_err());
-    assert!(server.report.resource.deaf, "its vote must not wait for a server that cannot start");
+    assert!(
+        server.report.resource.receives_no_wal,
+        "its vote must not wait for a server that cannot start"
+    );
 }
 
 #[tokio::test]

@@ -75,7 +75,7 @@ enum State {
 
 /// The durability warning of one primary in one epoch. The default is no warning.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Doubt {
+pub(crate) struct DurabilityWarning {
     /// The epoch that the warning applies to.
     pub(crate) epoch: Epoch,
     state: State,
@@ -94,7 +94,7 @@ pub(crate) struct Doubt {
     oldest_is: Message,
 }
 
-impl Doubt {
+impl DurabilityWarning {
     /// No warning, in `epoch`.
     pub(crate) fn none(epoch: Epoch) -> Self {
         Self { epoch, ..Self::default() }
@@ -138,7 +138,7 @@ impl Doubt {
 
     /// Merges in the warning about a promoted standby's sessions, which keep the values they
     /// started with.
-    pub(crate) fn inherit(&mut self, standing: &Doubt) {
+    pub(crate) fn inherit(&mut self, standing: &DurabilityWarning) {
         if standing.state == State::None {
             return;
         }
@@ -150,7 +150,8 @@ impl Doubt {
             standing.what.iter().filter(|w| !self.what.contains(w)).cloned().collect::<Vec<_>>(),
         );
         // A warning that names no roles may apply to any session.
-        let mute = |one: &Doubt| one.scope == Some(Scope::Sessions) && one.whose.is_empty();
+        let mute =
+            |one: &DurabilityWarning| one.scope == Some(Scope::Sessions) && one.whose.is_empty();
         self.whose.extend((mute(self) || mute(standing)).then_some((0, 0)));
         self.whose.extend(&standing.whose);
         self.scope = self.scope.max(standing.scope);
@@ -281,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_bad_setting_raises_a_warning_that_one_good_sample_does_not_clear() {
-        let mut warning = Doubt::none(Epoch(3));
+        let mut warning = DurabilityWarning::none(Epoch(3));
         assert!(!warning.see(&at(1)) && warning.why().is_none());
         assert!(warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) }));
         assert_eq!(warning.why().unwrap(), "synchronous_commit=off");
@@ -292,7 +293,7 @@ mod tests {
     #[test]
     fn a_promoted_standby_warns_only_until_its_old_sessions_end() {
         let standing = |corrected: bool| {
-            let mut standing = Doubt::default();
+            let mut standing = DurabilityWarning::default();
             let old = Some(SECOND);
             standing.see(&Sample { wrong: wrong(Scope::Sessions), oldest_session: old, ..at(2) });
             if corrected {
@@ -301,7 +302,7 @@ mod tests {
             standing
         };
         for (corrected, newer) in [(false, 8), (true, 6)] {
-            let mut warning = Doubt::none(Epoch(7));
+            let mut warning = DurabilityWarning::none(Epoch(7));
             warning.inherit(&standing(corrected));
             assert!(warning.why().is_some() && warning.epoch == Epoch(7));
             warning.see(&Sample { oldest_session: Some(SECOND), ..at(6) });
@@ -311,8 +312,8 @@ mod tests {
             }
             assert_eq!(warning.why(), None, "corrected before the promotion: {corrected}");
         }
-        let mut warning = Doubt::none(Epoch(7));
-        warning.inherit(&Doubt::default());
+        let mut warning = DurabilityWarning::none(Epoch(7));
+        warning.inherit(&DurabilityWarning::default());
         assert_eq!(warning.why(), None);
         warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
         warning.inherit(&standing(true));
@@ -322,7 +323,7 @@ mod tests {
 
     #[test]
     fn the_warning_clears_when_old_sessions_end_and_their_wal_is_flushed() {
-        let mut warning = Doubt::none(Epoch(3));
+        let mut warning = DurabilityWarning::none(Epoch(3));
         warning.see(&Sample { wrong: wrong(Scope::Sessions), ..at(2) });
         let old = Some(SECOND);
         warning.see(&Sample { oldest_session: old, ..at(3) });
@@ -334,14 +335,14 @@ mod tests {
         warning.see(&later);
         assert!(warning.why().unwrap().contains("0/64"), "{warning:?}");
         assert!(warning.see(&Sample { confirmed: Lsn(100), ..later }));
-        assert_eq!(warning, Doubt::none(Epoch(3)));
+        assert_eq!(warning, DurabilityWarning::none(Epoch(3)));
     }
 
     /// A long-lived session of an unaffected role, such as monitoring, must not keep the warning
     /// active.
     #[test]
     fn only_sessions_that_may_have_the_bad_setting_are_waited_for() {
-        let mut warning = Doubt::none(Epoch(3));
+        let mut warning = DurabilityWarning::none(Epoch(3));
         warning.see(&Sample { wrong: wrong(Scope::Sessions), ..at(2) });
         assert_eq!(warning.waits_for(), None, "it is wrong now");
         let which = "pid 17".to_owned();
@@ -349,7 +350,7 @@ mod tests {
         warning.see(&old);
         assert_eq!(warning.waits_for(), Some(vec![(7, 0)]));
         assert!(warning.why().unwrap().contains("still running: pid 17"), "{warning:?}");
-        let mut older: Doubt = serde_json::from_str(
+        let mut older: DurabilityWarning = serde_json::from_str(
             r#"{"epoch":3,"state":{"Leaving":{"corrected":5}},"scope":"Sessions","what":[]}"#,
         )
         .unwrap();
@@ -363,7 +364,7 @@ mod tests {
     /// still count as older.
     #[test]
     fn a_clock_that_is_set_back_makes_no_session_younger() {
-        let mut warning = Doubt::none(Epoch(3));
+        let mut warning = DurabilityWarning::none(Epoch(3));
         let old = Some(100 * SECOND);
         let beside = |now| Sample { oldest_session: old, newest: old, ..at(now) };
         warning.see(&Sample { wrong: wrong(Scope::Sessions), ..beside(100) });
@@ -379,7 +380,7 @@ mod tests {
 
     #[test]
     fn a_session_without_a_transaction_does_not_hold_a_reloaded_setting_up() {
-        let mut warning = Doubt::none(Epoch(1));
+        let mut warning = DurabilityWarning::none(Epoch(1));
         warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
         let idle = |now| Sample { oldest_session: Some(0), ..at(now) };
         warning.see(&idle(3));
@@ -392,7 +393,7 @@ mod tests {
 
     #[test]
     fn a_recurring_bad_setting_raises_the_warning_again() {
-        let mut warning = Doubt::none(Epoch(1));
+        let mut warning = DurabilityWarning::none(Epoch(1));
         warning.see(&Sample { wrong: wrong(Scope::Transactions), ..at(2) });
         warning.see(&at(3));
         warning.see(&at(9));

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::durability::{Doubt, Sample, Scope, Wrong};
+use super::durability::{DurabilityWarning, Sample, Scope, Wrong};
 
 /// The excluded roles and databases by description, each with its own recovery state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExemptRoles(BTreeMap<String, Doubt>);
+pub(crate) struct ExemptRoles(BTreeMap<String, DurabilityWarning>);
 
 impl ExemptRoles {
     /// Processes one poll, in which `listed` were excluded. Returns true if the state changed and

@@ -3,7 +3,7 @@
 //! A standby that follows a new primary briefly runs without `wal_init_zero`, because the first
 //! commit waits for that standby's new WAL segment.
 
-use quorate_adapter::Rest;
+use quorate_adapter::Idle;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::sql;
@@ -119,7 +119,7 @@ impl Managed {
         &mut self,
         setup: &Setup,
         server: &ServerProcess,
-        poll: &sql::StandbyLook,
+        poll: &sql::StandbyPoll,
         waited: Span,
     ) {
         if waited >= RESTORE_LOOP_MAX && !poll.moving.restore.is_empty() {
@@ -163,12 +163,12 @@ impl Managed {
         setup: &Setup,
         report: &mut Report,
         server: &ServerProcess,
-        rest: &Rest,
+        idle: &Idle,
     ) {
         let stands = |o: &&Moving| o.unfilled || files::is_unfilled(&setup.config.data_dir);
         if os::now() >= self.unfilled_until
             && server.exit.is_some()
-            && !rest.is_on()
+            && !idle.is_on()
             && let Some(ordered) = self.written().filter(stands).cloned()
             && let Err(failure) = self.reload(setup, server, Moving { unfilled: false, ..ordered })
         {

@@ -7,7 +7,7 @@ use quorate_model::position::nth;
 use quorate_model::topology::Unsynchronised;
 use quorate_model::{Lsn, SyncSet};
 use quorate_pgclient::overrides::OwnSetting;
-use quorate_pgclient::sql::PrimaryLook;
+use quorate_pgclient::sql::PrimaryPoll;
 use quorate_pgclient::sql::poll::Connection;
 use quorate_pgdata::settings::{FLUSHING, WAITING};
 
@@ -83,7 +83,7 @@ pub(crate) fn own_settings(
 /// `wanted` is `synchronous_standbys`. It counts even while `sync` is a fallback, because a session keeps
 /// its setting after the standbys have returned.
 pub(crate) fn guarded(
-    poll: &PrimaryLook,
+    poll: &PrimaryPoll,
     (sync, wanted): (&SyncSet, usize),
     listed: &Unsynchronised,
     agent: &(String, String),
@@ -192,7 +192,7 @@ mod tests {
             value: "off".into(),
         };
         let on = || "on".to_owned();
-        let mut poll = PrimaryLook::default();
+        let mut poll = PrimaryPoll::default();
         poll.guarded.server = [on(), on(), on()];
         poll.guarded.own = vec![own(Some("etl"), None), own(Some("app"), Some("logs"))];
         let listed = Unsynchronised { roles: vec!["etl".into()], databases: vec!["logs".into()] };
@@ -231,7 +231,7 @@ mod tests {
                 database: None,
                 value: value.into(),
             };
-            let mut poll = PrimaryLook::default();
+            let mut poll = PrimaryPoll::default();
             poll.guarded.server = ["on"; 3].map(Into::into);
             poll.guarded.own = vec![own("app"), own("etl")];
             let (wrong, excluded) = guarded(&poll, (&SyncSet::default(), 1), &listed, &agent);

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_config::agent::PostgresConfig;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use quorate_pgdata::settings::Kind;
 
 use crate::replication::slots;
@@ -29,13 +29,13 @@ pub(crate) struct PendingChanges {
 /// number of other data nodes.
 ///
 /// # Errors
-/// [`LookError`].
+/// [`QueryError`].
 pub(crate) async fn inspect(
     client: &Session,
     config: &PostgresConfig,
     major: u32,
     peers: usize,
-) -> Result<PendingChanges, LookError> {
+) -> Result<PendingChanges, QueryError> {
     let sql = "SELECT (extract(epoch FROM pg_conf_load_time()) * 1000)::bigint AS loaded, \
         (SELECT string_agg(DISTINCT file, E'\\n') FROM (SELECT sourcefile FROM pg_file_settings \
             UNION SELECT current_setting('hba_file') UNION SELECT current_setting('ident_file') \

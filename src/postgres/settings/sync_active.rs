@@ -10,7 +10,7 @@
 
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 
 /// The delay before a failed checkpoint is retried.
 const RETRY_INTERVAL: Span = Span::secs(10);
@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Span = Span::secs(10);
 pub(crate) struct SyncActivation {
     /// The server had no synchronous set, and no checkpoint requested since then has completed.
     open: bool,
-    checkpoint: Option<tokio::task::JoinHandle<Result<(), LookError>>>,
+    checkpoint: Option<tokio::task::JoinHandle<Result<(), QueryError>>>,
     tried: Timestamp,
 }
 
@@ -44,7 +44,7 @@ impl SyncActivation {
     pub(crate) async fn see(
         &mut self,
         named: bool,
-        checkpoint: impl Future<Output = Result<(), LookError>> + Send + 'static,
+        checkpoint: impl Future<Output = Result<(), QueryError>> + Send + 'static,
     ) {
         if !named {
             // A checkpoint already in progress proves nothing about a set configured later.
@@ -78,7 +78,7 @@ mod tests {
         let mut taken_up = SyncActivation::default();
         let (asked, ends) = tokio::sync::oneshot::channel::<()>();
         let ended = |ends: tokio::sync::oneshot::Receiver<()>| async {
-            ends.await.map_err(|e| LookError::Said(e.to_string()))
+            ends.await.map_err(|e| QueryError::Failed(e.to_string()))
         };
         taken_up.see(true, async { panic!("nothing was open") }).await;
         assert!(!taken_up.is_open());
@@ -97,7 +97,7 @@ mod tests {
     #[tokio::test]
     async fn a_failed_or_earlier_checkpoint_proves_nothing() {
         let mut taken_up = SyncActivation::recalled(true);
-        taken_up.see(true, async { Err(LookError::Said("no".into())) }).await;
+        taken_up.see(true, async { Err(QueryError::Failed("no".into())) }).await;
         for _ in 0..8 {
             taken_up.see(true, async { panic!("not before a pause") }).await;
             tokio::task::yield_now().await;

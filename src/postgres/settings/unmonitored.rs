@@ -6,9 +6,9 @@
 
 use quorate_model::message::Message;
 use quorate_model::{Span, Timestamp};
-use quorate_pgclient::sql::{CANNOT_CONNECT_NOW, LookError, PrimaryLook};
+use quorate_pgclient::sql::{CANNOT_CONNECT_NOW, PrimaryPoll, QueryError};
 
-use super::durability::{Doubt, Sample, Scope, Wrong};
+use super::durability::{DurabilityWarning, Sample, Scope, Wrong};
 
 /// How long polls of a live primary may fail before its settings count as unknown.
 const UNSEEN_MAX: Span = Span::secs(1);
@@ -48,19 +48,19 @@ impl Unmonitored {
     pub(crate) fn miss(
         &mut self,
         now: Timestamp,
-        error: &LookError,
+        error: &QueryError,
         alive: Timestamp,
-        warning: &mut Doubt,
+        warning: &mut DurabilityWarning,
     ) -> bool {
         let since = *self.since.get_or_insert(now);
         match error {
-            LookError::Silent => {}
-            LookError::Answered { code, .. }
+            QueryError::Silent => {}
+            QueryError::Answered { code, .. }
                 if [CRASH_SHUTDOWN, CANNOT_CONNECT_NOW].contains(&code.as_str()) =>
             {
                 self.refused_since = None;
             }
-            LookError::Answered { .. } | LookError::Said(_) => {
+            QueryError::Answered { .. } | QueryError::Failed(_) => {
                 self.refused_since.get_or_insert(now);
             }
         }
@@ -71,7 +71,7 @@ impl Unmonitored {
             return warning.see(&Sample { wrong, ..Sample::default() });
         }
         // A refusal may still turn out to be a crash.
-        matches!(error, LookError::Silent)
+        matches!(error, QueryError::Silent)
             && alive.since(since) >= UNSEEN_MAX
             && warning.see_late_poll(unknown(LATE))
     }
@@ -79,9 +79,9 @@ impl Unmonitored {
     /// Processes an answered poll, in place of [`Doubt::see`].
     pub(crate) fn answer(
         &mut self,
-        poll: &PrimaryLook,
+        poll: &PrimaryPoll,
         sight: &Sample,
-        warning: &mut Doubt,
+        warning: &mut DurabilityWarning,
     ) -> bool {
         let before = warning.clone();
         let was_timely = self.since.take().is_none();
@@ -112,32 +112,32 @@ mod tests {
     #[derive(Default)]
     struct Primary {
         polls: Unmonitored,
-        warning: Doubt,
+        warning: DurabilityWarning,
     }
 
     fn at(second: u64) -> Timestamp {
         Timestamp(Span::secs(second).0)
     }
 
-    fn refusal(code: &str) -> LookError {
-        LookError::Answered { code: code.into(), message: String::new() }
+    fn refusal(code: &str) -> QueryError {
+        QueryError::Answered { code: code.into(), message: String::new() }
     }
 
     impl Primary {
         fn after_late_poll() -> Self {
             let mut primary = Self::default();
             primary.answer(1, 0, vec![]);
-            [2, 4].into_iter().for_each(|second| primary.miss(second, &LookError::Silent));
+            [2, 4].into_iter().for_each(|second| primary.miss(second, &QueryError::Silent));
             assert!(primary.warning.is_late_poll());
             primary
         }
 
-        fn miss(&mut self, second: u64, error: &LookError) {
+        fn miss(&mut self, second: u64, error: &QueryError) {
             self.polls.miss(at(second), error, at(second), &mut self.warning);
         }
 
         fn answer(&mut self, clock: i64, loaded: i64, wrong: Vec<Wrong>) {
-            let poll = PrimaryLook { clock, loaded, ..PrimaryLook::default() };
+            let poll = PrimaryPoll { clock, loaded, ..PrimaryPoll::default() };
             let sight =
                 Sample { now: clock, wrong, oldest_transaction: Some(0), ..Sample::default() };
             self.polls.answer(&poll, &sight, &mut self.warning);
@@ -164,8 +164,8 @@ mod tests {
 
         let mut overridden = Primary::after_late_poll();
         overridden.answer(5, 0, vec![unknown("synchronous_commit = off")]);
-        overridden.miss(6, &LookError::Silent);
-        overridden.miss(7, &LookError::Silent);
+        overridden.miss(6, &QueryError::Silent);
+        overridden.miss(7, &QueryError::Silent);
         assert!(overridden.has_lasting_warning(0));
 
         let mut locked_out = Primary::after_late_poll();
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_crash_is_no_lockout() {
         let mut primary = Primary::after_late_poll();
-        primary.miss(5, &LookError::Said("connection closed".into()));
+        primary.miss(5, &QueryError::Failed("connection closed".into()));
         [6, 7, 8].into_iter().for_each(|second| primary.miss(second, &refusal(CANNOT_CONNECT_NOW)));
         assert!(primary.warning.is_late_poll());
     }

@@ -1,7 +1,7 @@
 //! Watches the settings that commits depend on. A primary has a durability warning from the first poll
 //! that finds a problem, and the warning outlasts a restart of the agent.
 
-use quorate_adapter::Rest;
+use quorate_adapter::Idle;
 use quorate_adapter::catch_up::{CatchUp, followers};
 use quorate_machine::stalls::Stalls;
 use quorate_model::loss::Suspicion;
@@ -14,13 +14,13 @@ use quorate_os as os;
 use quorate_pgclient::commit_waits::CommitWaits;
 use quorate_pgclient::overrides::{self, RoleAndDatabase};
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{self, LookError, PrimaryLook, StandbyLook};
+use quorate_pgclient::sql::{self, PrimaryPoll, QueryError, StandbyPoll};
 use quorate_pgdata::settings::sync_setting;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::durability::{Doubt, Sample, Scope, Wrong};
+use super::durability::{DurabilityWarning, Sample, Scope, Wrong};
 use super::exempt::ExemptRoles;
 use super::monitored::{confirmed, own_settings};
 use super::sync_active::SyncActivation;
@@ -59,13 +59,13 @@ pub(crate) struct SettingsMonitor {
     /// Replaces `Setup::unsynchronised` after a reload.
     pub(crate) reloaded: Option<watch::Receiver<Option<Unsynchronised>>>,
     unmonitored: Unmonitored,
-    doubt: Doubt,
+    durability_warning: DurabilityWarning,
     taken_up: SyncActivation,
     /// Whether enough standbys have the WAL that predates the synchronous set.
     backing: CatchUp,
     stalls: Stalls,
     /// Unsafe values that sessions started with on this standby. The sessions survive a promotion.
-    standing: Doubt,
+    standing: DurabilityWarning,
     /// The commits that the policy excludes from the data-loss assessment.
     outside: ExemptRoles,
     sampled: Sampled,
@@ -88,7 +88,7 @@ impl SettingsMonitor {
     /// Loads the state saved by an earlier agent process.
     pub(crate) fn recall(&mut self, setup: &Setup) {
         let mut lost = vec![];
-        self.doubt = load(setup, WARNING_FILE, &mut lost);
+        self.durability_warning = load(setup, WARNING_FILE, &mut lost);
         self.standing = load(setup, STANDING, &mut lost);
         self.outside = load(setup, OUTSIDE, &mut lost);
         self.unconfirmed = load(setup, CANCELLED, &mut lost);
@@ -96,11 +96,11 @@ impl SettingsMonitor {
         self.taken_up = SyncActivation::recalled(open || !lost.is_empty());
         if !lost.is_empty() {
             let sight = Sample { wrong: lost, ..Sample::default() };
-            self.doubt.see(&sight);
+            self.durability_warning.see(&sight);
             // A standby clears `doubt` once it streams, but `standing` lasts as long as its
             // sessions.
             self.standing.see(&sight);
-            save(setup, WARNING_FILE, &self.doubt);
+            save(setup, WARNING_FILE, &self.durability_warning);
             save(setup, STANDING, &self.standing);
             save(setup, OUTSIDE, &self.outside);
             save(setup, CANCELLED, &self.unconfirmed);
@@ -150,7 +150,7 @@ impl SettingsMonitor {
             own_log: false,
             ..Wrong::default()
         }];
-        self.doubt.see(&Sample { wrong, ..Sample::default() });
+        self.durability_warning.see(&Sample { wrong, ..Sample::default() });
     }
 
     pub(crate) fn unsynchronised(&self, setup: &Setup) -> Unsynchronised {
@@ -166,13 +166,13 @@ impl SettingsMonitor {
         report: &mut Report,
         excluded: Vec<String>,
     ) {
-        let found = match (self.doubt.suspicion(), self.unconfirmed.warning()) {
+        let found = match (self.durability_warning.suspicion(), self.unconfirmed.warning()) {
             (Some(one), Some(other)) => {
                 Some(Suspicion { why: message!("{}; {}", other.why, one.why), ..one })
             }
             (one, other) => one.or(other),
         };
-        if found != report.resource.doubt {
+        if found != report.resource.durability_warning {
             match found.as_ref().map(|f| &f.why) {
                 Some(why) => tracing::warn!("durability warning: {why}"),
                 None => tracing::info!("durability warning cleared"),
@@ -180,8 +180,9 @@ impl SettingsMonitor {
         }
         // Without a warning the file is the same in every epoch, so a promotion needs no disk
         // write.
-        let is_warning = self.doubt.why().is_some();
-        let kept = if is_warning { self.doubt.clone() } else { Doubt::default() };
+        let is_warning = self.durability_warning.why().is_some();
+        let kept =
+            if is_warning { self.durability_warning.clone() } else { DurabilityWarning::default() };
         let text = serde_json::to_string(&kept).unwrap_or_default();
         let path = setup.state_dir.join(WARNING_FILE);
         let before = std::fs::read_to_string(&path).unwrap_or_default();
@@ -192,9 +193,9 @@ impl SettingsMonitor {
             // Not fatal: the voters also persist the warning.
             tracing::error!("{}: {error}", path.display());
         }
-        report.resource.doubt = found;
+        report.resource.durability_warning = found;
         report.facts.strain.late_poll =
-            self.doubt.is_late_poll() && self.unconfirmed.warning().is_none();
+            self.durability_warning.is_late_poll() && self.unconfirmed.warning().is_none();
         report.resource.excluded = excluded;
     }
 
@@ -213,11 +214,11 @@ impl SettingsMonitor {
     /// promotion, even if another agent process completes it.
     fn inherit_sessions(&mut self, setup: &Setup, report: &mut Report, excluded: Vec<String>) {
         let standing = std::mem::take(&mut self.standing);
-        self.doubt.inherit(&standing);
+        self.durability_warning.inherit(&standing);
         self.publish_durability_warning(setup, report, excluded);
         // The warning now lives in `WARNING_FILE` and with the voters.
         if standing.why().is_some() {
-            save(setup, STANDING, &Doubt::default());
+            save(setup, STANDING, &DurabilityWarning::default());
         }
     }
 
@@ -273,7 +274,7 @@ impl SettingsMonitor {
         self.log = ServerLog::from_promotion();
         (self.counted, self.hides_warnings) = (0, false);
         self.locate_server_log(setup, connection).await;
-        self.doubt.go_on(epoch);
+        self.durability_warning.go_on(epoch);
         self.warn_if_sync_inactive(sync);
         self.inherit_sessions(setup, report, self.outside.names());
     }
@@ -285,11 +286,12 @@ impl SettingsMonitor {
         setup: &Setup,
         report: &mut Report,
         sync: &SyncSet,
-        poll: &PrimaryLook,
+        poll: &PrimaryPoll,
     ) {
         let k = sync.k.max(setup.synchronous_standbys);
         let (wrong, _) = own_settings(&poll.guarded.own, k, &self.unsynchronised(setup));
-        if !wrong.is_empty() && self.doubt.see(&Sample { wrong, ..Sample::default() }) {
+        if !wrong.is_empty() && self.durability_warning.see(&Sample { wrong, ..Sample::default() })
+        {
             self.publish_durability_warning(setup, report, report.resource.excluded.clone());
         }
     }
@@ -306,7 +308,7 @@ impl SettingsMonitor {
         known: [&str; 2],
         first: bool,
     ) {
-        self.doubt.epoch = epoch;
+        self.durability_warning.epoch = epoch;
         if first && !known.contains(&found) {
             let what = format!(
                 "synchronous_standby_names was {found:?} instead of {:?} when the agent restarted",
@@ -318,7 +320,7 @@ impl SettingsMonitor {
                 own_log: false,
                 ..Wrong::default()
             }];
-            self.doubt.see(&Sample { wrong, ..Sample::default() });
+            self.durability_warning.see(&Sample { wrong, ..Sample::default() });
         }
         self.inherit_sessions(setup, report, report.resource.excluded.clone());
     }
@@ -330,7 +332,7 @@ impl SettingsMonitor {
         setup: &Setup,
         connection: &mut Connection,
         report: &mut Report,
-        poll: &StandbyLook,
+        poll: &StandbyPoll,
     ) {
         // The saved state applies even if the query fails.
         self.publish_standby_warning(setup, report);
@@ -355,8 +357,8 @@ impl SettingsMonitor {
     /// is then either on that primary or discarded.
     pub(crate) fn note_streaming(&mut self, setup: &Setup, report: &mut Report) {
         self.note_unconfirmed(setup, report, Unconfirmed::default());
-        if self.doubt.why().is_some() {
-            self.doubt = Doubt::default();
+        if self.durability_warning.why().is_some() {
+            self.durability_warning = DurabilityWarning::default();
             self.publish_durability_warning(setup, report, vec![]);
         }
     }
@@ -368,12 +370,12 @@ impl SettingsMonitor {
         setup: &Setup,
         report: &mut Report,
         liveness: &LivenessMonitor,
-        error: &LookError,
+        error: &QueryError,
     ) {
         let Some(ok) = liveness.write_ok() else { return };
         let alive = ok.max(liveness.progress.last());
 
-        if self.unmonitored.miss(os::now(), error, alive, &mut self.doubt) {
+        if self.unmonitored.miss(os::now(), error, alive, &mut self.durability_warning) {
             let excluded = report.resource.excluded.clone();
             self.publish_durability_warning(setup, report, excluded);
         }
@@ -386,7 +388,7 @@ impl SettingsMonitor {
         connection: &mut Connection,
         report: &mut Report,
         sync: &SyncSet,
-        poll: &PrimaryLook,
+        poll: &PrimaryPoll,
         (wrong, listed): (Vec<Wrong>, &[String]),
     ) {
         let open = self.is_open(sync);
@@ -408,9 +410,9 @@ impl SettingsMonitor {
             save(setup, OUTSIDE, &self.outside);
         }
         let excluded = self.outside.names();
-        let sight = waited_for(connection, self.doubt.waits_for(), &sight).await;
+        let sight = waited_for(connection, self.durability_warning.waits_for(), &sight).await;
 
-        if self.unmonitored.answer(poll, &sight, &mut self.doubt)
+        if self.unmonitored.answer(poll, &sight, &mut self.durability_warning)
             || excluded != report.resource.excluded
         {
             self.publish_durability_warning(setup, report, excluded);
@@ -435,14 +437,14 @@ impl SettingsMonitor {
         setup: &Setup,
         (connection, report): (&mut Connection, &mut Report),
         sync: &SyncSet,
-        rest: &Rest,
-        poll: &PrimaryLook,
+        idle: &Idle,
+        poll: &PrimaryPoll,
         surveyed: Option<Timestamp>,
     ) {
         // While idle this can be skipped: a reload or a log rotation ends the idle state.
         let asked = self.logging_at;
         let mut logged = 0;
-        if os::now().since(asked) >= LOGGING_INTERVAL && !rest.is_on() || surveyed > Some(asked) {
+        if os::now().since(asked) >= LOGGING_INTERVAL && !idle.is_on() || surveyed > Some(asked) {
             self.read_messages(setup, connection).await;
             logged = self.locate_server_log(setup, connection).await;
         }
@@ -552,11 +554,11 @@ mod tests {
     fn an_emptied_synchronous_set_is_a_warning_across_restarts_until_the_node_streams() {
         let root = tempfile::tempdir().unwrap();
         let setup = Setup::sample(root.path(), 15);
-        let warns = |found| restart(&setup, found).1.resource.doubt.is_some();
+        let warns = |found| restart(&setup, found).1.resource.durability_warning.is_some();
         assert_eq!(["old", "new", "", "new"].map(warns), [false, false, true, true]);
         let (mut monitor, mut report) = restart(&setup, "new");
         monitor.note_streaming(&setup, &mut report);
-        assert!(report.resource.doubt.is_none() && !warns("new"));
+        assert!(report.resource.durability_warning.is_none() && !warns("new"));
     }
 
     #[test]
@@ -568,9 +570,12 @@ mod tests {
         [false, true].into_iter().for_each(|has_new| stalled.see(Lsn(5), Lsn(2), has_new));
         monitor.note_unconfirmed(&setup, &mut report, stalled);
         let (mut monitor, mut report) = restart(&setup, "new");
-        assert_eq!(report.resource.doubt.as_ref().map(|warning| warning.own_log), Some(false));
+        assert_eq!(
+            report.resource.durability_warning.as_ref().map(|warning| warning.own_log),
+            Some(false)
+        );
         monitor.note_streaming(&setup, &mut report);
-        assert!(restart(&setup, "new").1.resource.doubt.is_none());
+        assert!(restart(&setup, "new").1.resource.durability_warning.is_none());
     }
 
     #[test]
@@ -579,7 +584,9 @@ mod tests {
             let root = tempfile::tempdir().unwrap();
             let setup = Setup::sample(root.path(), 15);
             std::fs::write(setup.state_dir.join(name), "{").unwrap();
-            assert!(restart(&setup, "new").1.resource.doubt.unwrap().why.contains(name));
+            assert!(
+                restart(&setup, "new").1.resource.durability_warning.unwrap().why.contains(name)
+            );
         }
     }
 

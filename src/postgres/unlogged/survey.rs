@@ -13,7 +13,7 @@ use quorate_model::unlogged::Files;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::LookError;
+use quorate_pgclient::sql::QueryError;
 use tokio::sync::{Mutex, watch};
 
 use super::pages::{self, Method};
@@ -21,9 +21,9 @@ use super::{database_directories, names_in, relations};
 
 /// The most tables that are named.
 const LISTED_MAX: usize = 3;
-/// The least time between two surveys. They also take at most one part in `REST_FACTOR` of the time.
+/// The least time between two surveys. They also take at most one part in `PAUSE_FACTOR` of the time.
 const INTERVAL: Span = Span::secs(1);
-const REST_FACTOR: u64 = 200;
+const PAUSE_FACTOR: u64 = 200;
 /// How long names and sizes are reused while the same files have data.
 const NAMES_INTERVAL: Span = Span::secs(30);
 /// A directory's time of change is too coarse to show a second change this soon.
@@ -155,7 +155,7 @@ async fn add_named(
     database: &str,
     sizes: &BTreeMap<String, u64>,
     tables: &mut Unlogged,
-) -> Result<(), LookError> {
+) -> Result<(), QueryError> {
     let session = Session::connect_to(config, database).await?;
     for row in session.query(SEQUENCES, &[]).await? {
         tables.largest.push((row.get(0), database.into(), 0));
@@ -240,7 +240,7 @@ impl Surveyor {
         // Reading the names is rare, and must not delay the next look at the files.
         let has_named = survey.named.as_ref().map(|(.., at)| *at) != named;
         let rest =
-            if has_named { Span::ZERO } else { Span(os::now().since(began).0 * REST_FACTOR) };
+            if has_named { Span::ZERO } else { Span(os::now().since(began).0 * PAUSE_FACTOR) };
         *due = began + rest.clamp(INTERVAL, NAMES_INTERVAL);
     }
 }

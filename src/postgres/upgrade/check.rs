@@ -88,13 +88,13 @@ impl Site<'_> {
     /// Leaves a new cluster in `self.new`, which is empty if this is a plan's check.
     pub(crate) async fn survey(&self) -> Survey {
         let mut found = Survey::default();
-        let last = self.look(&mut found).await.err().map(|why| why.to_string());
+        let last = self.observe(&mut found).await.err().map(|why| why.to_string());
         found.obstacles = found.obstacles.iter().chain(&last).map(|text| shown(text)).collect();
         found
     }
 
     /// An error is an obstacle that rules out the remaining checks.
-    async fn look(&self, found: &mut Survey) -> Result {
+    async fn observe(&self, found: &mut Survey) -> Result {
         let data_dir = &self.postgres.data_dir;
         found.major = directory::data_major(data_dir).ok_or("it has no data")?;
         if found.major >= self.to {

@@ -53,21 +53,21 @@ impl RouterFacts {
             (Some(_), false) => {
                 Err("this node holds the lease, but its database is not writable".into())
             }
-            (None, true) if self.unmanaged.is_some() => self.looked_at(now),
+            (None, true) if self.unmanaged.is_some() => self.require_recent_check(now),
             (None, _) => Err("this node does not hold the lease".into()),
         }
     }
 
-    fn looked_at(&self, now: Timestamp) -> Held {
-        let age = now.since(self.looked);
-        if self.looked == Timestamp(0) || age > HEALTH_CHECK_AGE_MAX {
+    fn require_recent_check(&self, now: Timestamp) -> Held {
+        let age = now.since(self.checked);
+        if self.checked == Timestamp(0) || age > HEALTH_CHECK_AGE_MAX {
             return Err("no recent health check: the database's state is unknown".into());
         }
         Ok(())
     }
 
     fn runs(&self, now: Timestamp) -> Held {
-        self.looked_at(now)?;
+        self.require_recent_check(now)?;
         if self.standby || self.writable {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl RouterFacts {
     }
 
     fn standby(&self, now: Timestamp, asked: &Asked) -> Held {
-        self.looked_at(now)?;
+        self.require_recent_check(now)?;
         if !self.standby {
             return Err(format!("the database is not a standby: {}", self.state));
         }
@@ -222,7 +222,7 @@ mod tests {
         RouterFacts {
             at: NOW,
             turns_within: Span::secs(5),
-            looked: NOW,
+            checked: NOW,
             held_until: Some(NOW + Span::millis(1)),
             writable: true,
             state: "primary",
@@ -233,7 +233,7 @@ mod tests {
         RouterFacts {
             at: NOW,
             turns_within: Span::secs(5),
-            looked: NOW,
+            checked: NOW,
             standby: true,
             state: "standby",
             follows: Some(NodeId::new("node-1")),
@@ -319,8 +319,8 @@ mod tests {
         assert_eq!(lag(&unreported, NOW), (200, 503));
         let parted = RouterFacts { replayed: at(2, 1_000), ..standby() };
         assert_eq!(lag(&parted, NOW), (200, 503), "another history has other numbers");
-        let heard_long_ago = RouterFacts { looked: NOW + Span::secs(11), ..standby() };
-        assert_eq!(lag(&heard_long_ago, NOW + Span::secs(11)), (200, 503));
+        let seen_long_ago = RouterFacts { checked: NOW + Span::secs(11), ..standby() };
+        assert_eq!(lag(&seen_long_ago, NOW + Span::secs(11)), (200, 503));
         assert_eq!(lag(&standby(), NOW + Span::secs(6)), (503, 503), "no recent health check");
         assert_eq!(code(&standby(), "/health", NOW + Span::secs(6)), 503);
         assert_eq!(code(&standby(), "/liveness", NOW), 200);

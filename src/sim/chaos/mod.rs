@@ -319,8 +319,8 @@ fn play(
     // After a fallback, the last commits may have been on a host that is now broken or reinstalled.
     let falls_back = !cluster.protection.is_default();
     let numbers = if falls_back { vec![] } else { sync_count_faults(seed, &cluster) };
-    let doubted = !missettings.is_empty() || !numbers.is_empty();
-    let meddled = doubted
+    let had_warning = !missettings.is_empty() || !numbers.is_empty();
+    let meddled = had_warning
         || meddling.iter().any(|(_, f)| {
             matches!(f, Fault::ReplaceData(..) | Fault::MoveData(_) | Fault::PromoteByHand(_))
         });
@@ -397,7 +397,7 @@ fn play(
         // together with every copy known to have the acknowledged writes.
         let lost = world.hosts.iter().filter(|h| h.node.role != Role::Witness && !h.db.has_data);
         let copy_lost = lost.count() > k;
-        if (doubted || copy_lost || falls_back) && !world.is_whole() {
+        if (had_warning || copy_lost || falls_back) && !world.is_whole() {
             world.walked.decisions += 1;
             world.operator_recovers(RECOVERY_MAX);
             world.wait_until_whole(world.now + RECOVERY_MAX);
@@ -537,11 +537,13 @@ impl World {
 
     /// The operator readmits non-voting nodes one at a time, rotating among them in case one fails.
     fn readmit(&mut self) {
-        let strangers = self.non_voters();
-        let turn =
-            usize::try_from(self.now.0 / 5_000_000_000).unwrap_or(0) % strangers.len().max(1);
-        if let Some(host) =
-            strangers.get(turn).copied().filter(|_| self.now.0 % 1_000_000_000 < 100_000_000)
+        let unknown_identities = self.non_voters();
+        let turn = usize::try_from(self.now.0 / 5_000_000_000).unwrap_or(0)
+            % unknown_identities.len().max(1);
+        if let Some(host) = unknown_identities
+            .get(turn)
+            .copied()
+            .filter(|_| self.now.0 % 1_000_000_000 < 100_000_000)
         {
             self.inject(&Fault::Node(Membership::Readmit, vec![Whom::Node(self.name(host))]));
         }

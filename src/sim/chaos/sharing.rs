@@ -149,7 +149,7 @@ impl World {
             clippy::cast_sign_loss,
             reason = "a capacity is a bounded positive number"
         )]
-        let room: u64 = data
+        let space: u64 = data
             .iter()
             .filter(|h| !drained.contains(&self.name(**h)))
             .map(|h| self.hosts[*h].node.capacity as u64)
@@ -159,9 +159,9 @@ impl World {
         let serves = |h: usize| self.hosts[h].answers() && self.hosts[h].db.primary;
         let carried: u64 =
             data.iter().copied().chain(broken.filter(|b| serves(*b))).map(units).sum();
-        if carried < demand.min(room) {
+        if carried < demand.min(space) {
             return Some(format!(
-                "{carried} of {demand} units are served, with capacity for {room}"
+                "{carried} of {demand} units are served, with capacity for {space}"
             ));
         }
         if broken.is_none() && !self.is_converged() {

@@ -3,11 +3,11 @@
 
 use quorate_machine::Goal;
 use quorate_model::injected_bugs::{Bug, planted};
-use quorate_model::loss::{FenceRung, LossAccount, Suspicion};
+use quorate_model::loss::{FenceRung, LossAssessment, Suspicion};
 use quorate_model::observation::ResourceState;
 use quorate_model::outlook::{IfDied, Then};
 use quorate_model::view::{ClusterState, ClusterView, Verdict};
-use quorate_model::words::PartName;
+use quorate_model::wording::PartName;
 use quorate_model::{Lsn, NodeId, Span, SyncSet, Timestamp};
 
 use super::oracle::Ack;
@@ -42,7 +42,7 @@ pub(crate) fn wrong_setting(db: &Database) -> Option<Suspicion> {
     let wrong = [
         (db.wrong.commit, "synchronous_commit = off", true),
         (
-            db.wrong.names.filter(|_| !planted(Bug::TrustsItsOrder)),
+            db.wrong.names.filter(|_| !planted(Bug::TrustsItsSetting)),
             "synchronous_standby_names = ''",
             false,
         ),
@@ -56,7 +56,7 @@ pub(crate) fn wrong_setting(db: &Database) -> Option<Suspicion> {
 /// Updates the durability warning at a health check. It starts with an unsafe setting on a primary.
 /// It ends when enough synchronous standbys have the WAL written before the fix, or when this node
 /// follows another primary.
-pub(crate) fn doubt(
+pub(crate) fn durability_warning(
     before: Option<(Suspicion, Option<Lsn>)>,
     db: &Database,
     follows: bool,
@@ -135,7 +135,7 @@ impl World {
             .hosts
             .iter()
             .filter(|h| {
-                !h.stray
+                !h.rogue
                     && !h.db.is_manual
                     && [SYSTEM, UPGRADED].contains(&h.db.system)
                     && h.db.has_data
@@ -169,7 +169,7 @@ impl World {
             let seen = format!(
                 "{} was promoted with the fence \"{}\" while the database of {} accepts writes",
                 self.name(host),
-                fence.map_or("", FenceRung::words),
+                fence.map_or("", FenceRung::describe),
                 self.name(other)
             );
             self.oracle.broken(self.now, TRUTHFUL, seen);
@@ -210,14 +210,14 @@ impl World {
         };
         let nobody = !self.hosts.iter().any(|h| h.accepts_writes() || opened(h));
         for plane in 0..self.planes.len() {
-            let looks = self.planes[plane].is_up() && !self.planes[plane].is_paused();
+            let polls = self.planes[plane].is_up() && !self.planes[plane].is_paused();
             let since = self.planes[plane].writerless_since.unwrap_or(self.now);
             let since = since.max(self.writable_at);
-            self.planes[plane].writerless_since = (nobody && looks).then_some(since);
-            if !looks {
+            self.planes[plane].writerless_since = (nobody && polls).then_some(since);
+            if !polls {
                 (self.planes[plane].unbacked_since, self.planes[plane].denied_since) = (None, None);
             }
-            if looks {
+            if polls {
                 self.check_recovery_options(plane);
                 if self.has_several_writers() {
                     continue;
@@ -257,7 +257,7 @@ impl World {
             wrong.push(format!("{text} CRITICAL: {}", view.why));
         }
         if let Some(run) = &view.run
-            && matches!(run.rpo, Some(LossAccount::None { .. }))
+            && matches!(run.rpo, Some(LossAssessment::None { .. }))
             && run.body.to.node.as_str() == self.oracle.newest().who
             && self.oracle.newest().missing > 0
         {
@@ -269,7 +269,7 @@ impl World {
         }
         let mut unbacked_since = None;
         if let IfDied::Judged(death) = &view.outlook.if_primary_died
-            && let Then::Promotes { loss: LossAccount::None { .. }, to, .. } = &death.then
+            && let Then::Promotes { loss: LossAssessment::None { .. }, to, .. } = &death.then
             && let Some(missing) = self.would_be_missing(&death.node)
         {
             let since = self.planes[plane].unbacked_since.unwrap_or(self.now);
@@ -310,7 +310,7 @@ impl World {
         // CRITICAL is correct in two cases: the primary has no confirmed lease and acknowledges
         // only until the last one expires, or it has a durability warning.
         let holding = node.report.as_ref().and_then(|r| r.holding.as_ref())?;
-        let warning = holding.doubt.why != holding.doubt.inherited;
+        let warning = holding.durability_warning.why != holding.durability_warning.inherited;
         let acks = self.now.since(writer.acked_at) <= SCREENS && !writer.db.is_manual;
         (reported && acks && !warning && view.state == ClusterState::Critical).then_some(&node.node)
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::{Epoch, Lsn, Member, Span, Timestamp};
 use serde::Serialize;
 
@@ -181,7 +181,7 @@ impl Oracle {
         now: Timestamp,
         who: &str,
         db: &Database,
-        assessment: Option<&LossAccount>,
+        assessment: Option<&LossAssessment>,
         (fence, lease): (Option<FenceRung>, Span),
     ) {
         // This host was paused after it won, and another node won since. The newer primary answers
@@ -202,18 +202,18 @@ impl Oracle {
         let bytes = missing.len() as u64 * crate::node::database::WRITE_BYTES;
         let covered = match assessment {
             // The time in which a host was paused does not count.
-            Some(LossAccount::Unknown { estimate: Some(estimate), .. }) => {
+            Some(LossAssessment::Unknown { estimate: Some(estimate), .. }) => {
                 let gaps =
                     missing.windows(2).map(|two| two[1].at.since(two[0].at).min(Span::millis(200)));
                 Span(gaps.map(|gap| gap.0).sum())
                     <= estimate.lag + quorate_model::estimate::SAMPLE_AGE_MAX + lease
             }
-            Some(LossAccount::Unknown { .. }) => true,
-            Some(LossAccount::AtMost { bytes: most, .. }) => bytes <= *most,
-            Some(LossAccount::None { .. }) | None => missing.is_empty(),
+            Some(LossAssessment::Unknown { .. }) => true,
+            Some(LossAssessment::AtMost { bytes: most, .. }) => bytes <= *most,
+            Some(LossAssessment::None { .. }) | None => missing.is_empty(),
         };
         if !covered {
-            let message = assessment.map_or("own WAL only".to_owned(), LossAccount::short);
+            let message = assessment.map_or("own WAL only".to_owned(), LossAssessment::short);
             let first = missing.first().map_or(0, |a| a.write);
             let seen = format!(
                 "{who} was promoted without {} acknowledged writes (first {first}); data-loss \

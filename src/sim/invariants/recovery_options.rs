@@ -3,11 +3,11 @@
 //! operator would send them.
 
 use quorate_engine::{Engine, Input};
-use quorate_model::recovery::{Act, WayOut};
-use quorate_model::request::PersonOrder;
+use quorate_model::recovery::{Act, RecoveryOption};
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::{ClusterState, ClusterView, Phase};
 use quorate_model::{Span, WallTime};
-use quorate_presentation::recovery_reasons::{sentence, words};
+use quorate_presentation::recovery_reasons::{describe, sentence};
 use serde::{Deserialize, Serialize};
 
 use crate::world::{OPERATOR, World};
@@ -23,7 +23,8 @@ pub struct Walked {
     /// States that were not healthy.
     pub states: u64,
     /// Recovery options that were tried in those states.
-    pub ways: u64,
+    #[serde(rename = "ways")]
+    pub options: u64,
     /// How many of those options were commands.
     pub orders: u64,
     /// Runs that needed an operator's decision to recover.
@@ -33,7 +34,7 @@ pub struct Walked {
 impl std::ops::AddAssign for Walked {
     fn add_assign(&mut self, other: Self) {
         self.states += other.states;
-        self.ways += other.ways;
+        self.options += other.options;
         self.orders += other.orders;
         self.decisions += other.decisions;
     }
@@ -57,7 +58,7 @@ impl World {
             self.planes[plane].waits_since = None;
             return;
         }
-        let options = view.phase.ways_out.clone();
+        let options = view.phase.recovery_options.clone();
         self.walked.states += 1;
         let mut wrong = vec![];
         let only_waits = options.iter().all(|w| w.act == Act::Wait);
@@ -65,12 +66,12 @@ impl World {
         let waits_since = (only_waits && !runs).then(|| since.unwrap_or(self.now));
         if options.is_empty() || since.is_some_and(|since| self.now.since(since) > PASSES) {
             let what = if options.is_empty() { "no recovery option" } else { "only waiting" };
-            let named: Vec<String> = options.iter().map(|w| words(w).to_string()).collect();
+            let named: Vec<String> = options.iter().map(|w| describe(w).to_string()).collect();
             let named = named.join("; ");
             wrong.push(format!("{what}: {}: {}: {named}", view.phase.phase.word(), view.why));
         }
         for option in &options {
-            self.walked.ways += 1;
+            self.walked.options += 1;
             self.walked.orders += u64::from(option.act.command().is_some());
             if let Err(why) = tries(&judged, option, wall) {
                 wrong
@@ -88,16 +89,17 @@ impl World {
     pub(crate) fn operator_takes_recovery_option(&mut self, before: usize) -> Option<String> {
         let plane = (0..self.planes.len()).find(|p| self.planes[*p].is_up())?;
         let view = self.planes[plane].engine()?.view();
-        let takes = |w: &&WayOut| {
+        let takes = |w: &&RecoveryOption| {
             matches!(
                 w.act,
                 Act::Propose(_) | Act::Execute { .. } | Act::Acknowledge | Act::Readmit { .. }
             )
         };
-        let options: Vec<&WayOut> = view.phase.ways_out.iter().filter(takes).collect();
+        let options: Vec<&RecoveryOption> =
+            view.phase.recovery_options.iter().filter(takes).collect();
         let option = (*options.get(before % options.len().max(1))?).clone();
         self.fact(OPERATOR, 0, format!("takes a recovery option: {}", sentence(&option)));
-        let named = words(&option).to_string();
+        let named = describe(&option).to_string();
         match option.act {
             Act::Propose(what) => {
                 self.operator_proposes(what);
@@ -107,7 +109,7 @@ impl World {
             }
             Act::Execute { ref plan, .. } => self.operator_approves(plane, plan),
             Act::Acknowledge => {
-                self.operator_requests(PersonOrder::Acknowledge { reason: "simulated".into() });
+                self.operator_requests(OperatorRequest::Acknowledge { reason: "simulated".into() });
             }
             Act::Readmit { ref node } => {
                 let host = self.index(node)?;
@@ -136,13 +138,13 @@ fn is_steady(view: &ClusterView) -> bool {
 }
 
 /// Checks that the plane would accept this option's request now, and execute its plan.
-fn tries(engine: &Engine, option: &WayOut, wall: WallTime) -> Result<(), String> {
+fn tries(engine: &Engine, option: &RecoveryOption, wall: WallTime) -> Result<(), String> {
     let Act::Propose(what) = &option.act else { return engine.would_take(option) };
     let mut copy = engine.clone();
-    let order = PersonOrder::Propose(what.clone());
+    let instruction = OperatorRequest::Propose(what.clone());
     // Do not advance time: a later state has its own recovery options.
     let now = engine.snapshot().at + Span(1);
-    let _ = copy.handle(now, wall, Input::Person { who: OPERATOR.into(), order });
+    let _ = copy.handle(now, wall, Input::Operator { who: OPERATOR.into(), instruction });
     if copy.snapshot().run.is_some() {
         // The plane has just started a role change automatically.
         return Ok(());

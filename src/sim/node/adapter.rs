@@ -2,7 +2,7 @@
 
 use quorate_machine::{Goal, Manner, Upstream};
 use quorate_model::injected_bugs::{Bug, planted};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::{
     Checkpoint, Found, ResourceState, Setback, StopEvidence, WriteProof,
 };
@@ -114,7 +114,7 @@ impl World {
             killed,
             remaining: 0,
             final_position: end.map(|end| Position { lsn: Lsn(end.lsn.0 - record), ..end }),
-            looked: String::new(),
+            checked: String::new(),
         };
         (agent.resource.writable, agent.resource.ended) = (false, false);
         agent.resource.position = end;
@@ -203,7 +203,7 @@ impl World {
             if !self.hosts[host].db.running {
                 self.note_stopped(host, "not started: another cluster's data", 0, None);
                 if let Some(agent) = &mut self.hosts[host].agent {
-                    agent.resource.deaf = true;
+                    agent.resource.receives_no_wal = true;
                     agent.resource.stopped = None;
                 }
             }
@@ -215,7 +215,7 @@ impl World {
         }
         if self.hosts[host].db.running && self.hosts[host].db.primary {
             // Neither a role left from earlier nor a manually opened timeline is trusted.
-            self.hosts[host].stray |= self.hosts[host].db.is_manual;
+            self.hosts[host].rogue |= self.hosts[host].db.is_manual;
             self.kill_by_identity(host);
             self.note_stopped(host, "ran as primary without a lease", 1, None);
             self.fail(host, "the server ran as primary without a lease and was stopped");
@@ -240,7 +240,7 @@ impl World {
             }
             (_, Some(upstream)) => {
                 let position = self.hosts[host].db.position();
-                let apart = self.hosts[host].stray || self.hosts[host].unknown_log;
+                let apart = self.hosts[host].rogue || self.hosts[host].unknown_log;
                 if known.is_some_and(|h| apart || !h.continues(position)) {
                     if self.source(host, upstream).is_none() {
                         return self.fail(host, "the rebuild source is unreachable");
@@ -273,7 +273,7 @@ impl World {
             return self.fail(host, "could not start: input/output error");
         }
         if let Some(agent) = &mut self.hosts[host].agent {
-            agent.resource.deaf = upstream.is_none();
+            agent.resource.receives_no_wal = upstream.is_none();
         }
         if task == Task::Starting {
             if !has_data {
@@ -286,7 +286,7 @@ impl World {
             if let Some(agent) = &mut self.hosts[host].agent {
                 agent.resource.stopped = None;
                 agent.resource.writable = false;
-                agent.resource.deaf = false;
+                agent.resource.receives_no_wal = false;
             }
             return self.next_step(host, Task::Begin, Span::millis(5));
         }
@@ -328,7 +328,7 @@ impl World {
         }
         self.hosts[host].unknown_log = !self.is_known_log(host);
         let position = self.hosts[host].db.position();
-        let apart = self.hosts[host].stray || self.hosts[host].unknown_log;
+        let apart = self.hosts[host].rogue || self.hosts[host].unknown_log;
         let forked = known.is_some_and(|h| apart || !h.continues(position));
         if forked && upstream.is_some_and(|u| self.source(host, u).is_some()) {
             return begin_rebuild(self, host, 250, 1_200);
@@ -362,7 +362,7 @@ impl World {
     /// WAL that the source has flushed.
     fn rebuild(&mut self, host: usize, source: usize) {
         let from = self.hosts[source].db.clone();
-        let rogue = self.hosts[host].stray;
+        let rogue = self.hosts[host].rogue;
         let known = self.is_known_log(host);
         let db = &mut self.hosts[host].db;
         // A rogue primary is cloned, because its timeline number may collide with a real one.
@@ -386,7 +386,7 @@ impl World {
         db.cut_log(from.flushed);
         db.flushed = db.end;
         self.hosts[host].durable_log = self.hosts[host].db.end;
-        (self.hosts[host].stray, self.hosts[host].unknown_log) = (false, false);
+        (self.hosts[host].rogue, self.hosts[host].unknown_log) = (false, false);
         let here = &mut self.hosts[host];
         if let Some(agent) = &mut here.agent {
             agent.rebuilt_over = here.durable_record.data.print;
@@ -455,7 +455,7 @@ impl World {
         // have accepted.
         let overridden = self.hosts[host].record.unknown_accepted;
         let assessment = assessment.or_else(|| {
-            overridden.then(|| LossAccount::unknown("voters were removed by override"))
+            overridden.then(|| LossAssessment::unknown("voters were removed by override"))
         });
         let db = self.hosts[host].db.clone();
         self.oracle.promoted(
@@ -501,7 +501,7 @@ impl World {
     fn is_known_log(&self, host: usize) -> bool {
         let here = &self.hosts[host];
         let mark = &here.durable_record.data;
-        let Some(had) = mark.print.filter(|_| !mark.pardoned && !planted(Bug::AnyLog)) else {
+        let Some(had) = mark.print.filter(|_| !mark.pardoned && !planted(Bug::AnyWal)) else {
             return true;
         };
         here.agent.as_ref().is_some_and(|agent| agent.rebuilt_over == Some(had))
@@ -514,13 +514,13 @@ impl World {
         let (db, Some(had)) = (&here.db, here.durable_record.data.print) else { return };
         let stands_by = db.running && !db.primary;
         let comparable = stands_by && db.history.continues(had.at) && db.flushed >= had.at.lsn;
-        if here.compared == db.starts || !comparable || planted(Bug::AnyLog) {
+        if here.compared == db.starts || !comparable || planted(Bug::AnyWal) {
             return;
         }
         here.compared = db.starts;
         let differs = db.print(had.at.lsn).is_some_and(|fingerprint| fingerprint.hash != had.hash);
         let differs = differs || here.unknown_log;
-        here.stray |= differs && !here.durable_record.data.pardoned;
+        here.rogue |= differs && !here.durable_record.data.pardoned;
     }
 
     /// Stops a rogue primary immediately: a database that is writable although the goal is not
@@ -549,7 +549,8 @@ impl World {
         };
         // A manually started standby is not adopted, because it lacks the agent's settings.
         let strange = db.is_manual && !db.primary && agent.task == Task::Settled;
-        if !db.running || !(db.primary && !allowed || strange) || planted(Bug::LeavesStrays) {
+        if !db.running || !(db.primary && !allowed || strange) || planted(Bug::LeavesRoguePrimaries)
+        {
             return;
         }
         let (how, what) = if strange {
@@ -561,7 +562,7 @@ impl World {
         } else {
             ("ran writable without a lease", "the database accepted writes without a lease")
         };
-        self.hosts[host].stray |= !strange;
+        self.hosts[host].rogue |= !strange;
         self.kill_by_identity(host);
         self.note_stopped(host, how, 1, None);
         let at = self.wall();

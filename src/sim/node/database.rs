@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_model::{LogPrint, Lsn, Position, Span, TimelineHistory, Timestamp};
+use quorate_model::{Lsn, Position, Span, TimelineHistory, Timestamp, WalFingerprint};
 
 /// One WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -228,7 +228,7 @@ impl Database {
     }
 
     /// Fingerprint of the WAL just before `at`.
-    pub(crate) fn print(&self, at: Lsn) -> Option<LogPrint> {
+    pub(crate) fn print(&self, at: Lsn) -> Option<WalFingerprint> {
         use std::hash::{DefaultHasher, Hash as _, Hasher as _};
         let before = self.log.partition_point(|e| e.end <= at);
         let last = self.log.get(before.checked_sub(1)?)?;
@@ -236,7 +236,7 @@ impl Database {
         let page = self.log.get(before.saturating_sub(64)..before)?;
         page.iter().for_each(|e| (e.end, e.write).hash(&mut hasher));
         let at = Position { timeline: last.timeline, lsn: at };
-        Some(LogPrint { at, hash: hasher.finish() })
+        Some(WalFingerprint { at, hash: hasher.finish() })
     }
 
     /// The flushed WAL from `start` on.

@@ -57,7 +57,7 @@ pub(crate) struct Agent {
     /// The database's rebuild count when the process started.
     pub(crate) rebuilt: u64,
     /// The WAL fingerprint from before the last rebuild, which the current WAL need not match.
-    pub(crate) rebuilt_over: Option<quorate_model::LogPrint>,
+    pub(crate) rebuilt_over: Option<quorate_model::WalFingerprint>,
     /// Unexpected changes that the agent has detected.
     pub(crate) found: Vec<Found>,
     /// The running job, and when it ends.
@@ -138,7 +138,7 @@ pub(crate) struct Host {
     /// last returned.
     pub(crate) manual_change_at: Timestamp,
     /// The cause of the durability warning, and the LSN that standbys must acknowledge to clear it.
-    pub(crate) doubt: Option<(Suspicion, Option<Lsn>)>,
+    pub(crate) durability_warning: Option<(Suspicion, Option<Lsn>)>,
     /// The synchronous set in use, the server's start count, and the end of WAL when the set took
     /// effect. The LSN is `None` once the set has acknowledged it.
     pub(crate) backing: Option<(BackedSet, u64, Option<Lsn>)>,
@@ -149,7 +149,7 @@ pub(crate) struct Host {
     /// When a write was last acknowledged to a client.
     pub(crate) acked_at: Timestamp,
     /// Its database was found writable without a lease, and was not rebuilt since.
-    pub(crate) stray: bool,
+    pub(crate) rogue: bool,
     /// The WAL could not be matched to this node's fingerprint at the last server start.
     pub(crate) unknown_log: bool,
     /// The server start count at which the WAL fingerprint was last compared.
@@ -201,12 +201,12 @@ impl Host {
             resumed_at: Timestamp(0),
             loose: false,
             manual_change_at: Timestamp(0),
-            doubt: None,
+            durability_warning: None,
             backing: None,
             confirming: None,
             reported_at: Timestamp(0),
             acked_at: Timestamp(0),
-            stray: false,
+            rogue: false,
             unknown_log: false,
             compared: 0,
             asked: String::new(),

@@ -121,8 +121,8 @@ impl World {
         }
         let beat = self.random.span(Span::ZERO, self.conditions.heartbeat);
         self.after(beat, Event::Beat { host, born });
-        let look = self.random.span(Span::millis(1), HEALTH_CHECK_INTERVAL);
-        self.after(look, Event::Look { host, born });
+        let observe = self.random.span(Span::millis(1), HEALTH_CHECK_INTERVAL);
+        self.after(observe, Event::ServerPoll { host, born });
         self.perform(host, output);
         self.sync_saved_state(host);
         self.agent_done(host);
@@ -177,7 +177,7 @@ impl World {
     /// thread and keeps checking for a rogue primary.
     pub(super) fn defer_event(&mut self, host: usize, event: Event, until: Timestamp) {
         let mut at = until;
-        if let Event::Look { born, .. } = &event
+        if let Event::ServerPoll { born, .. } = &event
             && self.agent(host, *born).is_some()
         {
             self.stop_rogue_primary(host);
@@ -191,7 +191,7 @@ impl World {
             return;
         }
         let jitter = self.random.below(2_000_000);
-        self.after(HEALTH_CHECK_INTERVAL + Span(jitter), Event::Look { host, born });
+        self.after(HEALTH_CHECK_INTERVAL + Span(jitter), Event::ServerPoll { host, born });
         self.keep_alive(host);
         self.stop_rogue_primary(host);
         self.apply_adapter_bugs(host);
@@ -236,8 +236,8 @@ impl World {
         let answers = db.running && !db.hung && !hidden;
         agent.resource.data = DataFound {
             system: db.has_data.then_some(db.system),
-            line: db.has_data.then(|| db.history.clone()),
-            stray: here.stray,
+            history: db.has_data.then(|| db.history.clone()),
+            rogue: here.rogue,
             flushed: answers.then_some(Position { timeline: db.history.timeline, lsn: db.flushed }),
             print: answers.then(|| db.print(db.flushed)).flatten(),
             rebuilt: db.rebuilt - agent.rebuilt,
@@ -246,8 +246,13 @@ impl World {
         let of_a_primary = matches!(&agent.goal.1,
             Goal::Standby { upstream: Some(u), .. } if u.history.is_some());
         let follows = db.running && !db.primary && agent.following.is_some() && of_a_primary;
-        here.doubt = crate::invariants::checks::doubt(here.doubt.take(), db, follows);
-        agent.resource.doubt = here.doubt.as_ref().map(|(what, _)| what.clone());
+        here.durability_warning = crate::invariants::checks::durability_warning(
+            here.durability_warning.take(),
+            db,
+            follows,
+        );
+        agent.resource.durability_warning =
+            here.durability_warning.as_ref().map(|(what, _)| what.clone());
         if answers {
             // The position of a standby without fsync cannot be trusted.
             let counts = db.primary || db.wrong.fsync.is_none();
@@ -370,7 +375,7 @@ impl World {
 
     pub(super) fn agent_ordered(&mut self, to: usize, plane: usize, command: Command) {
         let authority = access::check_order(
-            &command.order,
+            &command.instruction,
             (self.policy.strategy, self.policy.max_loss_bytes),
             &self.allowlist,
             self.wall(),
@@ -379,7 +384,8 @@ impl World {
         let now = here.clock(self.now);
         here.asked.clone_from(&command.id);
         let Some(agent) = &mut here.agent else { return };
-        let (output, outcome) = agent.machine.order(now, command.order, authority);
+        let (output, outcome) =
+            agent.machine.receive_instruction(now, command.instruction, authority);
         let Some(took) = self.perform(to, output) else { return };
         let place = self.plane_place(plane);
         if let Some(at) = self.net.stream(self.now, &mut self.random, to, place, Carries::Calls) {
@@ -394,7 +400,7 @@ impl World {
     /// must not be sent.
     pub(super) fn perform(&mut self, host: usize, output: Output) -> Option<Span> {
         let mut took = INPUT_PROCESSING_TIME;
-        let rests = output.persist.is_some();
+        let is_idle = output.persist.is_some();
         if let Some(record) = output.persist {
             if let Some(agent) = &mut self.hosts[host].agent {
                 agent.unsaved = Some(record);
@@ -406,7 +412,7 @@ impl World {
         }
         let agent = self.hosts[host].agent.as_mut()?;
         agent.machine.note_done();
-        (agent.is_saved() || !rests).then_some(took)
+        (agent.is_saved() || !is_idle).then_some(took)
     }
 
     /// Saves the pending record. If the disk is full, the record is kept for a retry.
@@ -537,7 +543,7 @@ impl World {
         agent.step += 1;
         agent.task = Task::Begin;
         agent.resource.failure.clear();
-        agent.resource.deaf = false;
+        agent.resource.receives_no_wal = false;
         let (born, step) = (agent.born, agent.step);
         let at = agent.busy_until.max(self.now + INPUT_PROCESSING_TIME);
         self.queue.push(at, Event::Step { host, born, step });
@@ -775,7 +781,7 @@ impl World {
             peers: (0..names.len()).filter(|i| *i != host).map(probe).collect(),
             armed: agent.machine.armed(),
             shares: agent.machine.shares().cloned(),
-            rooms: vec![],
+            disks: vec![],
             certificates: vec![],
             beside: String::new(),
             other_manager: None,

@@ -112,7 +112,7 @@ fn one_rejection_ends_a_request_and_a_withdrawal_frees_it() {
     let again = site.propose("ann", switchover("node-2")).unwrap();
     assert_eq!(site.request().missing(), 1, "bob's approval was for the first digest");
     site.approve("bob", &again).unwrap();
-    site.order("ann", PersonOrder::Dismiss { plan: again, reason: "later".into() }).unwrap();
+    site.submit("ann", OperatorRequest::Dismiss { plan: again, reason: "later".into() }).unwrap();
     assert_eq!(site.records(rules::APPROVAL_ENDED)[0].data["notify"][0], "bob");
     site.propose("ann", switchover("node-3")).unwrap();
 }
@@ -191,7 +191,7 @@ fn break_glass_runs_a_failover_alone_and_opens_a_review() {
     let mut site = Site::manual();
     let planned = site.propose("cat", switchover("node-2")).unwrap();
     assert_refused(site.break_glass("cat", &planned), "only to a failover");
-    site.order("cat", PersonOrder::Dismiss { plan: planned, reason: "test".into() }).unwrap();
+    site.submit("cat", OperatorRequest::Dismiss { plan: planned, reason: "test".into() }).unwrap();
     let plan = site.lose_primary();
     assert_refused(site.break_glass("ann", &plan), "no role that break_glass");
     site.break_glass("cat", &plan).unwrap();
@@ -251,7 +251,7 @@ fn readers_and_unknown_identities_change_nothing() {
         assert_refused(site.propose(who, switchover("node-2")), "lacks the permission");
         assert_refused(site.start(who, "primary-failure", &[]), "lacks the permission");
         assert_refused(
-            site.order(who, PersonOrder::Verify { reason: "x".into() }),
+            site.submit(who, OperatorRequest::Verify { reason: "x".into() }),
             "lacks the permission",
         );
     }
@@ -318,25 +318,25 @@ fn a_drain_moves_no_traffic_to_the_reserve_without_an_approval() {
           {node_id: b, hostname: b, region: eu-central-1, role: primary, share: 50, capacity: 50, service_port: 80},
           {node_id: c, hostname: c, region: eu-central-1, role: secondary, service_port: 80}]}";
     let mut site = Site::of(cluster, MANUAL, RBAC, Library::default());
-    let drain = |node: &str| PersonOrder::Drain { node: node.into(), reason: Some("r".into()) };
-    assert_refused(site.order("olga", drain("a")), "to the reserve c, which needs an approval");
-    site.order("olga", drain("b")).unwrap();
+    let drain = |node: &str| OperatorRequest::Drain { node: node.into(), reason: Some("r".into()) };
+    assert_refused(site.submit("olga", drain("a")), "to the reserve c, which needs an approval");
+    site.submit("olga", drain("b")).unwrap();
 }
 
 #[test]
 fn no_request_puts_a_long_text_in_the_audit_log() {
     let mut site = Site::manual();
     let reason = "x".repeat(100_000);
-    for order in [
-        PersonOrder::Hold { lasts: Some(Span::secs(60)), reason: reason.clone() },
-        PersonOrder::Drain { node: "node-2".into(), reason: Some(reason.clone()) },
-        PersonOrder::Drain { node: reason.as_str().into(), reason: None },
+    for instruction in [
+        OperatorRequest::Hold { lasts: Some(Span::secs(60)), reason: reason.clone() },
+        OperatorRequest::Drain { node: "node-2".into(), reason: Some(reason.clone()) },
+        OperatorRequest::Drain { node: reason.as_str().into(), reason: None },
     ] {
         assert_refused(
-            site.order("cat", order.clone()),
+            site.submit("cat", instruction.clone()),
             "has 100000 characters; the limit is 1000",
         );
-        assert!(site.order("vic", order).is_err());
+        assert!(site.submit("vic", instruction).is_err());
     }
     let refusals = site.records(rules::REQUEST_REFUSED);
     let longest = refusals.iter().map(|record| serde_json::to_string(record).unwrap().len()).max();

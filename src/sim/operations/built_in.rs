@@ -223,13 +223,16 @@ fn a_run_goes_on_when_the_primary_that_it_waits_for_returns() {
 fn a_task_is_not_done_while_the_cluster_contradicts_it() {
     let text =
         "{id: r, title: R, steps: [{id: a, task: Drain it., expect: 'nodes.exists(n, n.drained)'},
-        {id: b, action: {order: restart, node: node-3}}]}";
+        {id: b, action: {instruction: restart, node: node-3}}]}";
     let runbook = quorate_runbook::Runbook::parse(std::path::Path::new("r.yaml"), text).unwrap();
     let mut site = Site::new(MANUAL, RBAC, Library::of([runbook]));
     site.start("ann", "r", &[]).unwrap();
     assert_refused(site.input("ann", done()), "step a is not done yet");
-    site.order("ann", PersonOrder::Drain { node: "node-2".into(), reason: Some("work".into()) })
-        .unwrap();
+    site.submit(
+        "ann",
+        OperatorRequest::Drain { node: "node-2".into(), reason: Some("work".into()) },
+    )
+    .unwrap();
     site.input("ann", done()).unwrap();
     site.input("ann", request()).unwrap();
     assert_eq!(site.records(quorate_model::rules::RESTARTED).len(), 1);

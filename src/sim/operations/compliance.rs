@@ -46,7 +46,7 @@ fn each_kind_of_copy_can_break_a_country_rule() {
         let undeclared =
             survey.flows().into_iter().find(|flow| flow.name == "receiver other").unwrap();
         assert!(undeclared.not_measured.contains("region"));
-        quorate_model::words::joined(survey.violations(), "; ")
+        quorate_model::wording::joined(survey.violations(), "; ")
     };
     let moved = |from, to| found(&good.replace(from, to), "aes", true, 0);
     assert_eq!(found(good, "aes", true, 0), "");
@@ -115,7 +115,7 @@ fn critical_drift_blocks_a_switchover_but_not_a_failover() {
     site.approve("bob", &plan).unwrap();
     site.controller().drift = Some("fsync differs".into());
     assert_refused(site.execute("ann", &plan), "critical drift");
-    site.order("ann", PersonOrder::Dismiss { plan, reason: "drift".into() }).unwrap();
+    site.submit("ann", OperatorRequest::Dismiss { plan, reason: "drift".into() }).unwrap();
     assert_refused(site.propose("ann", Proposal::default()), "critical drift");
     let plan = site.lose_primary();
     site.approve("bob", &plan).unwrap();

@@ -7,7 +7,7 @@ use quorate_incident::{Ledger, postmortem};
 use quorate_model::drill::DrillRequest;
 use quorate_model::history::Configuration;
 use quorate_model::incident::{Findings, Incident, IncidentRequest, IncidentStatus};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::record::ChainedRecord;
 use quorate_model::resilience::{Hint, Returns};
 use quorate_model::view::ClusterState;
@@ -77,7 +77,7 @@ fn close(id: &str) -> IncidentRequest {
 fn the_last_restore_test_is_the_one_that_failed_after_one_that_passed() {
     let site = Site::automatic();
     let mut ledger = site.ledger();
-    let verification = quorate_model::backup::BackupTask::Verify.words();
+    let verification = quorate_model::backup::BackupTask::Verify.describe();
     for (rule, text, has_passed) in [
         (quorate_model::rules::BACKUP, format!("node-2 completed {verification}: fine"), true),
         (
@@ -120,7 +120,7 @@ fn an_automatic_failover_is_one_incident_from_first_sign_to_review() {
         ("inc-1", IncidentStatus::Open, ClusterState::Critical)
     );
     assert!(
-        matches!(open.loss, Some(LossAccount::None { .. })) && open.plans.len() == 1,
+        matches!(open.loss, Some(LossAssessment::None { .. })) && open.plans.len() == 1,
         "{open:?}"
     );
     let outage = open.outage(site.0.wall());
@@ -234,9 +234,9 @@ fn five_degraded_minutes_open_an_incident_unless_the_node_is_drained() {
     for drained in [false, true] {
         let mut site = Site::automatic();
         if drained {
-            site.order(
+            site.submit(
                 "ann",
-                PersonOrder::Drain { node: "node-3".into(), reason: Some("work".into()) },
+                OperatorRequest::Drain { node: "node-3".into(), reason: Some("work".into()) },
             )
             .unwrap();
         }

@@ -27,7 +27,7 @@ use quorate_messages::{CallReply, CallRequest};
 use quorate_model::approval::{RequestView, break_glass_digest};
 use quorate_model::plan::Proposal;
 use quorate_model::record::Record;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::rules::RuleId;
 use quorate_model::runbook::{RunbookRequest, RunbookRun, StepInput};
 use quorate_model::view::{ClusterView, Outcome};
@@ -153,12 +153,12 @@ impl Site {
         self.0.plane_request(0, who, &request)
     }
 
-    fn order(&mut self, who: &str, order: PersonOrder) -> Result<CallReply, NotDone> {
-        self.send(who, CallRequest::Order(order))
+    fn submit(&mut self, who: &str, instruction: OperatorRequest) -> Result<CallReply, NotDone> {
+        self.send(who, CallRequest::Operate(instruction))
     }
 
     fn propose(&mut self, who: &str, proposal: Proposal) -> Result<Digest, NotDone> {
-        self.order(who, PersonOrder::Propose(proposal))?;
+        self.submit(who, OperatorRequest::Propose(proposal))?;
         Ok(self.request().plan)
     }
 
@@ -185,7 +185,8 @@ impl Site {
         let expires = self.0.wall() + Span::secs(900);
         let approval = key(who).approve(signed, who, "go", expires).unwrap();
         let demoted = self.view().last_primary.unwrap().to_string();
-        self.order(who, PersonOrder::Execute { plan: plan.clone(), demoted, approval }).map(drop)
+        self.submit(who, OperatorRequest::Execute { plan: plan.clone(), demoted, approval })
+            .map(drop)
     }
 
     fn execute(&mut self, who: &str, plan: &Digest) -> Result<(), NotDone> {

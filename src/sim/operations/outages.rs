@@ -6,7 +6,7 @@ use quorate_incident::{Incidents, Observation};
 use quorate_model::incident::Incident;
 use quorate_model::message::Message;
 use quorate_model::plan::{PlanKind, Proposal, StepKind};
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::route::{RouteState, RouteStatus};
 use quorate_model::view::{ClusterState, ClusterView, RunView};
 use quorate_model::{Span, WallTime};
@@ -17,7 +17,10 @@ fn healthy_view_and_switchover() -> (ClusterView, RunView) {
     let cluster = quorate_config::cluster::parse(Path::new("c"), scenario::CLUSTER).unwrap();
     let policy = quorate_config::policy::parse(Path::new("p"), scenario::POLICY, &cluster).unwrap();
     let warm = WarmCluster::new(&cluster, &policy, &Conditions::default(), 1, false);
-    (warm.view(), warm.carry_out(PersonOrder::Propose(Proposal::default())).unwrap().1.run.unwrap())
+    (
+        warm.view(),
+        warm.carry_out(OperatorRequest::Propose(Proposal::default())).unwrap().1.run.unwrap(),
+    )
 }
 
 /// Observes a cluster with one route at the given seconds, and returns its incident. If the route has

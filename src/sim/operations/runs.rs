@@ -83,11 +83,11 @@ fn a_check_needs_its_whole_period_and_an_unknown_value_is_not_true() {
   - {id: unknown, check: {that: cluster.outage_ms < 1000, timeout: 3s}}
   - {id: last, task: Look., remind: 30s}",
     );
-    let hold = |lasts| PersonOrder::Hold { lasts, reason: "test".into() };
+    let hold = |lasts| OperatorRequest::Hold { lasts, reason: "test".into() };
     for (lasts, wait) in
         [(Some(Span::secs(600)), 4_000), (None, 500), (Some(Span::secs(600)), 4_800)]
     {
-        site.order("ann", hold(lasts)).unwrap();
+        site.submit("ann", hold(lasts)).unwrap();
         site.pass(Span::millis(wait));
         assert_eq!(site.step(), "held");
     }

@@ -87,8 +87,8 @@ fn a_hold_postpones_a_runbook_until_it_is_overdue_but_not_a_check() {
     let mut site = Site::scheduled(&format!(
         "{DRILL}, start_within_s: 60}}, {{name: drift, cron: '*/5 * * * *', run: drift_check}}"
     ));
-    let hold = |lasts| PersonOrder::Hold { lasts, reason: "work".into() };
-    site.order("ann", hold(Some(Span::secs(3_600)))).unwrap();
+    let hold = |lasts| OperatorRequest::Hold { lasts, reason: "work".into() };
+    site.submit("ann", hold(Some(Span::secs(3_600)))).unwrap();
     let due = site.until_due();
     assert_eq!(site.tend(due).current.unwrap().state, JobState::Postponed);
     assert_eq!(site.controller().jobs_for_the_plane().len(), 1);
@@ -98,7 +98,7 @@ fn a_hold_postpones_a_runbook_until_it_is_overdue_but_not_a_check() {
         ["drills scheduled", "recovery tests"].map(|item| site.readiness(item)),
         [Readiness::NotMet; 2]
     );
-    site.order("ann", hold(None)).unwrap();
+    site.submit("ann", hold(None)).unwrap();
     assert_eq!(site.tend(due + Span::secs(62)).current.unwrap().state, JobState::Running);
     assert_eq!(site.records(rules::JOB_NOTICE).len(), 2, "for the operators and the approvers");
     site.pass(Span::secs(5));

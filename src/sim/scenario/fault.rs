@@ -5,7 +5,7 @@ use std::rc::Rc;
 use quorate_engine::{Input, RefusedRequest};
 use quorate_lease::VoterRecord;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::topology::{Cluster, Role};
 use quorate_model::{Incarnation, Member, NodeId, Span};
 
@@ -188,7 +188,7 @@ pub(crate) enum Fault {
     /// The operator moves traffic off these nodes of a multi-writer cluster.
     Drain(Vec<Whom>),
     /// The operator drains these hosts (true) or undrains them (false).
-    Rest(Vec<Whom>, bool),
+    Idle(Vec<Whom>, bool),
     /// The operator requests a restart of these standbys' servers.
     RestartServer(Vec<Whom>),
     /// The operator requests and confirms a failback.
@@ -196,7 +196,7 @@ pub(crate) enum Fault {
     /// The operator requests that the former primary resume.
     Resume,
     /// The operator takes the first recovery option shown.
-    WayOut,
+    RecoveryOption,
     /// The operator adds, removes or readmits a node.
     Node(Membership, Vec<Whom>),
     /// The operator dismisses the pending plan.
@@ -216,7 +216,7 @@ pub(crate) enum Fault {
     /// This user sends a request without permission; true if the identity is unknown.
     RefusedRequest(String, bool),
     /// Sets how long the operator takes to confirm plans; `None` if no operator is present.
-    Person(Option<Span>),
+    Operator(Option<Span>),
 }
 
 /// A change to the voter set.
@@ -260,7 +260,7 @@ impl Fault {
             | Fault::LyingDisk(w)
             | Fault::CorruptDisk(w)
             | Fault::Drain(w)
-            | Fault::Rest(w, _)
+            | Fault::Idle(w, _)
             | Fault::RestartServer(w)
             | Fault::Node(_, w)
             | Fault::Override(w)
@@ -335,7 +335,7 @@ impl World {
                 self.unplayed.push(format!(
                     "event {}: {}: matches no node of this cluster",
                     line + 1,
-                    self.words(&fault)
+                    self.describe(&fault)
                 ));
             }
             self.inject(&fault);
@@ -344,7 +344,7 @@ impl World {
 
     /// Applies a fault and adds it to the event log.
     pub(crate) fn inject(&mut self, fault: &Fault) {
-        let text = self.words(fault);
+        let text = self.describe(fault);
         self.fact("script", 0, text);
         match fault {
             Fault::KillDatabase(whom) => self.on_hosts(whom, Self::kill_database),
@@ -436,17 +436,20 @@ impl World {
                     ..Proposal::default()
                 });
             }
-            Fault::Rest(whom, rests) => {
+            Fault::Idle(whom, is_idle) => {
                 for host in self.hosts_of(whom) {
-                    let reason = rests.then(|| "simulated".into());
-                    self.operator_requests(PersonOrder::Drain { node: self.name(host), reason });
+                    let reason = is_idle.then(|| "simulated".into());
+                    self.operator_requests(OperatorRequest::Drain {
+                        node: self.name(host),
+                        reason,
+                    });
                 }
             }
             Fault::RestartServer(whom) => {
                 for host in self.hosts_of(whom) {
                     let node = self.name(host);
                     let reason = "simulated".into();
-                    self.operator_requests(PersonOrder::Restart { node, reason });
+                    self.operator_requests(OperatorRequest::Restart { node, reason });
                 }
             }
             Fault::Drain(whom) => {
@@ -456,7 +459,7 @@ impl World {
             Fault::Resume => {
                 self.operator_proposes(Proposal { resume: true, ..Proposal::default() })
             }
-            Fault::WayOut => {
+            Fault::RecoveryOption => {
                 let _ = self.operator_takes_recovery_option(0);
             }
             Fault::Failback => {
@@ -469,14 +472,14 @@ impl World {
             Fault::Hold(lasts) => {
                 let lasts = *lasts;
                 let reason = "simulated".into();
-                self.operator_requests(PersonOrder::Hold { lasts, reason });
+                self.operator_requests(OperatorRequest::Hold { lasts, reason });
             }
             Fault::Acknowledge => {
-                self.operator_requests(PersonOrder::Acknowledge { reason: "simulated".into() })
+                self.operator_requests(OperatorRequest::Acknowledge { reason: "simulated".into() })
             }
             Fault::Verify => {
                 self.verify_asked_at = Some(self.now);
-                self.operator_requests(PersonOrder::Verify { reason: "simulated".into() });
+                self.operator_requests(OperatorRequest::Verify { reason: "simulated".into() });
             }
             Fault::Override(whom) => {
                 let gone = self.hosts_of(whom);
@@ -490,16 +493,16 @@ impl World {
             Fault::FleetSuspects(why) => {
                 (0..PLANES).for_each(|p| self.plane_input(p, Input::Fleet(why.clone())))
             }
-            Fault::RefusedRequest(who, stranger) => {
+            Fault::RefusedRequest(who, unknown_identity) => {
                 let refused = RefusedRequest {
                     who: who.clone(),
-                    stranger: *stranger,
+                    unknown_identity: *unknown_identity,
                     asked: "a plan".into(),
                     why: "not permitted by the allowlist".into(),
                 };
                 (0..PLANES).for_each(|p| self.plane_input(p, Input::Refused(refused.clone())));
             }
-            Fault::Person(after) => self.approve_after = *after,
+            Fault::Operator(after) => self.approve_after = *after,
         }
     }
 
@@ -646,7 +649,7 @@ impl World {
         let here = &mut self.hosts[host];
         here.db = crate::node::database::Database::empty();
         here.durable_log = quorate_model::Lsn(0);
-        here.stray = false;
+        here.rogue = false;
         // Once every disk has been wiped, no node can know that anything was ever written.
         self.oracle.forgiven |= self.hosts.iter().all(|h| h.record.voters.is_none());
         self.note_all_gone();
@@ -701,7 +704,7 @@ impl World {
         self.places(whom).into_iter().map(name).collect::<Vec<_>>().join(", ")
     }
 
-    fn words(&self, fault: &Fault) -> String {
+    fn describe(&self, fault: &Fault) -> String {
         let n = |whom: &[Whom]| self.names(whom);
         match fault {
             Fault::KillDatabase(w) => format!("the database of {} is killed", n(w)),
@@ -792,12 +795,12 @@ impl World {
             }
             Fault::Node(Membership::Readmit, w) => format!("an operator readmits {}", n(w)),
             Fault::Drain(w) => format!("an operator moves traffic off {}", n(w)),
-            Fault::Rest(w, true) => format!("an operator drains {}", n(w)),
-            Fault::Rest(w, false) => format!("an operator undrains {}", n(w)),
+            Fault::Idle(w, true) => format!("an operator drains {}", n(w)),
+            Fault::Idle(w, false) => format!("an operator undrains {}", n(w)),
             Fault::RestartServer(w) => format!("an operator restarts the server of {}", n(w)),
             Fault::Failback => "an operator requests a failback".into(),
             Fault::Resume => "an operator requests that the former primary resume".into(),
-            Fault::WayOut => "an operator takes the first recovery option".into(),
+            Fault::RecoveryOption => "an operator takes the first recovery option".into(),
             Fault::Dismiss => "an operator dismisses the pending plan".into(),
             Fault::Acknowledge => "an operator acknowledges the incident".into(),
             Fault::Hold(Some(lasts)) => format!("an operator sets a hold for {lasts}"),
@@ -812,8 +815,8 @@ impl World {
             }
             Fault::FleetSuspects(why) => format!("the fleet guard suspects the observer: {why}"),
             Fault::RefusedRequest(who, _) => format!("{who} sends a request without permission"),
-            Fault::Person(Some(after)) => format!("an operator confirms plans after {after}"),
-            Fault::Person(None) => "no operator is present".into(),
+            Fault::Operator(Some(after)) => format!("an operator confirms plans after {after}"),
+            Fault::Operator(None) => "no operator is present".into(),
         }
     }
 }

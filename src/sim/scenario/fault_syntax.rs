@@ -93,7 +93,8 @@ pub(crate) enum Written {
     RestartServer(String),
     Failback,
     Resume,
-    WayOut,
+    #[serde(rename = "way_out")]
+    RecoveryOption,
     Dismiss,
     Acknowledge,
     Verify,
@@ -102,13 +103,14 @@ pub(crate) enum Written {
     FleetSuspects(String),
     RefusedRequest {
         by: String,
-        #[serde(default)]
-        stranger: bool,
+        #[serde(rename = "stranger", default)]
+        unknown_identity: bool,
     },
     AddNode(String),
     RemoveNode(String),
     ReadmitNode(String),
-    Person {
+    #[serde(rename = "person")]
+    Operator {
         #[serde(default)]
         confirms_after: Option<String>,
     },
@@ -218,26 +220,28 @@ impl Written {
                 Fault::Switchover(to.map(who).transpose()?, accept_unknown_loss)
             }
             Written::Drain(w) => Fault::Drain(who(w)?),
-            Written::DrainHost(w) => Fault::Rest(who(w)?, true),
-            Written::UndrainHost(w) => Fault::Rest(who(w)?, false),
+            Written::DrainHost(w) => Fault::Idle(who(w)?, true),
+            Written::UndrainHost(w) => Fault::Idle(who(w)?, false),
             Written::Hold(lasts) => Fault::Hold(Some(span(&lasts)?)),
             Written::EndHold => Fault::Hold(None),
             Written::RestartServer(w) => Fault::RestartServer(who(w)?),
             Written::Failback => Fault::Failback,
             Written::Resume => Fault::Resume,
-            Written::WayOut => Fault::WayOut,
+            Written::RecoveryOption => Fault::RecoveryOption,
             Written::Dismiss => Fault::Dismiss,
             Written::Acknowledge => Fault::Acknowledge,
             Written::Verify => Fault::Verify,
             Written::Override(w) => Fault::Override(who(w)?),
             Written::History(w) => Fault::History(who(w)?),
             Written::FleetSuspects(why) => Fault::FleetSuspects(why),
-            Written::RefusedRequest { by, stranger } => Fault::RefusedRequest(by, stranger),
+            Written::RefusedRequest { by, unknown_identity } => {
+                Fault::RefusedRequest(by, unknown_identity)
+            }
             Written::AddNode(w) => Fault::Node(Membership::Add, who(w)?),
             Written::RemoveNode(w) => Fault::Node(Membership::Remove, who(w)?),
             Written::ReadmitNode(w) => Fault::Node(Membership::Readmit, who(w)?),
-            Written::Person { confirms_after } => {
-                Fault::Person(confirms_after.map(|t| span(&t)).transpose()?)
+            Written::Operator { confirms_after } => {
+                Fault::Operator(confirms_after.map(|t| span(&t)).transpose()?)
             }
         })
     }

@@ -178,7 +178,7 @@ impl World {
         self.hosts[host].durable_log = self.hosts[host].db.end;
         // A server that is being started opens data other than what the agent had checked.
         let starting = self.hosts[host].agent.as_ref().is_some_and(|a| a.task == Task::Starting);
-        (self.hosts[host].stray, self.hosts[host].unknown_log) = (starting, false);
+        (self.hosts[host].rogue, self.hosts[host].unknown_log) = (starting, false);
         if with == Replacement::OlderHost {
             self.forget_votes(host);
             self.restart_machine(host);
@@ -242,7 +242,7 @@ impl World {
         let (starts, rebuilt, wrong) = (db.starts, db.rebuilt, db.wrong);
         *db = Database { starts, rebuilt, wrong, ..Database::empty() };
         self.hosts[host].durable_log = Lsn(0);
-        self.hosts[host].stray = false;
+        self.hosts[host].rogue = false;
         self.note_all_gone();
     }
 

@@ -33,8 +33,8 @@ struct File {
     policy: Option<String>,
     #[serde(default)]
     run_for: Option<Spanned<String>>,
-    #[serde(default)]
-    person_confirms_after: Option<Spanned<String>>,
+    #[serde(rename = "person_confirms_after", default)]
+    operator_confirms_after: Option<Spanned<String>>,
     #[serde(default)]
     needs: Vec<Spanned<String>>,
     #[serde(default)]
@@ -73,7 +73,7 @@ pub(crate) enum Expectation {
     /// No record carries this rule.
     NotRule(u16),
     /// A record's text contains this.
-    Says(String),
+    Shows(String),
     /// A node's share of the traffic in the newest shares that any agent keeps, in units.
     Share(Whom, u64),
     /// All standbys stream from the primary and all nodes vote. In a multi-writer cluster: all
@@ -91,7 +91,7 @@ pub struct Scenario {
     /// Duration of the run; `None` runs until the cluster is idle.
     pub(crate) run_for: Option<Span>,
     /// Time that the operator takes to confirm a plan; `None` if no operator is present.
-    pub(crate) person_confirms_after: Option<Span>,
+    pub(crate) operator_confirms_after: Option<Span>,
     /// Requirements on the cluster, as written and as parsed.
     pub needs: Vec<(String, Need)>,
     /// What happens when, counted from the end of the warm-up.
@@ -216,7 +216,7 @@ pub fn parse(path: &Path, text: &str, cluster: &Cluster) -> Result<Scenario, Pro
         name: file.scenario.value.clone(),
         story: file.story,
         run_for: file.run_for.as_ref().map(time).transpose()?,
-        person_confirms_after: file.person_confirms_after.as_ref().map(time).transpose()?,
+        operator_confirms_after: file.operator_confirms_after.as_ref().map(time).transpose()?,
         needs,
         events,
         expect,
@@ -241,7 +241,7 @@ fn expectation(text: &str, nodes: &[NodeId], regions: &[String]) -> Result<Expec
             let units = units.parse().map_err(|_| format!("{units:?} is not a number of units"))?;
             Expectation::Share(Whom::parse(node, nodes, regions)?, units)
         }
-        Some(("says", words)) => Expectation::Says(words.to_owned()),
+        Some(("says", words)) => Expectation::Shows(words.to_owned()),
         Some(("epochs", n)) => {
             Expectation::Epochs(n.parse().map_err(|_| format!("{n:?} is not a number of epochs"))?)
         }

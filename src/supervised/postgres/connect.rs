@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_config::conninfo::Conninfo;
 use quorate_pgclient::remote::Remote;
 use quorate_pgclient::session::Session;
-use quorate_pgclient::sql::{CANNOT_CONNECT_NOW, LookError};
+use quorate_pgclient::sql::{CANNOT_CONNECT_NOW, QueryError};
 use quorate_pgdata::passfile;
 use quorate_wire::{libpq_tls, outbound};
 use secrecy::ExposeSecret as _;
@@ -46,10 +46,10 @@ impl From<String> for Failure {
     }
 }
 
-impl From<LookError> for Failure {
-    fn from(error: LookError) -> Self {
+impl From<QueryError> for Failure {
+    fn from(error: QueryError) -> Self {
         // Its own text has hints for an agent.
-        let LookError::Answered { code, message } = error else { return error.to_string().into() };
+        let QueryError::Answered { code, message } = error else { return error.to_string().into() };
         let cause = match &*code {
             CANNOT_CONNECT_NOW => Cause::Down,
             code if code == SqlState::INVALID_PASSWORD.code() => Cause::WrongPassword,
@@ -65,7 +65,7 @@ impl From<tokio_postgres::Error> for Failure {
         use std::io::ErrorKind::{ConnectionRefused, NotFound};
         let source = std::error::Error::source(&error).and_then(|source| source.downcast_ref());
         let kind = source.map(std::io::Error::kind);
-        let failure = Self::from(LookError::from(error));
+        let failure = Self::from(QueryError::from(error));
         match (kind, &*failure.why) {
             (Some(ConnectionRefused | NotFound), _) => Self { cause: Cause::Down, ..failure },
             // The driver has no type for it.

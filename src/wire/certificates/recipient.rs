@@ -43,7 +43,7 @@ impl Recipient {
     }
 
     pub fn describe(&self, has_opted_in: bool) -> Description {
-        self.own.look();
+        self.own.observe();
         Description {
             plane: None,
             has_opted_in,

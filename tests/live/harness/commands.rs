@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::WallTime;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::view::ClusterView;
 use quorate_os as os;
 use serde_json::Value;
@@ -78,7 +78,8 @@ impl Cluster {
         let key = self.identity.approval_key.as_ref().unwrap();
         let key = std::fs::read_to_string(key).unwrap();
         let key = quorate_access::ApprovalKey::from_hex(&key).unwrap();
-        let order = |order| self.runtime.block_on(self.client.call(&CallRequest::Order(order)));
+        let request =
+            |request| self.runtime.block_on(self.client.call(&CallRequest::Operate(request)));
         let end = Instant::now() + Duration::from_secs(60);
         let mut last = String::new();
         loop {
@@ -88,12 +89,12 @@ impl Cluster {
             if view.primary.as_ref().is_some_and(|p| p.as_str() != from) {
                 return;
             }
-            let propose = PersonOrder::Propose(Proposal {
+            let propose = OperatorRequest::Propose(Proposal {
                 reason: "its server is lost".into(),
                 accept_unknown_loss: true,
                 ..Proposal::default()
             });
-            let (digest, plan) = match order(propose) {
+            let (digest, plan) = match request(propose) {
                 Ok(CallReply::Plan { digest, plan }) => (digest, plan),
                 other => {
                     last = format!("{other:?}");
@@ -104,7 +105,10 @@ impl Cluster {
             let approval =
                 key.approve(digest.clone(), &self.identity.name, "lost", expires).unwrap();
             let demoted = plan.demoted().map_or(String::new(), |n| n.as_str().into());
-            last = format!("{:?}", order(PersonOrder::Execute { plan: digest, demoted, approval }));
+            last = format!(
+                "{:?}",
+                request(OperatorRequest::Execute { plan: digest, demoted, approval })
+            );
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::harness::ledger::{Acknowledged, is_proved, received};
 const ARRIVES_MAX: Duration = Duration::from_secs(5);
 
 /// An uninterrupted period in which the forecast is zero data loss.
-struct Said {
+struct Sentence {
     primary: NodeId,
     epoch: Epoch,
     since: Instant,
@@ -24,12 +24,12 @@ struct Said {
 
 pub struct Foreseen {
     ports: BTreeMap<String, u16>,
-    said: Option<Said>,
+    reported: Option<Sentence>,
 }
 
 impl Foreseen {
     pub fn new(ports: BTreeMap<String, u16>) -> Self {
-        Self { ports, said: None }
+        Self { ports, reported: None }
     }
 
     /// Checks the current forecast against the latest acknowledged write; returns any violation.
@@ -39,15 +39,15 @@ impl Foreseen {
         newest: Option<Acknowledged>,
     ) -> Option<String> {
         let Some(primary) = spared(view) else {
-            self.said = None;
+            self.reported = None;
             return None;
         };
         let now = (primary, view.epoch);
-        if self.said.as_ref().is_none_or(|s| (&s.primary, s.epoch) != now) {
+        if self.reported.as_ref().is_none_or(|s| (&s.primary, s.epoch) != now) {
             let (primary, epoch) = (now.0.clone(), now.1);
-            self.said = Some(Said { primary, epoch, since: Instant::now(), write: None });
+            self.reported = Some(Sentence { primary, epoch, since: Instant::now(), write: None });
         }
-        let output = self.said.as_mut()?;
+        let output = self.reported.as_mut()?;
         let write = *output.write.get_or_insert(newest.filter(|w| w.at > output.since)?);
         if write.at.elapsed() < ARRIVES_MAX {
             return None;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::reason::StateReason;
 use quorate_model::record::ChainedRecord;
 use quorate_model::view::{ClusterState, ClusterView, Verdict};
@@ -72,7 +72,7 @@ pub struct Ledger {
     writing: Option<tokio::task::JoinHandle<()>>,
     /// The data loss that finished role changes reported, by plan, with the epoch in which it was
     /// seen.
-    reported_losses: BTreeMap<String, (Epoch, LossAccount)>,
+    reported_losses: BTreeMap<String, (Epoch, LossAssessment)>,
     /// Audit records of role changes with "none (proved)", and the epoch of each.
     recorded: Vec<(Epoch, String)>,
     /// The nodes other than the primary that were healthy in the last view.
@@ -219,7 +219,7 @@ impl Ledger {
             self.reported_losses.values().filter(|(epoch, _)| could(*epoch)).peekable();
         if output.peek().is_some() {
             let least = u64::try_from(rows).unwrap_or(u64::MAX).saturating_mul(ROW_MIN);
-            let too_few = |assessment: &LossAccount| matches!(assessment, LossAccount::AtMost { bytes, .. } if *bytes < least);
+            let too_few = |assessment: &LossAssessment| matches!(assessment, LossAssessment::AtMost { bytes, .. } if *bytes < least);
             return output.all(|(_, assessment)| is_proved(assessment) || too_few(assessment));
         }
         self.recorded.iter().any(|(epoch, _)| could(*epoch))
@@ -247,10 +247,10 @@ impl Ledger {
 
 /// Whether the assessment proves zero loss for the ledger's rows: those in a logged table,
 /// committed synchronously, without a warning that the wait was cancelled.
-pub fn is_proved(assessment: &LossAccount) -> bool {
+pub fn is_proved(assessment: &LossAssessment) -> bool {
     let elsewhere = ["unlogged tables", "commits whose wait"];
     let of_rows = |words: &String| !elsewhere.iter().any(|e| words.contains(e));
-    matches!(assessment, LossAccount::None { .. }) && !assessment.excluded().iter().any(of_rows)
+    matches!(assessment, LossAssessment::None { .. }) && !assessment.excluded().iter().any(of_rows)
 }
 
 /// Whether a plane that can reach the primary shows the cluster as unwritable. (A primary whose
@@ -264,7 +264,7 @@ fn is_denied(view: &ClusterView) -> bool {
     view.engine_state() == ClusterState::Critical
         && !matches!(view.reason, StateReason::SecondWriter { .. })
         && !view.why.contains("Redis")
-        && holding.is_some_and(|h| h.doubt.why == h.doubt.inherited)
+        && holding.is_some_and(|h| h.durability_warning.why == h.durability_warning.inherited)
 }
 
 /// Connects, and counts the server's warnings. A warning (01000) is the only sign that a commit's
@@ -387,10 +387,10 @@ fn a_missing_row_under_none_proved_is_found() {
     let view = cluster.steady();
     let real = view.run.as_ref().and_then(|run| run.rpo.clone()).unwrap();
     assert!(is_proved(&real) && !real.excluded().is_empty(), "{real:?}");
-    let LossAccount::None { proof, by, .. } = real.clone() else { unreachable!() };
-    let role = LossAccount::None { proof, by, excluded: vec!["role etl".into()] };
-    let unknown = LossAccount::Unknown { why: String::new(), estimate: None };
-    let at_most = |bytes| LossAccount::AtMost { bytes, span: None, proof: String::new() };
+    let LossAssessment::None { proof, by, .. } = real.clone() else { unreachable!() };
+    let role = LossAssessment::None { proof, by, excluded: vec!["role etl".into()] };
+    let unknown = LossAssessment::Unknown { why: String::new(), estimate: None };
+    let at_most = |bytes| LossAssessment::AtMost { bytes, span: None, proof: String::new() };
     let primary = view.primary.clone().unwrap();
     let ports = cluster.lab().postgres_ports().clone();
     let (now, next) = (view.epoch, Epoch(view.epoch.0 + 1));

@@ -138,7 +138,7 @@ impl Cluster {
         found.unwrap_or_else(|e| panic!("{e}"))
     }
     pub(crate) fn steady(&self) -> quorate_model::view::ClusterView {
-        self.until("a healthy, steady cluster", 90, measure::is_calm)
+        self.until("a healthy, steady cluster", 90, measure::is_steady)
     }
     /// Waits for a steady cluster with `node` as primary. Switches over if needed, because load on
     /// the machine may have caused a failover.

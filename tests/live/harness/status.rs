@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_lab::measure;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::ClusterId;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::view::ClusterView;
 use quorate_wire::Client;
 
@@ -13,7 +13,7 @@ use crate::harness::{Cluster, NODES};
 
 pub fn durability_warning(view: &ClusterView) -> Option<String> {
     let holding = view.nodes.iter().filter_map(|n| n.report.as_ref()?.holding.as_ref());
-    holding.filter_map(|h| h.doubt.why.clone()).next().map(String::from)
+    holding.filter_map(|h| h.durability_warning.why.clone()).next().map(String::from)
 }
 
 impl Cluster {
@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     /// The plane's data-loss assessment for a failover now.
-    pub fn expected_loss(&self) -> LossAccount {
+    pub fn expected_loss(&self) -> LossAssessment {
         let output = self
             .runtime
             .block_on(self.client.call(&CallRequest::Why { within: quorate_model::Span::secs(1) }))

@@ -59,7 +59,7 @@ impl Cluster {
     }
 
     fn both_steady(&self) -> [ClusterView; 2] {
-        IDS.map(|id| self.until_in(id, "a steady cluster", measure::is_calm))
+        IDS.map(|id| self.until_in(id, "a steady cluster", measure::is_steady))
     }
 
     /// Runs SQL through one cluster's PgBouncer, and returns the output or the error.
@@ -247,7 +247,7 @@ fn a_link_is_checked_doubles_nothing_stops_at_its_limit_and_is_reseeded() {
     let frozen = cluster.both_steady()[1].primary.clone().unwrap();
     cluster.side(1).freeze(frozen.as_str(), What::Host, true).unwrap();
     cluster.until_link("is unknown");
-    cluster.until_in("lab", "the link streams", measure::is_calm);
+    cluster.until_in("lab", "the link streams", measure::is_steady);
     cluster.side(1).heal(frozen.as_str()).unwrap();
 
     cluster.change(0, "INSERT INTO notes VALUES (-10, 'bad')");

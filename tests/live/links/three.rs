@@ -1,6 +1,6 @@
 //! Three writing regions.
 
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 
 use super::*;
 use crate::harness::edit;
@@ -27,7 +27,7 @@ impl Cluster {
     /// Returns the primaries.
     fn all_steady(&self) -> [String; 3] {
         IDS.map(|id| {
-            self.until_in(id, "a steady cluster", measure::is_calm).primary.unwrap().to_string()
+            self.until_in(id, "a steady cluster", measure::is_steady).primary.unwrap().to_string()
         })
     }
 
@@ -74,7 +74,7 @@ fn three_regions_lose_each_primary_and_then_a_whole_region() {
     println!("the clients wrote again after {:.1?}", killed.elapsed());
     cluster.until_in("lab", "an incident with an unknown loss, whose outage is over", |view| {
         view.incidents.open().is_some_and(|open| {
-            matches!(open.loss, Some(LossAccount::Unknown { .. }))
+            matches!(open.loss, Some(LossAssessment::Unknown { .. }))
                 && open.outages.last().is_some_and(|last| last.until.is_some())
         })
     });

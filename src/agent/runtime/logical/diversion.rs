@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_config::AgentConfig;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::link::Diversion;
 use quorate_model::logical::LogicalReport;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::message::message;
 use quorate_model::plan::{Plan, StepKind};
 use quorate_os as os;
@@ -57,7 +57,7 @@ async fn drain(config: &AgentConfig, plan: &Plan) -> Result {
             return Err(problem.into());
         }
         let is_back = plan.divert().is_some_and(|divert| divert.back);
-        if matches!(plan.loss, LossAccount::None { .. }) {
+        if matches!(plan.loss, LossAssessment::None { .. }) {
             session.check_complete(is_back).await?;
         }
         match is_back {
@@ -72,10 +72,10 @@ impl Logical {
     /// The answer to a command, if it is one of a diversion.
     pub(in crate::runtime) fn command(
         &self,
-        order: &Order,
+        instruction: &Instruction,
         authority: &std::result::Result<(), String>,
     ) -> Option<std::result::Result<(), String>> {
-        let Order::Divert { plan, drains, .. } = order else { return None };
+        let Instruction::Divert { plan, drains, .. } = instruction else { return None };
         let is_own = plan.cluster == self.context.config.borrow().cluster.cluster_id;
         match plan.diversion.as_ref().filter(|_| is_own) {
             Some(diversion) if diversion.is_automatic && !drains => {

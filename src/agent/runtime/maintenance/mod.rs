@@ -10,7 +10,7 @@ use std::path::Path;
 
 use quorate_config::AgentConfig;
 use quorate_config::agent::PostgresConfig;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::maintenance::{
     Changes, ClusterSettings, MaintenanceReport, NodeSettings, Stage,
 };
@@ -98,14 +98,14 @@ impl Maintainer {
     /// `None` for any other command. One that finds the queue full is sent again.
     pub(super) fn command(
         &self,
-        order: &Order,
+        instruction: &Instruction,
         authority: &Result<(), String>,
     ) -> Option<Result<(), String>> {
-        let job = match order {
-            Order::BeginMaintenance { plan, .. } => {
+        let job = match instruction {
+            Instruction::BeginMaintenance { plan, .. } => {
                 authority.clone().map(|()| Job::Check(plan.clone()))
             }
-            Order::Maintain { plan, stage } => Ok(Job::Reach(plan.clone(), *stage)),
+            Instruction::Maintain { plan, stage } => Ok(Job::Reach(plan.clone(), *stage)),
             _ => return None,
         };
         Some(job.map(|job| _ = self.jobs.try_send(job)))

@@ -12,7 +12,7 @@ use quorate_wire::warming;
 use tokio::sync::Mutex;
 
 /// Listing takes at most one part in this many of the time, however many standbys ask.
-const REST_FACTOR: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 
 /// The last answer, and until when it is repeated.
 static LAST: Mutex<Option<(Instant, Envelope)>> = Mutex::const_new(None);
@@ -28,7 +28,7 @@ pub(in crate::runtime) async fn answer(config: Arc<AgentConfig>) -> Envelope {
     // A caller that gives up must not let the next one start a second listing.
     let work = move || {
         let answer = seal(list(&config));
-        *last = Some((began + began.elapsed() * REST_FACTOR, answer.clone()));
+        *last = Some((began + began.elapsed() * PAUSE_FACTOR, answer.clone()));
         answer
     };
     let answer = tokio::task::spawn_blocking(work).await;

@@ -20,9 +20,9 @@ use super::Shown;
 use reading::Reading;
 
 /// The least time between two continuous passes.
-const REST_MIN: Duration = Duration::from_secs(60);
+const PAUSE_MIN: Duration = Duration::from_secs(60);
 /// Those passes take at most one part in this many of a CPU here, or of the primary's time for listing.
-const REST_FACTOR: u32 = 200;
+const PAUSE_FACTOR: u32 = 200;
 /// They read at the policy's rate divided by this.
 const CONTINUOUS_DIVISOR: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(250);
@@ -83,18 +83,18 @@ impl Warmer {
 
 impl Context {
     async fn run(self, mut requests: watch::Receiver<Option<WarmingRequest>>) {
-        let mut rested = Instant::now();
+        let mut after_idle = Instant::now();
         loop {
             let request = requests.borrow_and_update().clone();
             let work = async {
                 match &request {
                     Some(request) if request.plan.is_some() => self.warm(request).await,
                     Some(request) => loop {
-                        sleep_until(rested).await;
+                        sleep_until(after_idle).await;
                         // A pass that is interrupted is repeated no sooner than this.
-                        rested = Instant::now() + REST_MIN / 6;
+                        after_idle = Instant::now() + PAUSE_MIN / 6;
                         let cost = self.warm(request).await;
-                        rested = Instant::now() + REST_MIN.max(cost * REST_FACTOR);
+                        after_idle = Instant::now() + PAUSE_MIN.max(cost * PAUSE_FACTOR);
                     },
                     None => Duration::ZERO,
                 };

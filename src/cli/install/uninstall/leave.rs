@@ -8,7 +8,7 @@ use color_eyre::eyre::eyre;
 use quorate_config as config;
 use quorate_config::AgentConfig;
 use quorate_config::agent::PostgresConfig;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{ClusterId, NodeId};
 use quorate_os as os;
 use quorate_os::account::Account;

@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]
-    person: IdentityArguments,
+    operator: IdentityArguments,
 }
 
 /// Stops and disables those of the units that are in use.

@@ -18,7 +18,7 @@ use crate::{Outcome, audit, hold, runtime};
 const HOLD: Duration = Duration::from_secs(2 * 3_600);
 
 /// The order of the hosts. The standbys before the primary leave it just a majority of the `voters`.
-fn order<'a>(
+fn in_order<'a>(
     primary: &'a NodeId,
     voters: &[&NodeId],
     nodes: impl Iterator<Item = (&'a NodeId, Role)>,
@@ -33,7 +33,7 @@ fn order<'a>(
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
-    let identity = arguments.person.identity()?;
+    let identity = arguments.operator.identity()?;
     let view = runtime()?.block_on(async {
         IdentityArguments::view(&IdentityArguments::client(&identity)?).await
     })?;
@@ -59,9 +59,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
             async { audit::export::whole(&IdentityArguments::client(&identity)?, file).await };
         runtime()?.block_on(export).map(drop)
     });
-    let person = arguments.person.clone();
+    let operator = arguments.operator.clone();
     plan.step(&format!("suspend automatic failover of {} for 2 hours", view.name), move || {
-        match hold::begin(person, HOLD, "quorate is being uninstalled")? {
+        match hold::begin(operator, HOLD, "quorate is being uninstalled")? {
             Outcome::Done => Ok(()),
             _ => Err(eyre!("automatic failover was not suspended")),
         }
@@ -69,7 +69,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let outcome = plan.offer(COMMAND, arguments.consent)?.unwrap_or(Outcome::Done);
     if outcome == Outcome::Done {
         say!("\nNext, as root and in this order. Add the option that the host before has printed.");
-        for node in order(primary, &voters, nodes) {
+        for node in in_order(primary, &voters, nodes) {
             let option =
                 if node == primary { String::new() } else { format!(" --primary {primary}") };
             say!("  quorate uninstall{option}    # on {node}");
@@ -84,7 +84,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_model::words::joined;
+    use quorate_model::wording::joined;
 
     #[test]
     fn the_primary_leaves_when_it_has_just_a_majority_and_witnesses_last() {
@@ -93,7 +93,7 @@ mod tests {
             let starts = |node: &NodeId, letter| node.as_str().starts_with(letter);
             let role = |node| if starts(node, 'w') { Role::Witness } else { Role::Secondary };
             let voters = Vec::from_iter(nodes.iter().filter(|node| !starts(node, 'r')));
-            joined(order(&nodes[0], &voters, nodes.iter().map(|node| (node, role(node)))), " ")
+            joined(in_order(&nodes[0], &voters, nodes.iter().map(|node| (node, role(node)))), " ")
         };
         assert_eq!(of("p a b"), "b p a");
         assert_eq!(of("p w a r"), "r a p w");

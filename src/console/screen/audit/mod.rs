@@ -9,7 +9,7 @@ use quorate_model::text::counted;
 use quorate_model::view::{ClusterView, Maker};
 use quorate_model::{WallTime, rules};
 use quorate_presentation::headline::{self, Mark};
-use quorate_presentation::{Ink, Said, number};
+use quorate_presentation::{Ink, Sentence, number};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
@@ -84,7 +84,7 @@ impl Component for AuditScreen {
             );
         }
         let mut page = Page::new(panels);
-        page.foot = Said::new().say(
+        page.foot = Sentence::new().say(
             Ink::Muted,
             format!("showing {count} of {} loaded", model.records_here(view).len()),
         );
@@ -96,7 +96,12 @@ impl Component for AuditScreen {
                 .lines()
                 .flat_map(|l| {
                     let indent = l.len() - l.trim_start().len();
-                    parts::said(model, &Said::text(l.trim_start().to_owned()), 1 + indent, width)
+                    parts::reported(
+                        model,
+                        &Sentence::text(l.trim_start().to_owned()),
+                        1 + indent,
+                        width,
+                    )
                 })
                 .collect();
             page.side = vec![Panel::lines("data", "RECORD DATA", lines).least(8)];
@@ -107,22 +112,24 @@ impl Component for AuditScreen {
     fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
         let (shown, all) = (model.records().len(), model.records_here(view));
         let first = match model.chain(view).map(|()| all.len()) {
-            Err(why) => headline::Line::badge(Mark::Critical, Ink::Bad, "BROKEN", Said::text(why)),
+            Err(why) => {
+                headline::Line::badge(Mark::Critical, Ink::Bad, "BROKEN", Sentence::text(why))
+            }
             Ok(_) if view.chain.is_broken() => {
-                let how = Said::text(view.chain.to_string());
+                let how = Sentence::text(view.chain.to_string());
                 headline::Line::badge(Mark::Critical, Ink::Bad, "BROKEN", how)
             }
             Ok(here) if here == 0 || !view.chain.holds() => {
                 let here = format!("{here} of {} records loaded", number::count(view.record_count));
                 let sentence =
-                    Said::text(view.chain.to_string()).then(0, " · ").say(Ink::Text, here);
+                    Sentence::text(view.chain.to_string()).then(0, " · ").say(Ink::Text, here);
                 headline::Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", sentence)
             }
             Ok(here) => headline::Line::badge(
                 Mark::Holds,
                 Ink::Good,
                 "INTACT",
-                Said::text(format!("{} records", number::count(view.record_count)))
+                Sentence::text(format!("{} records", number::count(view.record_count)))
                     .then(0, " · ")
                     .say(Ink::Text, format!("last {here} verified locally"))
                     .then(1, " · ")
@@ -130,7 +137,7 @@ impl Component for AuditScreen {
             ),
         };
         let filter = model.filters.get(&Screen::Audit).filter(|f| !f.is_empty());
-        let mut sentence = Said::text(format!("{shown} of {} loaded", all.len()));
+        let mut sentence = Sentence::text(format!("{shown} of {} loaded", all.len()));
         sentence = match filter {
             Some(filter) => {
                 let sentence = sentence.then(0, " · ").say(Ink::Key, format!("/{filter}"));
@@ -155,7 +162,7 @@ impl Component for AuditScreen {
             let span = number::span(quorate_model::Span::millis(
                 u64::try_from(new.record.wall.0 - old.record.wall.0).unwrap_or(0),
             ));
-            let sentence = Said::text(format!(
+            let sentence = Sentence::text(format!(
                 "{} {} {} {} {span}",
                 model.clock(old.record.wall),
                 spread(model, &all),
@@ -279,16 +286,16 @@ fn row(
 
 fn in_full(model: &Model, r: &ChainedRecord, width: usize) -> Vec<Line<'static>> {
     let mut lines = vec![];
-    let mut say = |label: &str, sentence: Said| {
+    let mut say = |label: &str, sentence: Sentence| {
         lines.extend(parts::labelled(model, label, Ink::Muted, &sentence, 11, width));
     };
-    say("what", Said::text(r.record.text.clone()));
+    say("what", Sentence::text(r.record.text.clone()));
     say(
         "who",
-        Said::text(r.record.actor.clone())
+        Sentence::text(r.record.actor.clone())
             .say(Ink::Muted, format!(" · {} · epoch {}", r.record.kind, r.record.epoch)),
     );
-    say("when", Said::text(r.record.wall.rfc3339()));
+    say("when", Sentence::text(r.record.wall.rfc3339()));
     lines
 }
 
@@ -302,7 +309,7 @@ fn proof(
     let own = Verifier::behind(r.number, &r.previous).check(r).is_ok();
     let all = model.records_here(view);
     let before = all.iter().find(|b| b.number + 1 == r.number);
-    let mut sentence = Said::new();
+    let mut sentence = Sentence::new();
     let (mark, ink) = model.glyphs.held(own);
     sentence = sentence.say(ink, format!("{mark} hash {}", r.hash.get(..12).unwrap_or(&r.hash)));
     sentence = match before {
@@ -312,12 +319,12 @@ fn proof(
         }
         None => sentence.say(Ink::Unknown, "  ? previous record not loaded"),
     };
-    let mut lines = parts::said(model, &sentence, 1, width);
+    let mut lines = parts::reported(model, &sentence, 1, width);
     lines.extend(parts::labelled(
         model,
         "rule",
         Ink::Muted,
-        &Said::text(rule.to_owned()),
+        &Sentence::text(rule.to_owned()),
         11,
         width,
     ));

@@ -8,8 +8,8 @@ use quorate_model::drill::DrillReport;
 use quorate_model::history::{Change, History, Refusal};
 use quorate_model::incident::Incident;
 use quorate_model::text::counted;
-use quorate_model::words::joined;
-use quorate_presentation::{Ink, Said, incident};
+use quorate_model::wording::joined;
+use quorate_presentation::{Ink, Sentence, incident};
 
 use crate::model::Model;
 use crate::view::list::{self, List};
@@ -162,7 +162,7 @@ pub(super) fn panels<'a>(model: &'a Model, history: &'a History, now: WallTime) 
         table
     };
     let detail = selected
-        .map(|one| list::text(model, "selected", "SELECTED", &[Said::text(one.details(now))]));
+        .map(|one| list::text(model, "selected", "SELECTED", &[Sentence::text(one.details(now))]));
     [table.least(4).before(2)]
         .into_iter()
         .chain(detail.map(|panel| panel.least(2).before(2)))

@@ -8,7 +8,7 @@ use quorate_model::seal::Filter;
 use quorate_model::view::ClusterView;
 use quorate_model::{WallTime, rules};
 use quorate_presentation::headline::{self, Mark};
-use quorate_presentation::{Ink, Said, approval, incident, number};
+use quorate_presentation::{Ink, Sentence, approval, incident, number};
 
 use super::{Component, Done, Selection};
 use crate::event::{Command, Proof};
@@ -54,7 +54,7 @@ impl Period {
         Ok(Self::Between(WallTime::parse(from, now, false)?, to))
     }
 
-    pub(crate) fn words(self) -> String {
+    pub(crate) fn describe(self) -> String {
         match self {
             Self::Preset(at) => match PERIODS[at] {
                 None => "The whole audit log".into(),
@@ -94,7 +94,8 @@ impl Component for AuditorScreen {
         let mut panels = vec![];
         if !view.approvals.reviews.is_empty() {
             let reviews = view.approvals.reviews.iter();
-            let lines = reviews.flat_map(|r| parts::said(model, &approval::review(r), 1, width));
+            let lines =
+                reviews.flat_map(|r| parts::reported(model, &approval::review(r), 1, width));
             panels.push(
                 Panel::lines("reviews", "OPEN BREAK-GLASS REVIEWS", lines.collect())
                     .ink(Ink::Bad)
@@ -103,13 +104,13 @@ impl Component for AuditorScreen {
         }
         match model.history() {
             None => {
-                let lines = parts::said(model, &Said::text(model.unread()), 1, width);
+                let lines = parts::reported(model, &Sentence::text(model.unread()), 1, width);
                 panels.push(Panel::lines("unread", "HISTORY", lines));
             }
             Some(history) => {
                 if !history.accepted_losses.is_empty() {
                     let loss = |(at, text): &(WallTime, String)| {
-                        parts::dated(model, *at, &Said::text(text), width)
+                        parts::dated(model, *at, &Sentence::text(text), width)
                     };
                     let lines = history.accepted_losses.iter().flat_map(loss).collect();
                     panels.push(
@@ -150,15 +151,18 @@ impl Component for AuditorScreen {
             .err()
             .or(view.chain.is_broken().then(|| view.chain.to_string()))
         {
-            Some(how) => headline::Line::badge(Mark::Critical, Ink::Bad, "BROKEN", Said::text(how)),
+            Some(how) => {
+                headline::Line::badge(Mark::Critical, Ink::Bad, "BROKEN", Sentence::text(how))
+            }
             None if !view.chain.holds() => headline::Line::badge(
                 Mark::Unknown,
                 Ink::Unknown,
                 "UNKNOWN",
-                Said::text(view.chain.to_string()),
+                Sentence::text(view.chain.to_string()),
             ),
             None => {
-                let sentence = Said::text(format!("{} records", number::count(view.record_count)));
+                let sentence =
+                    Sentence::text(format!("{} records", number::count(view.record_count)));
                 headline::Line::badge(
                     Mark::Holds,
                     Ink::Good,
@@ -169,7 +173,7 @@ impl Component for AuditorScreen {
         };
         let key =
             view::keys_of(model, Action::Period).into_iter().next().unwrap_or(":period".into());
-        let period = Said::text(model.screens.auditor.words())
+        let period = Sentence::text(model.screens.auditor.describe())
             .then(1, " · ")
             .say(Ink::Key, key)
             .say(Ink::Text, " or ");
@@ -177,7 +181,7 @@ impl Component for AuditorScreen {
         vec![
             chain,
             headline::Line::quiet("period", period),
-            headline::Line::quiet("failover", Said::text(incident::last_failover(view))),
+            headline::Line::quiet("failover", Sentence::text(incident::last_failover(view))),
         ]
     }
 
@@ -239,7 +243,7 @@ impl Component for AuditorScreen {
 
 /// The menu of this screen and of the Audit screen. `export` is the label of its first item.
 pub(super) fn menu(model: &Model, export: String) -> Menu {
-    let pack = format!("Write the evidence pack ({})", model.screens.auditor.words());
+    let pack = format!("Write the evidence pack ({})", model.screens.auditor.describe());
     Menu::new(
         "Evidence",
         vec![

@@ -4,12 +4,12 @@ use quorate_evidence::pack::OBJECTIVE;
 use quorate_incident::report::percent;
 use quorate_model::history::History;
 use quorate_model::incident::{Incident, Outage};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::text::counted;
 use quorate_model::view::ClusterView;
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{Span, WallTime};
-use quorate_presentation::{Ink, Said, number};
+use quorate_presentation::{Ink, Sentence, number};
 use ratatui::text::Line;
 
 use crate::model::Model;
@@ -22,20 +22,20 @@ fn time(ms: u64) -> String {
     number::span(Span::millis(ms))
 }
 
-fn availability(history: &History) -> Said {
+fn availability(history: &History) -> Sentence {
     let objective = history.overview.as_ref().and_then(|overview| overview.objective_ppm);
     let objective = objective.map_or(OBJECTIVE, |ppm| f64::from(ppm) / 1e4);
     let Some(up) = history.reliability.share_down().map(|down| 100.0 * (1.0 - down)) else {
-        return Said::new().say(Ink::Unknown, "not measured");
+        return Sentence::new().say(Ink::Unknown, "not measured");
     };
     let (ink, verb) = if up >= objective { (Ink::Good, "meets") } else { (Ink::Bad, "misses") };
     let covered = number::lasting(history.from.until(history.to));
-    Said::new()
+    Sentence::new()
         .say(ink, percent(up))
         .say(Ink::Text, format!(" over {covered}; {verb} the target of {objective}%"))
 }
 
-fn recovery(history: &History) -> Said {
+fn recovery(history: &History) -> Sentence {
     let measured = history.reliability;
     let full = measured.mttr_ms().map_or("no unplanned outage".into(), |mean| {
         format!("{} on average, in {}", time(mean), counted(measured.failures as usize, "outage"))
@@ -47,21 +47,21 @@ fn recovery(history: &History) -> Said {
         apart.map(|(noun, (count, ms))| format!("{} of {}", counted(count, noun), time(ms)));
     let unseen =
         (measured.plane_restarts > 0).then(|| "outages without a plane are not counted".to_owned());
-    Said::text(joined([full].into_iter().chain(apart).chain(unseen), "; "))
+    Sentence::text(joined([full].into_iter().chain(apart).chain(unseen), "; "))
 }
 
-fn loss(history: &History) -> Said {
+fn loss(history: &History) -> Sentence {
     let assessed = Vec::from_iter(history.incidents.items.iter().filter(|one| one.loss.is_some()));
     let mut lossy =
-        assessed.iter().filter(|one| !matches!(one.loss, Some(LossAccount::None { .. })));
+        assessed.iter().filter(|one| !matches!(one.loss, Some(LossAssessment::None { .. })));
     match (lossy.next(), lossy.count()) {
         (None, _) if history.incidents.count > history.incidents.items.len() => {
-            Said::new().say(Ink::Unknown, "unknown; choose a shorter period")
+            Sentence::new().say(Ink::Unknown, "unknown; choose a shorter period")
         }
-        (None, _) if assessed.is_empty() => Said::text("no failover"),
+        (None, _) if assessed.is_empty() => Sentence::text("no failover"),
         (None, _) => {
             let incidents = counted(assessed.len(), "incident");
-            Said::new()
+            Sentence::new()
                 .say(Ink::Good, "none")
                 .say(Ink::Text, format!(" in {incidents} with a role change"))
         }
@@ -71,17 +71,19 @@ fn loss(history: &History) -> Said {
             } else {
                 String::new()
             };
-            Said::new().say(Ink::Bad, format!("{} in {}{more}", last.loss_text(), last.id))
+            Sentence::new().say(Ink::Bad, format!("{} in {}{more}", last.loss_text(), last.id))
         }
     }
 }
 
 /// When something was last tested, and whether it passed.
-fn last(model: &Model, view: &ClusterView, test: Option<(WallTime, bool)>) -> Said {
-    let Some((at, has_passed)) = test else { return Said::new().say(Ink::Warn, "none on record") };
+fn last(model: &Model, view: &ClusterView, test: Option<(WallTime, bool)>) -> Sentence {
+    let Some((at, has_passed)) = test else {
+        return Sentence::new().say(Ink::Warn, "none on record");
+    };
     let (mark, ink) = model.glyphs.held(has_passed);
     let result = if has_passed { "passed" } else { "not passed" };
-    Said::new()
+    Sentence::new()
         .say(ink, format!("{mark} {result}"))
         .say(Ink::Text, format!(" {} ago", number::lasting(at.until(view.made))))
 }
@@ -123,13 +125,16 @@ pub(super) fn figures(
     ];
     rows.extend(history.overview.iter().map(|overview| {
         let restore = last(model, view, overview.last_restore_test);
-        let drill = Said::text("drill ").and(0, "", last(model, view, overview.last_drill));
+        let drill = Sentence::text("drill ").and(0, "", last(model, view, overview.last_drill));
         ("Last tests", drill.then(0, "; ").say(Ink::Text, "restore ").and(0, "", restore))
     }));
     rows.extend(history.overview.as_ref().and_then(|overview| overview.recovery_ms).map(|ms| {
-        ("Disaster", Said::text(format!("if every host is lost, the restore takes {}", time(ms))))
+        (
+            "Disaster",
+            Sentence::text(format!("if every host is lost, the restore takes {}", time(ms))),
+        )
     }));
-    let row = |(label, text): &(&str, Said)| {
+    let row = |(label, text): &(&str, Sentence)| {
         parts::labelled(model, label, Ink::Muted, text, LABEL, width)
     };
     let mut lines = Vec::from_iter(rows.iter().flat_map(row));
@@ -142,7 +147,7 @@ pub(super) fn figures(
     } else {
         Ink::Muted
     };
-    let title = model.screens.auditor.words().to_uppercase();
+    let title = model.screens.auditor.describe().to_uppercase();
     let least = lines.len();
     Panel::lines("figures", title, lines)
         .fact(ink, format!("{} due", counted(glass + incidents, "review")))

@@ -12,7 +12,7 @@ use quorate_model::plan::Plan;
 use quorate_model::view::{ClusterView, Outcome, RunView};
 use quorate_model::{Span, WallTime};
 use quorate_presentation::next_step::{self, NextStep};
-use quorate_presentation::{Ink, Said, approval, headline};
+use quorate_presentation::{Ink, Sentence, approval, headline};
 
 use super::{Component, Done, Selection};
 use crate::event::Command;
@@ -88,8 +88,8 @@ impl Component for ChangeScreen {
             }
             page.panels.push(steps::panel(model, change, width));
             page.panels.push(overview::details(model, view, change, width));
-            page.detail = vec![Said::text(format!("digest {}", change.plan.digest().as_str()))];
-            page.detail.extend(change.plan.blast_radius.iter().map(Said::text));
+            page.detail = vec![Sentence::text(format!("digest {}", change.plan.digest().as_str()))];
+            page.detail.extend(change.plan.blast_radius.iter().map(Sentence::text));
         }
         let past = view.approvals.history.iter().rev().filter(|past| {
             view.plan.is_none()
@@ -99,7 +99,7 @@ impl Component for ChangeScreen {
             parts::dated(
                 model,
                 past.ended.at,
-                &Said::text(format!("{past} ({})", past.summary)),
+                &Sentence::text(format!("{past} ({})", past.summary)),
                 width,
             )
         }));
@@ -166,14 +166,14 @@ impl Component for ChangeScreen {
 
 fn paragraphs(
     model: &Model,
-    all: impl IntoIterator<Item = Said>,
+    all: impl IntoIterator<Item = Sentence>,
     width: usize,
 ) -> Vec<Line<'static>> {
-    all.into_iter().flat_map(|sentence| parts::said(model, &sentence, 1, width)).collect()
+    all.into_iter().flat_map(|sentence| parts::reported(model, &sentence, 1, width)).collect()
 }
 
 fn none(model: &Model, view: &ClusterView, width: usize) -> Panel<'static> {
-    let how = Said::text("The menu or ")
+    let how = Sentence::text("The menu or ")
         .say(Ink::Key, ":switchover NODE")
         .say(Ink::Text, " requests a plan without executing it.");
     let mut lines = paragraphs(model, [how], width);
@@ -187,8 +187,8 @@ fn none(model: &Model, view: &ClusterView, width: usize) -> Panel<'static> {
 fn other_requests<'a>(model: &Model, view: &ClusterView, width: usize) -> Vec<Panel<'a>> {
     let reviews = paragraphs(model, view.approvals.reviews.iter().map(approval::review), width);
     let commands = view.approvals.commands.iter().filter(|command| command.request.is_some());
-    let commands =
-        commands.map(|one| Said::text(format!("{}: {}", one.invocation.line(), one.progress())));
+    let commands = commands
+        .map(|one| Sentence::text(format!("{}: {}", one.invocation.line(), one.progress())));
     let panels = [
         Panel::lines("reviews", "BREAK-GLASS REVIEWS", reviews)
             .ink(Ink::Bad)
@@ -206,7 +206,7 @@ fn other_requests<'a>(model: &Model, view: &ClusterView, width: usize) -> Vec<Pa
 
 /// The warning that some agents enforce other workflows.
 pub(crate) fn mismatch(model: &Model, view: &ClusterView, width: usize) -> Option<Panel<'static>> {
-    let lines = parts::said(model, &approval::mismatch(&view.approvals)?, 1, width);
+    let lines = parts::reported(model, &approval::mismatch(&view.approvals)?, 1, width);
     Some(Panel::lines("mismatch", "WARNING", lines).ink(Ink::Warn))
 }
 

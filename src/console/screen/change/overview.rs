@@ -5,10 +5,10 @@ use quorate_model::approval::RequestView;
 use quorate_model::plan::{Plan, PlanKind};
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterView, Outcome, Verdict};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 use quorate_model::{NodeId, Span};
 use quorate_presentation::phases::Stop;
-use quorate_presentation::{Ink, Said, answers, approval, number, outlook, recovery_options};
+use quorate_presentation::{Ink, Sentence, answers, approval, number, outlook, recovery_options};
 use ratatui::text::Line;
 
 use super::{Shown, status};
@@ -18,7 +18,7 @@ use crate::view::{parts, piece, states};
 
 const INDENT: usize = 13;
 
-type Row = (&'static str, Said);
+type Row = (&'static str, Sentence);
 
 fn lines(model: &Model, rows: impl IntoIterator<Item = Row>, width: usize) -> Vec<Line<'static>> {
     let mut last = "";
@@ -56,7 +56,12 @@ fn stages(model: &Model, Shown { request, run, .. }: Shown<'_>) -> Line<'static>
 }
 
 /// A primary and the nodes that follow it. Those of a change that has ended are not known.
-fn roles(model: &Model, view: &ClusterView, primary: Option<&NodeId>, is_current: bool) -> Said {
+fn roles(
+    model: &Model,
+    view: &ClusterView,
+    primary: Option<&NodeId>,
+    is_current: bool,
+) -> Sentence {
     let data = view.nodes.iter().filter(|node| node.role != Role::Witness);
     let (failed, working): (Vec<_>, Vec<_>) =
         data.partition(|node| is_current && node.verdict == Verdict::Failed);
@@ -70,18 +75,18 @@ fn roles(model: &Model, view: &ClusterView, primary: Option<&NodeId>, is_current
     };
     let head = match primary {
         Some(id) if failed.iter().any(|node| node.node == *id) => {
-            Said::new().say(Ink::Bad, format!("✗ {id}"))
+            Sentence::new().say(Ink::Bad, format!("✗ {id}"))
         }
         Some(id) => {
-            Said::new().say(Ink::Strong, format!("{} {id}", model.glyphs.role(Role::Primary)))
+            Sentence::new().say(Ink::Strong, format!("{} {id}", model.glyphs.role(Role::Primary)))
         }
-        None => return Said::new().say(Ink::Bad, "no primary"),
+        None => return Sentence::new().say(Ink::Bad, "no primary"),
     };
     head.say(Ink::Text, others)
 }
 
 /// How long a pending plan stops writes.
-pub(crate) fn expected_pause(view: &ClusterView, plan: &Plan) -> Said {
+pub(crate) fn expected_pause(view: &ClusterView, plan: &Plan) -> Sentence {
     pause(view, Shown { plan, request: None, run: None }).1
 }
 
@@ -93,11 +98,11 @@ fn pause(view: &ClusterView, Shown { plan, run, .. }: Shown<'_>) -> Row {
             let is_late = run.times.map_or(took, |times| times.act) > view.rto;
             let target = is_late.then(|| format!(", target {}", number::span(view.rto)));
             let took = format!("{}{}", view.incidents.at_least(&run.plan), number::span(took));
-            return ("Downtime", Said::text(took).say(Ink::Bad, target.unwrap_or_default()));
+            return ("Downtime", Sentence::text(took).say(Ink::Bad, target.unwrap_or_default()));
         }
         (Some(run), _) if run.outcome.is_some() => "not measured".into(),
         (_, Some(one)) if one.read_only + one.stayed > 0 => {
-            return ("Pause", Said::new().say(Ink::Bad, one.summary()));
+            return ("Pause", Sentence::new().say(Ink::Bad, one.summary()));
         }
         _ if let Some(upgrade) = &plan.upgrade => format!("≈ {}", number::span(upgrade.pause())),
         // The simulator does not restart the successor.
@@ -108,7 +113,7 @@ fn pause(view: &ClusterView, Shown { plan, run, .. }: Shown<'_>) -> Row {
         _ if plan.repair().is_some() => "none".into(),
         _ => "no estimate".into(),
     };
-    ("Pause", Said::text(text))
+    ("Pause", Sentence::text(text))
 }
 
 fn signers(model: &Model, Shown { plan, request, run }: Shown<'_>) -> [Row; 2] {
@@ -139,16 +144,20 @@ fn signers(model: &Model, Shown { plan, request, run }: Shown<'_>) -> [Row; 2] {
             let missing = (request.missing() > 0).then(|| {
                 (Ink::Warn, format!("{} {}", model.glyphs.vote(false), joined(names, " or ")))
             });
-            given.chain(missing).fold(Said::new(), |all, (ink, text)| all.say(ink, text))
+            given.chain(missing).fold(Sentence::new(), |all, (ink, text)| all.say(ink, text))
         }
         (_, Some(authority)) => {
             let given = authority.approved_by.iter().map(|name| format!("✓ {name}, "));
-            Said::text(format!("{}executed by {}", String::from_iter(given), authority.executed_by))
-                .say(Ink::Bad, if authority.break_glass { " (break-glass)" } else { "" })
+            Sentence::text(format!(
+                "{}executed by {}",
+                String::from_iter(given),
+                authority.executed_by
+            ))
+            .say(Ink::Bad, if authority.break_glass { " (break-glass)" } else { "" })
         }
-        _ => Said::text("no approval required"),
+        _ => Sentence::text("no approval required"),
     };
-    [(requested.0, Said::text(requested.1)), ("Signed", signed)]
+    [(requested.0, Sentence::text(requested.1)), ("Signed", signed)]
 }
 
 /// What the plan allows or changes beyond the roles.
@@ -158,26 +167,24 @@ fn terms(plan: &Plan) -> Vec<Row> {
         approval::effects(plan)
             .into_iter()
             .chain(directed)
-            .map(|line| ("Changes", Said::text(line))),
+            .map(|line| ("Changes", Sentence::text(line))),
     );
     rows.extend(
         (plan.risks_unknown_loss() || plan.max_loss_bytes > 0)
             .then(|| ("Tolerated", approval::tolerated(plan))),
     );
-    rows.extend(plan.transfers.iter().map(|one| ("Transfer", Said::new().say(Ink::Warn, one))));
-    rows.extend(
-        (plan.shed > 0).then(|| {
-            ("Refused", Said::new().say(Ink::Bad, format!("{} units of load", plan.shed)))
-        }),
-    );
+    rows.extend(plan.transfers.iter().map(|one| ("Transfer", Sentence::new().say(Ink::Warn, one))));
+    rows.extend((plan.shed > 0).then(|| {
+        ("Refused", Sentence::new().say(Ink::Bad, format!("{} units of load", plan.shed)))
+    }));
     rows
 }
 
 /// The writes that a proof leaves out. Those that every proof leaves out take one plain line.
 fn not_counted(excluded: &[String]) -> Vec<Row> {
     let (others, usual) = recovery_options::excluded(excluded);
-    let others = others.into_iter().map(|text| Said::new().say(Ink::Warn, text));
-    let usual = Said::text(usual);
+    let others = others.into_iter().map(|text| Sentence::new().say(Ink::Warn, text));
+    let usual = Sentence::text(usual);
     others.chain([usual]).map(|text| ("Not counted", text)).collect()
 }
 
@@ -193,7 +200,7 @@ pub(super) fn panel(
         .and_then(|run| run.rpo.clone())
         .or_else(|| ended.is_none().then(|| plan.overall_loss()));
     let cost = [
-        ("Data loss", loss.as_ref().map_or(Said::text("not measured"), recovery_options::loss)),
+        ("Data loss", loss.as_ref().map_or(Sentence::text("not measured"), recovery_options::loss)),
         pause(view, shown),
     ];
     let mut all = vec![stages(model, shown)];
@@ -249,7 +256,8 @@ pub(super) fn panel(
     );
     all.extend(lines(model, rows, width));
     let warnings = view.warnings(&plan.digest()).iter();
-    let warnings = warnings.map(|warning| ("Warning", Said::new().say(Ink::Warn, &warning.text)));
+    let warnings =
+        warnings.map(|warning| ("Warning", Sentence::new().say(Ink::Warn, &warning.text)));
     all.extend(lines(model, warnings, width));
     let expires = request
         .map(|one| view.made.until(one.expires))
@@ -279,9 +287,9 @@ pub(super) fn details(
     if let Some(run) = run.filter(|run| !run.verification.is_empty() && plan.repair().is_none()) {
         let mut checks = run.verification.clone();
         checks.sort_by_key(|(_, has_passed, _)| *has_passed);
-        let fence = run.fence.map(|fence| ("Fence", Said::text(fence.words())));
+        let fence = run.fence.map(|fence| ("Fence", Sentence::text(fence.describe())));
         let loss =
-            run.rpo.as_ref().map(|loss| ("Loss basis", Said::text(loss.reason().to_string())));
+            run.rpo.as_ref().map(|loss| ("Loss basis", Sentence::text(loss.reason().to_string())));
         let all = [
             parts::proofs(model, &checks, width),
             lines(model, fence.into_iter().chain(loss), width),
@@ -296,11 +304,11 @@ pub(super) fn details(
     }
     let stated = approval::effects(plan);
     let impact = plan.blast_radius.iter().filter(|line| !plan.directed && !stated.contains(line));
-    let mut rows = Vec::from_iter(impact.map(|line| ("Impact", Said::text(line))));
+    let mut rows = Vec::from_iter(impact.map(|line| ("Impact", Sentence::text(line))));
     rows.extend([
-        ("Way back", Said::text(&plan.way_back)),
-        ("Loss basis", Said::text(plan.overall_loss().reason().to_string())),
-        ("Fence", Said::text(plan.fencing())),
+        ("Way back", Sentence::text(&plan.way_back)),
+        ("Loss basis", Sentence::text(plan.overall_loss().reason().to_string())),
+        ("Fence", Sentence::text(plan.fencing())),
     ]);
     rows.extend(
         view.outlook

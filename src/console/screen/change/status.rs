@@ -4,14 +4,14 @@ use quorate_model::plan::PlanKind;
 use quorate_model::text::counted;
 use quorate_model::view::{ClusterView, Maker, Outcome, RunView, StepState};
 use quorate_presentation::headline::{Line, Mark};
-use quorate_presentation::{Ink, Said, approval, next_step};
+use quorate_presentation::{Ink, Sentence, approval, next_step};
 
 use super::Shown;
 use crate::model::Model;
 
 pub(super) fn line(model: &Model, view: &ClusterView, shown: Option<Shown<'_>>) -> Line {
     let unknown =
-        |text: &str| Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", Said::text(text));
+        |text: &str| Line::badge(Mark::Unknown, Ink::Unknown, "UNKNOWN", Sentence::text(text));
     if let Some(plan) = model.awaited(&view.cluster).filter(|_| model.run().is_none()) {
         return unknown(&format!(
             "plan {} was submitted but no run is reported yet: it may have started",
@@ -21,20 +21,20 @@ pub(super) fn line(model: &Model, view: &ClusterView, shown: Option<Shown<'_>>) 
     let Some(Shown { plan, request, run }) = shown else {
         return match view.approvals.reviews.len() {
             0 if let Some(last) = super::dropped(model, view) => {
-                Line::badge(Mark::None, Ink::Warn, "NOT RUN", Said::text(last.to_string()))
+                Line::badge(Mark::None, Ink::Warn, "NOT RUN", Sentence::text(last.to_string()))
             }
-            0 => Line::quiet("change", Said::text("No plan is pending")),
+            0 => Line::quiet("change", Sentence::text("No plan is pending")),
             open => Line::badge(
                 Mark::Yours,
                 Ink::Bad,
                 "REVIEW",
-                Said::text(counted(open, "break-glass review") + " open"),
+                Sentence::text(counted(open, "break-glass review") + " open"),
             ),
         };
     };
     let what = match plan.maintenance {
-        Some(_) => Said::new().say(Ink::Strong, plan.title()),
-        None => Said::text(format!("{} ", plan.kind.word()))
+        Some(_) => Sentence::new().say(Ink::Strong, plan.title()),
+        None => Sentence::text(format!("{} ", plan.kind.word()))
             .say(Ink::Strong, plan.nodes(model.glyphs.to())),
     };
     match (run, request.filter(|request| request.required > 0)) {
@@ -79,23 +79,25 @@ pub(super) fn appearance(outcome: Outcome) -> (Mark, Ink, &'static str) {
 fn ended(view: &ClusterView, run: &RunView, outcome: Outcome) -> Line {
     let (mark, ink, word) = appearance(outcome);
     let sentence = match outcome {
-        _ if let Some(result) = run.diversion_result() => Said::text(result)
+        _ if let Some(result) = run.diversion_result() => Sentence::text(result)
             .then(1, if run.why.is_empty() { "" } else { ": " })
             .say(Ink::Text, &run.why),
         _ if let Some(consequence) = run.unfinished_maintenance() => {
-            Said::text(format!("{}; {consequence}", run.why))
+            Sentence::text(format!("{}; {consequence}", run.why))
         }
-        Outcome::Verified if let Some(repair) = run.body.repair() => Said::text(repair.result()),
-        Outcome::Verified if run.body.kind == PlanKind::Settings => Said::text(format!(
+        Outcome::Verified if let Some(repair) = run.body.repair() => {
+            Sentence::text(repair.result())
+        }
+        Outcome::Verified if run.body.kind == PlanKind::Settings => Sentence::text(format!(
             "the {} was made; a test write was read back",
             next_step::title(&run.body)
         )),
         Outcome::Verified
-            if let Some(problem) = quorate_model::words::slot_problem(&run.verification) =>
+            if let Some(problem) = quorate_model::wording::slot_problem(&run.verification) =>
         {
-            Said::text(format!("{} became primary; ", run.body.to.node)).say(Ink::Warn, problem)
+            Sentence::text(format!("{} became primary; ", run.body.to.node)).say(Ink::Warn, problem)
         }
-        Outcome::Verified => Said::new().say(Ink::Strong, run.body.to.node.as_str()).say(
+        Outcome::Verified => Sentence::new().say(Ink::Strong, run.body.to.node.as_str()).say(
             Ink::Text,
             match view.simulated {
                 true => " became primary of a simulated database",
@@ -103,21 +105,22 @@ fn ended(view: &ClusterView, run: &RunView, outcome: Outcome) -> Line {
             },
         ),
         Outcome::Unproved => {
-            Said::text("the primary changed, but verification is incomplete: see below")
+            Sentence::text("the primary changed, but verification is incomplete: see below")
         }
-        Outcome::NotRouted => {
-            Said::text(format!("promoted, not routed: clients may not reach {}", run.body.to.node))
-        }
-        Outcome::Aborted if run.interrupted => Said::text(&run.why),
-        Outcome::Aborted if run.why.is_empty() => Said::text("the primary did not change"),
+        Outcome::NotRouted => Sentence::text(format!(
+            "promoted, not routed: clients may not reach {}",
+            run.body.to.node
+        )),
+        Outcome::Aborted if run.interrupted => Sentence::text(&run.why),
+        Outcome::Aborted if run.why.is_empty() => Sentence::text("the primary did not change"),
         Outcome::Aborted => {
-            Said::text("the primary did not change").then(0, ": ").say(Ink::Text, &run.why)
+            Sentence::text("the primary did not change").then(0, ": ").say(Ink::Text, &run.why)
         }
         Outcome::RolledBack => {
             let from = run.body.demoted().map_or("no node", |n| n.as_str());
-            Said::text(format!("rolled back: {from} became primary again"))
+            Sentence::text(format!("rolled back: {from} became primary again"))
         }
-        Outcome::Unknown => Said::text("outcome unknown: an operator must investigate"),
+        Outcome::Unknown => Sentence::text("outcome unknown: an operator must investigate"),
     };
     Line::badge(mark, ink, word, sentence)
 }

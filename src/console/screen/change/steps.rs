@@ -2,7 +2,7 @@
 
 use quorate_model::Span;
 use quorate_model::view::StepState;
-use quorate_presentation::{Ink, Said, number};
+use quorate_presentation::{Ink, Sentence, number};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
@@ -68,7 +68,7 @@ pub(super) fn panel(
                 model,
                 &format!("    {label}"),
                 Ink::Muted,
-                &Said::text(*text),
+                &Sentence::text(*text),
                 15,
                 width,
             ));

@@ -10,7 +10,7 @@ use quorate_model::ClusterId;
 use quorate_model::view::{ClusterState, ClusterView, NodeView};
 use quorate_presentation::headline::{self, Mark};
 use quorate_presentation::summary::{Attention, Summary};
-use quorate_presentation::{Ink, Said, answers, events, number};
+use quorate_presentation::{Ink, Sentence, answers, events, number};
 use ratatui::text::Line;
 
 use super::{Component, Done};
@@ -133,7 +133,7 @@ impl Component for FleetScreen {
                 .least(3),
         );
         let mut page = Page::new(panels);
-        page.foot = Said::new().say(Ink::Muted, format!("{shown} of {total} shown"));
+        page.foot = Sentence::new().say(Ink::Muted, format!("{shown} of {total} shown"));
         page.keys =
             vec![Action::Open, Action::ReadAll, Action::Filter, Action::NextTrouble, Action::Audit];
         if let Some((side, selected)) = side.zip(selected(model, &listed)) {
@@ -148,8 +148,8 @@ impl Component for FleetScreen {
         let first = |a: Attention| all.with(a).first();
         let mut lines = vec![];
         let why = |s: &Summary| {
-            model.clusters.get(&s.cluster).map_or_else(Said::new, |seen| {
-                Said::new().say(Ink::Strong, format!("{}: ", name(model, s))).and(
+            model.clusters.get(&s.cluster).map_or_else(Sentence::new, |seen| {
+                Sentence::new().say(Ink::Strong, format!("{}: ", name(model, s))).and(
                     0,
                     "",
                     headline::verdict(&seen.view),
@@ -161,8 +161,8 @@ impl Component for FleetScreen {
             let ink = if red { Ink::Bad } else { Ink::Warn };
             let word = format!("{} ACTION", count(Attention::Yours));
             // The required action comes before the cluster's state.
-            let sentence = model.clusters.get(&s.cluster).map_or_else(Said::new, |seen| {
-                let name = Said::new().say(Ink::Strong, format!("{}: ", name(model, s)));
+            let sentence = model.clusters.get(&s.cluster).map_or_else(Sentence::new, |seen| {
+                let name = Sentence::new().say(Ink::Strong, format!("{}: ", name(model, s)));
                 let verdict = headline::verdict(&seen.view);
                 name.and(0, "", headline::yours(&seen.view)).then(1, " · ").and(1, "", verdict)
             });
@@ -173,7 +173,7 @@ impl Component for FleetScreen {
             lines.push(headline::Line::badge(Mark::Critical, Ink::Bad, &word, why(s)));
         }
         if let Some(s) = first(Attention::Moves) {
-            let sentence = Said::new().say(Ink::Strong, format!("{}: ", name(model, s))).and(
+            let sentence = Sentence::new().say(Ink::Strong, format!("{}: ", name(model, s))).and(
                 0,
                 "",
                 s.next_words(),
@@ -182,12 +182,12 @@ impl Component for FleetScreen {
             let is_automatic = if s.next.1.is_some() { " left, automatic" } else { ", automatic" };
             lines.push(headline::Line {
                 label: headline::Label::Word(Mark::Moves, Ink::Warn, word),
-                said: sentence.say(Ink::Text, is_automatic),
+                reported: sentence.say(Ink::Text, is_automatic),
             });
         }
         let unknown = count(Attention::Unknown);
         let degraded = count(Attention::Degraded);
-        let mut rest = Said::text(match lines.is_empty() {
+        let mut rest = Sentence::text(match lines.is_empty() {
             true => format!("{} of {} healthy", all.healthy, all.rows().len()),
             // Excludes the clusters named above.
             false => format!("{} healthy", count(Attention::Well)),
@@ -218,13 +218,13 @@ impl Component for FleetScreen {
         if let Some(s) =
             selected(model, &listed).filter(|s| lines.len() == 1 && !s.cause.0.is_empty())
         {
-            let cause = Said::new()
+            let cause = Sentence::new()
                 .say(Ink::Strong, format!("{}: ", name(model, s)))
                 .say(Ink::Text, &s.cause.0);
             lines.push(headline::Line::quiet("CAUSE", cause));
             lines.extend(
                 (!s.step.0.is_empty())
-                    .then(|| headline::Line::quiet("NEXT", Said::text(&s.step.0))),
+                    .then(|| headline::Line::quiet("NEXT", Sentence::text(&s.step.0))),
             );
         }
         lines
@@ -323,7 +323,7 @@ fn unreachable_planes(model: &Model, width: usize) -> Option<Panel<'static>> {
         return None;
     }
     let of = |endpoint: &&Door| {
-        let sentence = Said::new().say(Ink::Strong, format!("{}: ", endpoint.name()));
+        let sentence = Sentence::new().say(Ink::Strong, format!("{}: ", endpoint.name()));
         let sentence = sentence.and(0, "", view::zones::tries(model, endpoint));
         parts::labelled(model, model.glyphs.mark(Mark::Unknown), Ink::Unknown, &sentence, 3, width)
     };
@@ -426,13 +426,13 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     let mut lines = vec![];
     let age = seen.age(model.moment.now);
     if age > STALE {
-        let sentence = Said::new()
+        let sentence = Sentence::new()
             .say(Ink::Unknown, format!("UNKNOWN: last updated {} ago", number::since(age)));
-        lines.extend(parts::said(model, &sentence, 1, width));
+        lines.extend(parts::reported(model, &sentence, 1, width));
         lines.push(Line::default());
     }
     for line in headline::of(view, age) {
-        lines.extend(parts::said(model, &line.said, 1, width));
+        lines.extend(parts::reported(model, &line.reported, 1, width));
         lines.push(Line::default());
     }
     let needed = lines.len();
@@ -440,7 +440,7 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     let of_node = |node: &NodeView| {
         let (mark, ink) = model.glyphs.verdict(node.verdict);
         let role = quorate_presentation::nodes::role(view, node);
-        let words = Said::text(format!("{} {role}", node.node)).say(
+        let words = Sentence::text(format!("{} {role}", node.node)).say(
             Ink::Muted,
             match &*node.why {
                 "" => String::new(),
@@ -459,7 +459,7 @@ fn side_panels<'a>(model: &'a Model, s: &Summary, width: usize) -> Vec<Panel<'a>
     let mut lines = vec![];
     for other in others {
         let Some(seen) = model.clusters.get(&other.cluster) else { continue };
-        let sentence = Said::new().say(Ink::Strong, format!("{}: ", name(model, other))).and(
+        let sentence = Sentence::new().say(Ink::Strong, format!("{}: ", name(model, other))).and(
             0,
             "",
             headline::yours(&seen.view),

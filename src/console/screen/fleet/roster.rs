@@ -52,7 +52,7 @@ pub(crate) struct Roster {
     names: BTreeSet<(String, ClusterId)>,
     ages: BTreeSet<(i128, ClusterId)>,
     /// The clusters not yet marked as stale.
-    heard: BTreeSet<(i128, ClusterId)>,
+    last_seen: BTreeSet<(i128, ClusterId)>,
     facts: BTreeSet<(Option<WallTime>, ClusterId)>,
     pub(crate) regions: BTreeMap<String, Region>,
     pub(crate) healthy: usize,
@@ -71,7 +71,7 @@ impl Roster {
         let made = i128::from(seen.at.0) - i128::from(seen.older.0);
         let fact = view.records.last().map(|r| r.record.wall);
         self.replace(Entry { summary: Summary::of(view).into(), made, fact });
-        self.heard.insert((made, view.cluster.clone()));
+        self.last_seen.insert((made, view.cluster.clone()));
         let name = if self.is_ambiguous(&view.name) { whole_name } else { view.name.width() };
         let node = view.nodes.iter().map(|n| n.node.as_str().width()).max().unwrap_or(0);
         self.widest = (self.widest.0.max(name), self.widest.1.max(node));
@@ -79,7 +79,8 @@ impl Roster {
 
     /// Marks the clusters whose views are stale as unknown.
     pub(crate) fn silence(&mut self, now: Timestamp) {
-        while let Some((_, id)) = self.heard.first().filter(|(made, _)| age(now, *made) > STALE) {
+        while let Some((_, id)) = self.last_seen.first().filter(|(made, _)| age(now, *made) > STALE)
+        {
             let entry = &self.entries[id];
             let summary = Summary::clone(&entry.summary).silent().into();
             self.replace(Entry { summary, ..*entry });
@@ -89,7 +90,7 @@ impl Roster {
     fn replace(&mut self, entry: Entry) {
         let id = entry.summary.cluster.clone();
         if let Some(before) = self.entries.insert(id.clone(), entry.clone()) {
-            self.heard.remove(&(before.made, id));
+            self.last_seen.remove(&(before.made, id));
             self.list(&before, false);
         }
         self.list(&entry, true);

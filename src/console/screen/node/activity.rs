@@ -9,7 +9,7 @@ use quorate_model::inspection::{
 };
 use quorate_model::sessions::Group;
 use quorate_presentation::activity::{self, Grouped};
-use quorate_presentation::{Ink, Said, headline};
+use quorate_presentation::{Ink, Sentence, headline};
 
 use super::groups::{self, Layout};
 use crate::input::command::Action;
@@ -122,14 +122,16 @@ pub(super) fn origin(session: &Backend) -> String {
 }
 
 /// The key that regroups, and the time of the reading.
-fn foot<M: Grouped>(model: &Model, at: WallTime) -> Said {
+fn foot<M: Grouped>(model: &Model, at: WallTime) -> Sentence {
     let next = match groups::next_layout(model) {
         Some(Layout::Grouped(by)) => format!("by {}", M::columns(by)[0].to_lowercase()),
         _ => format!("each {}", M::NOUN),
     };
     let key = view::keys_of(model, Action::Nodes).into_iter().next().unwrap_or(":nodes".into());
     let read = Some(at).filter(|at| at.0 > 0).map(|at| format!(" · as of {}", model.clock(at)));
-    Said::new().say(Ink::Key, key).say(Ink::Muted, format!(" {next}{}", read.unwrap_or_default()))
+    Sentence::new()
+        .say(Ink::Key, key)
+        .say(Ink::Muted, format!(" {next}{}", read.unwrap_or_default()))
 }
 
 pub(super) fn page<'a>(model: &'a Model, found: &'a Activity) -> Page<'a> {
@@ -147,8 +149,8 @@ pub(super) fn page<'a>(model: &'a Model, found: &'a Activity) -> Page<'a> {
     };
     let phase = session.progress.as_ref().map(|progress| format!("; {}", progress.phase));
     page.detail = vec![
-        Said::new().say(Ink::Muted, origin(session) + &waits + &phase.unwrap_or_default()),
-        Said::text(activity::query(session)),
+        Sentence::new().say(Ink::Muted, origin(session) + &waits + &phase.unwrap_or_default()),
+        Sentence::text(activity::query(session)),
     ];
     if group.is_none() || model.focus() == Some(SESSIONS) || model.size.1 >= view::chart::ROWS {
         let title = format!("SESSION {}", session.id.pid);
@@ -187,14 +189,14 @@ pub(super) fn clients<'a>(model: &'a Model, found: &'a Clients) -> Page<'a> {
     );
     let groups = groups.filter(|_| !found.clients.is_empty()).map(|panel| panel.least(5));
     Page {
-        detail: Vec::from_iter(selected.map(|one| Said::text(&one.command))),
+        detail: Vec::from_iter(selected.map(|one| Sentence::text(&one.command))),
         foot: foot::<RedisClient>(model, found.at),
         ..Page::new(groups.into_iter().chain([clients.least(3), slow.least(3)]).collect())
     }
 }
 
 pub(super) fn summary(found: &Inspection) -> Option<Vec<headline::Line>> {
-    let line = |label, text: String| headline::Line::quiet(label, Said::text(text));
+    let line = |label, text: String| headline::Line::quiet(label, Sentence::text(text));
     match found {
         Inspection::Activity(found) => Some(vec![
             line("load", activity::load(found)),

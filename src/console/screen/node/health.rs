@@ -6,7 +6,7 @@ use quorate_model::Span;
 use quorate_model::observation::{ResourceState, VoteFacts};
 use quorate_model::view::{ClusterView, Maker, NodeView, Verdict};
 use quorate_presentation::headline::{self, Mark};
-use quorate_presentation::{Gauge, Ink, Said, nodes, number};
+use quorate_presentation::{Gauge, Ink, Sentence, nodes, number};
 use ratatui::text::Line;
 use unicode_width::UnicodeWidthStr as _;
 
@@ -22,12 +22,12 @@ fn location_and_version(node: &NodeView) -> String {
 }
 
 /// Sentences about a node: the reason for its health state, its activity and who can reach it.
-pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
+pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Sentence> {
     let node = &*with_problem(view, node);
     let mut sentence = vec![];
     let first = if node.why.is_empty() {
         let ink = if node.verdict == Verdict::Healthy { Ink::Text } else { Ink::Warn };
-        Said::new().say(
+        Sentence::new().say(
             ink,
             format!(
                 "{} is {}",
@@ -39,7 +39,7 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
             ),
         )
     } else {
-        Said::from_words(
+        Sentence::from_text(
             &node.why,
             if node.verdict == Verdict::Failed { Ink::Bad } else { Ink::Warn },
         )
@@ -65,7 +65,7 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
         }
         return sentence;
     }
-    let mut second = Said::text(if view.source != Maker::Plane {
+    let mut second = Sentence::text(if view.source != Maker::Plane {
         "no plane is monitoring this node".into()
     } else {
         format!("seen by {sees} of {of} observers")
@@ -115,9 +115,9 @@ pub(crate) fn in_words(view: &ClusterView, node: &NodeView) -> Vec<Said> {
             Some(lag) => {
                 let flushed = number::of_limit(lag, view.rpo_bytes);
                 let replayed = node.replay_lag_bytes.map_or("unknown".into(), number::bytes);
-                Said::text(format!("flush lag {flushed} · replay lag {replayed}"))
+                Sentence::text(format!("flush lag {flushed} · replay lag {replayed}"))
             }
-            None => Said::new().say(Ink::Unknown, "lag unknown"),
+            None => Sentence::new().say(Ink::Unknown, "lag unknown"),
         });
     }
     sentence
@@ -144,7 +144,7 @@ pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline
         Verdict::Unknown => (Mark::Unknown, Ink::Unknown),
     };
     let mut words = in_words(view, node).into_iter();
-    let first = Said::new().say(Ink::Text, format!("{}: ", nodes::role(view, node))).and(
+    let first = Sentence::new().say(Ink::Text, format!("{}: ", nodes::role(view, node))).and(
         0,
         "",
         words.next().unwrap_or_default(),
@@ -156,15 +156,15 @@ pub(super) fn summary_lines(view: &ClusterView, node: &NodeView) -> Vec<headline
         "promotion",
         match candidate {
             None if view.source != Maker::Plane => {
-                Said::text("not evaluated: no plane is reachable")
+                Sentence::text("not evaluated: no plane is reachable")
             }
-            None => Said::text("not a candidate"),
-            Some(c) if c.eligible => Said::text("eligible: ")
+            None => Sentence::text("not a candidate"),
+            Some(c) if c.eligible => Sentence::text("eligible: ")
                 .say(Ink::Good, format!("all {} checks pass", c.checks.len()))
                 .then(1, " · ")
                 .say(Ink::Text, format!("rank {}", c.rank)),
             Some(c) => {
-                let mut sentence = Said::text("not eligible: ");
+                let mut sentence = Sentence::text("not eligible: ");
                 for (i, check) in c.failing().enumerate() {
                     if i > 0 {
                         sentence = sentence.then(1, "; ");
@@ -232,12 +232,12 @@ pub(super) fn page<'a>(model: &'a Model, view: &'a ClusterView, node: &'a NodeVi
     };
     let (mut facts, marks) = parts::facts(model, of_it(), false, 40, width);
     if facts.is_empty() {
-        let none = Said::new().say(Ink::Muted, format!("no recent events for {}", node.node));
-        facts = parts::said(model, &none, 1, width);
+        let none = Sentence::new().say(Ink::Muted, format!("no recent events for {}", node.node));
+        facts = parts::reported(model, &none, 1, width);
     }
     panels.push(Panel::marked("facts", "EVENTS", facts, marks).first(None).least(2));
     let mut page = Page::new(panels);
-    page.foot = Said::new().say(
+    page.foot = Sentence::new().say(
         Ink::Muted,
         node.heartbeat_age.map_or("never seen".into(), |a| {
             let who = if view.supervisor.is_some() { "" } else { "agent " };
@@ -274,14 +274,14 @@ fn layers(model: &Model, node: &NodeView, width: usize) -> Vec<Line<'static>> {
         pieces.extend(parts::gauge(model, ink, Gauge::of(layer.p99.0, layer.limit.0, 12)));
         lines.push(Line::from(pieces));
     }
-    let mut score = Said::new()
+    let mut score = Sentence::new()
         .say(Ink::Muted, "health score ")
         .say(Ink::Text, format!("{} of 1000", health.score));
     for part in &health.parts {
         let name = if part.name == "heard" { "heartbeat" } else { &part.name };
         score = score.say(Ink::Muted, format!(" · {name} {}", part.milli));
     }
-    lines.extend(parts::said(model, &score, 1, width));
+    lines.extend(parts::reported(model, &score, 1, width));
     lines
 }
 
@@ -356,7 +356,7 @@ fn voter_states(
         })
         .collect();
     if !rest.is_empty() {
-        let mut sentence = Said::new();
+        let mut sentence = Sentence::new();
         for observer in rest {
             let (ink, words) = sees(observer);
             let mark = words.split(' ').next().unwrap_or_default().to_owned();
@@ -387,16 +387,16 @@ fn positions(
     width: usize,
 ) -> Vec<Line<'static>> {
     let Some(report) = &node.report else {
-        return parts::said(
+        return parts::reported(
             model,
-            &Said::new().say(Ink::Unknown, "this node has never reported"),
+            &Sentence::new().say(Ink::Unknown, "this node has never reported"),
             1,
             width,
         );
     };
     let r = &report.resource;
     let ((ink, word), terms) = (database(Some(&r.state)), view.engine.vocabulary());
-    let mut sentence = Said::new().say(ink, word).say(
+    let mut sentence = Sentence::new().say(ink, word).say(
         Ink::Text,
         format!(
             " · {} {}, {} {}",
@@ -417,17 +417,22 @@ fn positions(
     if let Some(lag) = node.replay_lag_bytes {
         sentence = sentence.say(Ink::Text, format!(" · replay lag {}", number::bytes(lag)));
     }
-    let mut lines = parts::said(model, &sentence, 1, width);
+    let mut lines = parts::reported(model, &sentence, 1, width);
     if let Some(redis) = &r.companion {
         let state = nodes::redis(node, model.since()).unwrap_or("unknown");
         let at = redis.facts.position;
         let sentence =
-            Said::text(format!("Redis: {state} · epoch {}, offset {}", at.timeline, at.lsn.0));
-        let sentence = sentence.and(0, " · ", Said::from_words(&redis.facts.trouble, Ink::Warn));
-        lines.extend(parts::said(model, &sentence, 1, width));
+            Sentence::text(format!("Redis: {state} · epoch {}, offset {}", at.timeline, at.lsn.0));
+        let sentence = sentence.and(0, " · ", Sentence::from_text(&redis.facts.trouble, Ink::Warn));
+        lines.extend(parts::reported(model, &sentence, 1, width));
     }
     if !r.trouble.is_empty() {
-        lines.extend(parts::said(model, &Said::new().say(Ink::Warn, r.trouble.clone()), 1, width));
+        lines.extend(parts::reported(
+            model,
+            &Sentence::new().say(Ink::Warn, r.trouble.clone()),
+            1,
+            width,
+        ));
     }
     if let Some(setback) = &r.setback {
         let tries = match setback.times {
@@ -440,9 +445,9 @@ fn positions(
         };
         let what = Some(&setback.what).filter(|what| **what != r.trouble);
         let words = what.map_or(tries.clone(), |what| format!("{tries}: {what}"));
-        lines.extend(parts::said(model, &Said::new().say(Ink::Warn, words), 1, width));
+        lines.extend(parts::reported(model, &Sentence::new().say(Ink::Warn, words), 1, width));
     }
-    for available in &report.rooms {
+    for available in &report.disks {
         let free = match available.total {
             0 => "unknown".into(),
             total => format!("{} free of {}", number::bytes(available.free), number::bytes(total)),
@@ -452,7 +457,7 @@ fn positions(
             model,
             &available.what,
             Ink::Muted,
-            &Said::text(words),
+            &Sentence::text(words),
             13,
             width,
         ));
@@ -463,7 +468,7 @@ fn positions(
 fn side_panels<'a>(model: &'a Model, node: &'a NodeView, width: usize) -> Vec<Panel<'a>> {
     let mut lines = vec![];
     let mut say = |name: &str, value: String| {
-        lines.extend(parts::labelled(model, name, Ink::Muted, &Said::text(value), 14, width));
+        lines.extend(parts::labelled(model, name, Ink::Muted, &Sentence::text(value), 14, width));
     };
     say("node", node.node.as_str().to_owned());
     say("address", node.address.clone());

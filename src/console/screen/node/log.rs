@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use quorate_model::inspection::{Inspection, LogTail};
 use quorate_model::text::has_words;
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 
 use crate::model::{Model, Screen};
 use crate::view::page::{Page, Panel, fit};
@@ -20,7 +20,7 @@ fn panel<'a>(model: &'a Model, tail: &'a LogTail) -> Panel<'a> {
         rows.extend(list::wrapped(&line.1, width).enumerate().map(|(part, row)| (line, part, row)));
     }
     let Some(last) = rows.len().checked_sub(1) else {
-        return list::text(model, LINES, "LOG", &[Said::text("No recent line matches.")]);
+        return list::text(model, LINES, "LOG", &[Sentence::text("No recent line matches.")]);
     };
     let rows = Rc::new(rows);
     let (keys, searched) = (Rc::clone(&rows), Rc::clone(&rows));
@@ -61,7 +61,8 @@ pub(super) fn page<'a>(model: &'a Model, tail: &'a LogTail) -> Page<'a> {
         None => panel.fact(Ink::Muted, "following"),
     };
     Page {
-        foot: Said::new().say(Ink::Muted, fit(&tail.origin, list::width(model).saturating_sub(8))),
+        foot: Sentence::new()
+            .say(Ink::Muted, fit(&tail.origin, list::width(model).saturating_sub(8))),
         ..Page::new(vec![panel])
     }
 }

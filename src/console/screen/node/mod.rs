@@ -17,7 +17,7 @@ use quorate_model::remedy::{Intervention, Remedy};
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterView, NodeView, Verdict};
 use quorate_model::{DatabaseKind, NodeId};
-use quorate_presentation::{Ink, Said, headline, next_step};
+use quorate_presentation::{Ink, Sentence, headline, next_step};
 
 use super::{Component, Done, Selection};
 use crate::event::{Command, Found, Reading};
@@ -147,8 +147,8 @@ pub(crate) fn repair(repair: Repair) -> Intent {
         Task::Rebuild => format!("Rebuild {}", repair.node),
         Task::Finish(it) => format!("{} {}", it.either("Commit", "Roll back"), it.gid),
     };
-    let order = quorate_model::request::PersonOrder::Propose(repair.proposal());
-    Action::Remedy.asking(title, crate::input::form::ONLY_PLANS, CallRequest::Order(order))
+    let instruction = quorate_model::request::OperatorRequest::Propose(repair.proposal());
+    Action::Remedy.asking(title, crate::input::form::ONLY_PLANS, CallRequest::Operate(instruction))
 }
 
 /// The remedies of the node's findings that need no listing, worst first.
@@ -232,7 +232,7 @@ impl Component for NodeScreen {
                 model,
                 "unread",
                 &tab(model).name().to_uppercase(),
-                &[Said::text(model.unread())],
+                &[Sentence::text(model.unread())],
             )]),
         };
         page.keys =
@@ -255,7 +255,7 @@ impl Component for NodeScreen {
             let own = inspection(model).and_then(activity::summary);
             lines.splice(1.., own.unwrap_or_else(|| vec![super::runbook::cluster_line(view)]));
         }
-        let bar = tabs(model).iter().fold(Said::new(), |bar, tab| {
+        let bar = tabs(model).iter().fold(Sentence::new(), |bar, tab| {
             match (*tab == current, tab.name().replace(' ', "\u{a0}")) {
                 (true, name) => bar.say(Ink::Key, format!("[{name}] ")),
                 (false, name) => bar.say(Ink::Text, format!("{name} ")),
@@ -397,7 +397,7 @@ pub(crate) fn menu(view: &ClusterView, node: &NodeView) -> Menu {
             .unless(is_primary, "it is the primary; switch over first")
             .unless(node.role == Role::Witness, "a witness has no server")
             .unless(
-                !quorate_presentation::votes::heard(node, quorate_model::Span::ZERO),
+                !quorate_presentation::votes::is_fresh(node, quorate_model::Span::ZERO),
                 "it does not report",
             ),
         match node.drained {

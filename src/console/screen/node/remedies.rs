@@ -51,7 +51,7 @@ fn endings<M: Grouped>(
             continue;
         }
         sizes.push(count);
-        let label = format!("Terminate {}", selection.words(count, M::NOUN));
+        let label = format!("Terminate {}", selection.describe(count, M::NOUN));
         let intent = super::intervene(Action::Terminate, node, remedy(selection));
         all.push(Ending { doing, label, intent });
     }
@@ -234,7 +234,7 @@ pub(super) fn open_offer(model: &mut Model) {
                 selected_endings(model).into_iter().flatten().find(|one| one.doing == Some(state));
             found
                 .map(|one| one.intent)
-                .ok_or_else(|| format!("{owner} has none {} now", state.words()))
+                .ok_or_else(|| format!("{owner} has none {} now", state.describe()))
         }
         (Offer::Prepared, Some(row)) => {
             select(model, PREPARED, row);

@@ -2,7 +2,7 @@
 
 use quorate_model::inspection::Replication;
 use quorate_model::text::counted;
-use quorate_presentation::{Ink, Said, number};
+use quorate_presentation::{Ink, Sentence, number};
 
 use crate::model::Model;
 use crate::view::list::{self, List};
@@ -44,24 +44,25 @@ pub(super) fn page<'a>(model: &'a Model, found: &'a Replication) -> Page<'a> {
         [&found.last_archived, &found.last_failed].map(|last| last.as_ref().map(|(_, at)| *at));
     let ink = if found.archives && failed > archived { Ink::Bad } else { Ink::Text };
     let mut archive = vec![
-        Said::new()
+        Sentence::new()
             .say(ink, format!("Backlog: {}", counted(found.files_waiting as usize, "WAL file"))),
     ];
     archive.extend(
-        (!found.archives).then(|| Said::text("This server does not archive in its current role.")),
+        (!found.archives)
+            .then(|| Sentence::text("This server does not archive in its current role.")),
     );
     for (label, ink, last) in [
         ("Last archived", Ink::Text, &found.last_archived),
         ("Last failure", ink, &found.last_failed),
     ] {
         archive.extend(last.iter().map(|(file, at)| {
-            Said::new().say(ink, format!("{label}: {file} at {}", model.clock(*at)))
+            Sentence::new().say(ink, format!("{label}: {file} at {}", model.clock(*at)))
         }));
     }
     let foot = match found.slots.iter().any(|slot| slot.name.starts_with("quorate_")) {
-        true => Said::new()
+        true => Sentence::new()
             .say(Ink::Muted, "the agent advances the quorate_ slots, which are normally inactive"),
-        false => Said::new(),
+        false => Sentence::new(),
     };
     Page {
         foot,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::NodeId;
 use quorate_model::drift::{Setting, Settings};
 use quorate_model::text::counted;
-use quorate_presentation::{Ink, Said};
+use quorate_presentation::{Ink, Sentence};
 
 use crate::model::Model;
 use crate::view::list::{self, List};
@@ -40,7 +40,7 @@ pub(super) fn page<'a>(
                 _ = known.insert(id, values)
             }
             Ok(Settings { unknown: Some(why), .. }) | Err(why) => {
-                unknown.push(Said::new().say(Ink::Unknown, format!("{id}: {why}")))
+                unknown.push(Sentence::new().say(Ink::Unknown, format!("{id}: {why}")))
             }
             Ok(_) => {}
         }
@@ -63,7 +63,7 @@ pub(super) fn page<'a>(
     }));
     rows.sort_by_key(|(_, others)| others.is_empty());
     let differing = rows.partition_point(|(_, others)| !others.is_empty());
-    page.foot = Said::new().say(
+    page.foot = Sentence::new().say(
         Ink::Muted,
         format!("{} with {}", counted(differing, "difference"), counted(known.len(), "other node")),
     );
@@ -86,7 +86,7 @@ pub(super) fn page<'a>(
         },
     );
     page.detail = selected.map_or(vec![], |(name, others)| {
-        vec![Said::text(format!("{name} = {}", value(own, name))), Said::text(others)]
+        vec![Sentence::text(format!("{name} = {}", value(own, name))), Sentence::text(others)]
     });
     page.panels.push(table);
     page

@@ -3,7 +3,7 @@
 use quorate_model::inspection::Inspection;
 use quorate_model::statements::{ErrorRate, Source, Statement, Statements};
 use quorate_model::view::ClusterView;
-use quorate_presentation::{Ink, Said, before, statements};
+use quorate_presentation::{Ink, Sentence, before, statements};
 
 use crate::input::command::Action;
 use crate::model::Model;
@@ -98,11 +98,11 @@ pub(super) fn page<'a>(model: &'a Model, view: &ClusterView, found: &'a Statemen
         rows.insert(0, ("Before", line));
     }
     let lines = rows.iter().flat_map(|(label, text)| {
-        parts::labelled(model, label, Ink::Muted, &Said::text(text), 11, width)
+        parts::labelled(model, label, Ink::Muted, &Sentence::text(text), 11, width)
     });
     let detail = Panel::lines("selected", title, lines.collect()).least(4).before(3).most(8);
     page.panels.extend((!rows.is_empty()).then_some(detail));
-    page.detail = rows.into_iter().map(|(_, text)| Said::text(text)).collect();
+    page.detail = rows.into_iter().map(|(_, text)| Sentence::text(text)).collect();
     if model.size.1 >= chart::ROWS && view.primary == model.node {
         page.panels.extend(chart::panel(model, view, width));
     }

@@ -10,7 +10,7 @@ use quorate_presentation::next_step::{self, NextStep};
 use quorate_presentation::runbook::{
     check_in_words, details, instructions, mark, outcome, waiting_for,
 };
-use quorate_presentation::{Ink, Said, answers};
+use quorate_presentation::{Ink, Sentence, answers};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
@@ -91,7 +91,7 @@ pub(crate) fn cluster_line(view: &ClusterView) -> headline::Line {
     let sentence = answers::writes(view, quorate_model::Span::ZERO);
     headline::Line {
         label,
-        said: sentence.and(quorate_presentation::SPARE, ". ", answers::cause(view)),
+        reported: sentence.and(quorate_presentation::SPARE, ". ", answers::cause(view)),
     }
 }
 
@@ -107,8 +107,9 @@ fn summary_lines(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<hea
             _ => (Mark::Critical, Ink::Warn),
         };
         let ended = run.ended.map(|at| model.clock(at)).unwrap_or_default();
-        let sentence =
-            Said::new().say(Ink::Strong, &run.title).say(Ink::Text, format!(" ended at {ended}"));
+        let sentence = Sentence::new()
+            .say(Ink::Strong, &run.title)
+            .say(Ink::Text, format!(" ended at {ended}"));
         let word = run.state.word().to_uppercase();
         return vec![headline::Line::badge(mark, ink, &word, sentence), cluster_line(view)];
     };
@@ -120,7 +121,7 @@ fn summary_lines(model: &Model, view: &ClusterView, run: &RunbookRun) -> Vec<hea
         }
         _ => (Mark::Yours, Ink::Warn, "TO DO"),
     };
-    let position = Said::text(format!("Step {} of {}: ", current.number, run.steps.len()));
+    let position = Sentence::text(format!("Step {} of {}: ", current.number, run.steps.len()));
     let mut position = position.say(Ink::Strong, &step.title);
     // NEXT says what any other step waits for.
     if current.awaits == Awaits::Cluster && !is_stale(view) {
@@ -158,9 +159,9 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
         .filter_map(|step| Some((step, step.result.as_ref()?)))
         .max_by_key(|(_, result)| result.at)
     {
-        let status = Said::new().say(mark(step.state).1, &result.text);
-        let lines = [status].into_iter().chain(step.output.iter().map(Said::text));
-        let lines = Vec::from_iter(lines.flat_map(|line| parts::said(model, &line, 1, width)));
+        let status = Sentence::new().say(mark(step.state).1, &result.text);
+        let lines = [status].into_iter().chain(step.output.iter().map(Sentence::text));
+        let lines = Vec::from_iter(lines.flat_map(|line| parts::reported(model, &line, 1, width)));
         // The cause of a failure comes last.
         let least = if mark(step.state).1 == Ink::Good { 3 } else { lines.len() };
         page.panels.push(
@@ -168,15 +169,16 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
         );
     }
     if !run.left_behind.is_empty() {
-        let lines = parts::said(model, &Said::text(run.left_behind.join("; ")), 1, width);
+        let lines = parts::reported(model, &Sentence::text(run.left_behind.join("; ")), 1, width);
         page.panels.push(
             Panel::lines("left", "STILL IN EFFECT AT ITS END", lines).ink(Ink::Warn).least(3),
         );
     }
     if !run.notes.is_empty() {
         let notes = run.notes.iter().rev().flat_map(|note| {
-            let sentence =
-                Said::new().say(Ink::Strong, format!("{}: ", note.by)).say(Ink::Text, &note.text);
+            let sentence = Sentence::new()
+                .say(Ink::Strong, format!("{}: ", note.by))
+                .say(Ink::Text, &note.text);
             parts::dated(model, note.at, &sentence, width)
         });
         page.panels
@@ -204,11 +206,11 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
         .iter()
         .filter_map(|step| Some((step, step.result.as_ref().filter(|r| !r.text.is_empty())?)))
         .map(|(step, result)| {
-            Said::text(format!("{} ({}): {}", step.title, result.by, result.text))
+            Sentence::text(format!("{} ({}): {}", step.title, result.by, result.text))
         })
         .collect();
     page.detail.extend(run.steps.iter().flat_map(|step| {
-        step.output.iter().map(|line| Said::text(format!("{}: {line}", step.id)))
+        step.output.iter().map(|line| Sentence::text(format!("{}: {line}", step.id)))
     }));
     page.detail.extend(details(run, view.made).into_iter().map(|(_, sentence)| sentence));
 
@@ -239,7 +241,12 @@ fn steps(model: &Model, run: &RunbookRun, width: usize) -> Panel<'static> {
         ]));
         // Without a current step there is space for each step's result.
         if let Some(result) = ended.filter(|r| run.current.is_none() && !r.text.is_empty()) {
-            lines.extend(parts::said(model, &Said::new().say(Ink::Muted, &result.text), 8, width));
+            lines.extend(parts::reported(
+                model,
+                &Sentence::new().say(Ink::Muted, &result.text),
+                8,
+                width,
+            ));
         }
     }
     let current = run.at().and_then(|(_, step)| marks.iter().position(|(_, id)| *id == step.id));
@@ -258,9 +265,9 @@ fn about(model: &Model, run: &RunbookRun, width: usize) -> Panel<'static> {
         ("Parameters", params.collect::<Vec<_>>().join(", ")),
     ];
     let lines = rows.into_iter().filter(|(_, text)| !text.is_empty()).flat_map(|(label, text)| {
-        parts::said(
+        parts::reported(
             model,
-            &Said::new().say(Ink::Muted, format!("{label}: ")).say(Ink::Text, text),
+            &Sentence::new().say(Ink::Muted, format!("{label}: ")).say(Ink::Text, text),
             1,
             width,
         )

@@ -6,10 +6,10 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::plan::{Plan, StepKind};
 use quorate_model::view::{Outcome, StepState, Verdict};
-use quorate_model::words::{Begun, Moved, PartName, Progress, Proof};
+use quorate_model::wording::{Begun, Moved, PartName, Progress, Proof};
 use quorate_model::{Span, Timestamp};
 
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change};
@@ -23,7 +23,7 @@ use crate::planning::plans::{NoPlan, PlanRequest};
 pub(super) struct ClientDiversion;
 
 fn drain_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
-    let say = |message: &str| Progress::Doing { said: message.into() };
+    let say = |message: &str| Progress::Doing { reported: message.into() };
     if planner.routing().has_resumed(run) {
         return StepStatus::Failed(say("PgBouncer resumed before the links had drained"));
     }
@@ -107,7 +107,7 @@ impl Procedure for ClientDiversion {
         }
         let id = format!("{}/{}", step_id(run, kind), run.attempts);
         let drains = kind == StepKind::Drain;
-        let order = Order::Divert {
+        let instruction = Instruction::Divert {
             plan: Box::new(run.plan.clone()),
             approvals: run.approvals.clone(),
             drains,
@@ -119,7 +119,7 @@ impl Procedure for ClientDiversion {
         {
             decision.repeat(
                 report.member.node.clone(),
-                Command { id: id.clone(), order: order.clone() },
+                Command { id: id.clone(), instruction: instruction.clone() },
             );
         }
     }

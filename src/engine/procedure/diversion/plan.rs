@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use quorate_model::link::Diversion;
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind, is_policy};
-use quorate_model::words::{Refusal, joined};
+use quorate_model::wording::{Refusal, joined};
 use quorate_model::{NodeId, Span};
 
 use crate::handlers::Planner;
@@ -83,19 +83,19 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     Ok(Plan {
         steps: steps(planner, &primary.node, to.as_str(), is_forced),
         loss: match is_forced {
-            true if is_automatic => LossAccount::unknown(format!(
+            true if is_automatic => LossAssessment::unknown(format!(
                 "what {from} had not sent is unknown, and lost unless it returns"
             )),
-            true => {
-                LossAccount::unknown(format!("what {from} has not sent is lost unless it returns"))
-            }
+            true => LossAssessment::unknown(format!(
+                "what {from} has not sent is lost unless it returns"
+            )),
             false if let Some(loss) = planner.ranking().unlinked_tables() => {
-                LossAccount::unknown(loss.to_string())
+                LossAssessment::unknown(loss.to_string())
             }
-            false if is_partial => LossAccount::unknown(
+            false if is_partial => LossAssessment::unknown(
                 "a link leaves out partitions of its tables; see quorate link status",
             ),
-            false => LossAccount::None {
+            false => LossAssessment::None {
                 proof: "the links drain while clients are paused".into(),
                 by: vec![],
                 excluded: vec![],

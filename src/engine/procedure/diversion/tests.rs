@@ -3,14 +3,14 @@
 use quorate_model::Span;
 use quorate_model::fixtures::report;
 use quorate_model::link::{Divert, Peers};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::Proposal;
-use quorate_model::request::PersonOrder;
+use quorate_model::request::OperatorRequest;
 use quorate_model::route::{RouteReport, Written};
 use quorate_model::topology::Strategy;
 use quorate_model::view::{Outcome, RunView};
-use quorate_model::words::PartName;
+use quorate_model::wording::PartName;
 
 use crate::Input;
 use crate::testing::World;
@@ -68,7 +68,9 @@ fn a_lost_cluster_is_diverted_after_the_set_time_with_an_unknown_loss() {
     assert_eq!(world.orders()[0], "divert");
     assert!(world.rules.contains(&quorate_model::rules::DIVERTS));
     let run = routed(&mut world);
-    assert!(matches!(run.rpo, Some(LossAccount::Unknown { .. })) && run.rto > Some(Span::secs(20)));
+    assert!(
+        matches!(run.rpo, Some(LossAssessment::Unknown { .. })) && run.rto > Some(Span::secs(20))
+    );
     assert!(run.verification.iter().all(|part| part.0 != PartName::Quorum));
     assert_eq!(world.engine.snapshot().moves.len(), 1, "it counts towards the rate limit");
 }
@@ -87,8 +89,9 @@ fn nothing_is_diverted_against_the_policy_the_peers_or_the_poolers_agent() {
         why
     };
     let hold = |world: &mut World| {
-        let order = PersonOrder::Hold { lasts: Some(Span::secs(600)), reason: "cabling".into() };
-        world.input(Input::Person { who: "ann".into(), order });
+        let instruction =
+            OperatorRequest::Hold { lasts: Some(Span::secs(600)), reason: "cabling".into() };
+        world.input(Input::Operator { who: "ann".into(), instruction });
     };
     assert_eq!(refusal(true, |world| world.engine.policy.strategy = Strategy::Manual), "");
     assert_eq!(refusal(true, |world| world.engine.cluster.links[0].divert_after = None), "");
@@ -139,6 +142,6 @@ fn a_table_that_is_not_linked_refuses_a_diversion_until_its_loss_is_accepted() {
     };
     assert!(draft(false, vec![]).unwrap_err().why.to_string().contains("public.invoices"));
     let accepted = draft(false, vec![LossKind::UnlinkedTables]).unwrap();
-    assert!(matches!(accepted.loss, LossAccount::Unknown { .. }));
+    assert!(matches!(accepted.loss, LossAssessment::Unknown { .. }));
     assert!(draft(true, vec![]).is_ok(), "nothing holds up the clients of a lost cluster");
 }

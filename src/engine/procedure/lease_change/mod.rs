@@ -8,11 +8,11 @@ mod progress;
 mod steps;
 mod warming;
 
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::observation::ArmedStage;
 use quorate_model::plan::{Plan, PlanKind, StepKind};
 use quorate_model::view::{Outcome, StepState, StepView};
-use quorate_model::words::{Begun, Moved};
+use quorate_model::wording::{Begun, Moved};
 use quorate_model::{NodeId, Span, Timestamp, rules};
 
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification};
@@ -106,26 +106,26 @@ impl Procedure for LeaseChange {
         }
         let plan = Box::new(run.plan.clone());
         let approvals = run.approvals.clone();
-        let (node, order) = match (kind, run.plan.kind, &run.plan.from) {
+        let (node, instruction) = match (kind, run.plan.kind, &run.plan.from) {
             (StepKind::Arm, _, _) => (
                 run.plan.to.node.clone(),
-                Order::Arm { plan, approvals, late_transfer: run.late_transfer.clone() },
+                Instruction::Arm { plan, approvals, late_transfer: run.late_transfer.clone() },
             ),
             (StepKind::Fence, PlanKind::Switchover | PlanKind::Failback, Some(from)) => {
-                (from.node.clone(), Order::Demote { plan, approvals })
+                (from.node.clone(), Instruction::Demote { plan, approvals })
             }
             // A candidate whose agent restarted has lost its plan.
             (StepKind::Fence | StepKind::Claim, _, _) if runner.evidence().armed(run).is_none() => {
                 (
                     run.plan.to.node.clone(),
-                    Order::Arm { plan, approvals, late_transfer: run.late_transfer.clone() },
+                    Instruction::Arm { plan, approvals, late_transfer: run.late_transfer.clone() },
                 )
             }
-            (StepKind::Checkpoint, _, Some(from)) => (from.node.clone(), Order::Checkpoint),
-            (StepKind::Verify, _, _) => (run.plan.to.node.clone(), Order::Prove),
+            (StepKind::Checkpoint, _, Some(from)) => (from.node.clone(), Instruction::Checkpoint),
+            (StepKind::Verify, _, _) => (run.plan.to.node.clone(), Instruction::Prove),
             _ => return,
         };
-        runner.send_step_command(decision, run, kind, node, order);
+        runner.send_step_command(decision, run, kind, node, instruction);
     }
 
     fn outcome_of_failure(&self, planner: &Planner<'_>, run: &Run, kind: StepKind) -> Outcome {

@@ -1,9 +1,9 @@
 //! The plan of a lease change, and what makes it out of date.
 
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{self, Check, Plan, PlanKind};
 use quorate_model::view::Verdict;
-use quorate_model::words::{CheckName, Moved, Refusal};
+use quorate_model::wording::{CheckName, Moved, Refusal};
 use quorate_model::{Member, NodeId};
 
 use super::steps::steps;
@@ -55,7 +55,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     let accept_estimated_loss = planner.evidence().lag_limits().filter(|_| {
         kind == PlanKind::Failover
             && plan::is_policy(request.requested_by)
-            && matches!(loss, LossAccount::Unknown { .. })
+            && matches!(loss, LossAssessment::Unknown { .. })
     });
     if let Some(limits) = accept_estimated_loss.filter(|limits| !limits.accept(&loss)) {
         return Err(NoPlan::new(Refusal::TooMuchLag { loss, limits: limits.to_string() }));

@@ -3,7 +3,7 @@
 use quorate_model::observation::{ArmedStage, Checkpoint, ResourceState};
 use quorate_model::plan::{PlanKind, StepKind};
 use quorate_model::view::Verdict;
-use quorate_model::words::{Moved, Progress};
+use quorate_model::wording::{Moved, Progress};
 use quorate_model::{NodeId, Span};
 
 use crate::Run;
@@ -26,13 +26,13 @@ pub(super) fn recheck_plan(planner: &Planner<'_>, run: &mut Run, done: StepStatu
         against.extend(failed.map(|now| Moved::Constraint { now }));
     }
     if against.is_empty() {
-        run.doubted = None;
+        run.had_warning = None;
         run.slots = planner.ranking().slots_before(&run.plan);
         run.avoidable = planner.ranking().avoidable_losses(&run.plan);
         planner.ranking().add_late_transfer(run);
         return done;
     }
-    if planner.now.since(*run.doubted.get_or_insert(planner.now))
+    if planner.now.since(*run.had_warning.get_or_insert(planner.now))
         < crate::planning::triggers::OUTDATED_AFTER
     {
         return StepStatus::Running(Progress::Hesitates { moved: against });
@@ -46,7 +46,10 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
     let gave_up =
         armed.filter(|a| a.stage == ArmedStage::Abandoned && planner.evidence().won(run).is_none());
     if let Some(armed) = gave_up {
-        return StepStatus::Failed(Progress::GaveUp { node: to.clone(), said: armed.why.clone() });
+        return StepStatus::Failed(Progress::GaveUp {
+            node: to.clone(),
+            reported: armed.why.clone(),
+        });
     }
     // A failed candidate will not report any more progress.
     let evidence = &planner.nodes[to];
@@ -84,7 +87,9 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
 
                 StepStatus::Done(Progress::Won { epoch, rung: armed.and_then(|a| a.fence) })
             }
-            (None, Some(armed)) => StepStatus::Running(Progress::Doing { said: armed.why.clone() }),
+            (None, Some(armed)) => {
+                StepStatus::Running(Progress::Doing { reported: armed.why.clone() })
+            }
             (None, None) => StepStatus::Running(Progress::NotArmed),
         },
         StepKind::Promote => match planner.evidence().won(run) {
@@ -96,7 +101,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
                 StepStatus::Done(match planner.evidence().database().durable_writes {
                     true => Progress::Promoted { timeline },
                     false => {
-                        Progress::Doing { said: format!("accepts writes in epoch {timeline}") }
+                        Progress::Doing { reported: format!("accepts writes in epoch {timeline}") }
                     }
                 })
             }
@@ -110,7 +115,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
         StepKind::Route => planner.routing().route_step(run),
         StepKind::Redis => planner.redis().redis_step(run),
         StepKind::Follow if !planner.evidence().database().durable_writes => {
-            StepStatus::Done(Progress::Doing { said: "writes wait for no replica".into() })
+            StepStatus::Done(Progress::Doing { reported: "writes wait for no replica".into() })
         }
         StepKind::Follow => match planner.evidence().won(run) {
             Some(r) => {
@@ -150,7 +155,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
             Some(r) => match planner.verifier().proof_of(run, r) {
                 Some(proof) => StepStatus::Done(Progress::Proved { proof }),
                 None => StepStatus::Running(match &r.resource.unproved {
-                    Some(unproved) => Progress::WriteRefused { said: unproved.why.clone() },
+                    Some(unproved) => Progress::WriteRefused { reported: unproved.why.clone() },
                     None => Progress::WaitsForWrite,
                 }),
             },
@@ -185,7 +190,7 @@ fn checkpoint_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
             StepStatus::Done(Progress::PagesWritten { took: *took })
         }
         Some(Checkpoint { took: Some(_), failed, .. }) => {
-            StepStatus::Done(Progress::NoCheckpoint { said: failed.clone() })
+            StepStatus::Done(Progress::NoCheckpoint { reported: failed.clone() })
         }
         // The primary is being replaced because it is unhealthy, and its disk may be the cause.
         _ if run.plan.is_by_policy()
@@ -198,7 +203,10 @@ fn checkpoint_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
         None if planner.now.since(run.step_since) >= CHECKPOINT_START_MAX => {
             let trouble = evidence.report.as_ref().map(|r| r.resource.trouble.to_string());
             let message = trouble.filter(|trouble| !trouble.is_empty());
-            StepStatus::Failed(Progress::CheckpointNotStarted { node: from.clone(), said: message })
+            StepStatus::Failed(Progress::CheckpointNotStarted {
+                node: from.clone(),
+                reported: message,
+            })
         }
         None => StepStatus::Running(Progress::WaitsForAgent),
     }
@@ -226,7 +234,7 @@ fn fence_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
         (
             PlanKind::Failover | PlanKind::Resume | PlanKind::Restore | PlanKind::Upgrade,
             Some(armed),
-        ) => StepStatus::Running(Progress::Doing { said: armed.why.clone() }),
+        ) => StepStatus::Running(Progress::Doing { reported: armed.why.clone() }),
         (PlanKind::Failover | PlanKind::Resume | PlanKind::Restore | PlanKind::Upgrade, None) => {
             StepStatus::Running(Progress::NotArmed)
         }
@@ -240,7 +248,7 @@ fn fence_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
             StepStatus::Running(if word.is_empty() {
                 Progress::WaitsForAgent
             } else {
-                Progress::Doing { said: word }
+                Progress::Doing { reported: word }
             })
         }
     }

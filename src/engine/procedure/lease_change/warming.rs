@@ -6,7 +6,7 @@
 use quorate_model::plan::{PlanKind, Step, StepKind, is_policy};
 use quorate_model::view::{StepState, StepView, Verdict};
 use quorate_model::warming::{PassState, WarmingRequest};
-use quorate_model::words::Progress;
+use quorate_model::wording::Progress;
 use quorate_model::{NodeId, Span};
 
 use crate::evidence::disk_space;
@@ -83,7 +83,7 @@ pub(super) fn due(run: &Run) -> Option<&StepView> {
 }
 
 pub(super) fn status(planner: &Planner<'_>, run: &Run, step: &StepView) -> StepStatus {
-    let done = |said| StepStatus::Done(Progress::Doing { said });
+    let done = |reported| StepStatus::Done(Progress::Doing { reported });
     let waited = planner.now.since(run.step_since);
     // A plane that has just started knows nothing against a node that has not reported yet.
     let is_awaited = |node: &NodeId| {
@@ -104,7 +104,7 @@ pub(super) fn status(planner: &Planner<'_>, run: &Run, step: &StepView) -> StepS
     match pass.filter(|pass| pass.plan.as_ref() == Some(&run.digest)) {
         Some(pass) if pass.has_ended() => done(pass.to_string()),
         Some(pass) if waited >= step.budget => done(format!("stopped at the time limit; {pass}")),
-        Some(pass) => StepStatus::Running(Progress::Doing { said: pass.to_string() }),
+        Some(pass) => StepStatus::Running(Progress::Doing { reported: pass.to_string() }),
         None if waited >= START_MAX.min(step.budget) => {
             done("not warmed: the agent did not begin".into())
         }

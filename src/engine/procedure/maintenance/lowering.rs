@@ -3,7 +3,7 @@
 
 use quorate_model::maintenance::Maintenance;
 use quorate_model::plan::{Plan, Step, StepKind};
-use quorate_model::words::joined;
+use quorate_model::wording::joined;
 
 use super::plan::step;
 

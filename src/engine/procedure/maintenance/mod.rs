@@ -9,7 +9,7 @@ mod tests;
 
 use quorate_model::plan::{Plan, PlanKind, StepKind};
 use quorate_model::view::{Outcome, StepState, Verdict};
-use quorate_model::words::{Begun, Moved, PartName, Progress};
+use quorate_model::wording::{Begun, Moved, PartName, Progress};
 use quorate_model::{Span, Timestamp, rules};
 
 use super::lease_change::LeaseChange;

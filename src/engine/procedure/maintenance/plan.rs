@@ -3,7 +3,7 @@
 use quorate_model::maintenance::{Maintenance, check_changes, describe};
 use quorate_model::observation::ResourceState;
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
-use quorate_model::words::{Refusal, joined};
+use quorate_model::wording::{Refusal, joined};
 use quorate_model::{Member, NodeId, Span};
 
 use super::lowering;

@@ -1,10 +1,10 @@
 //! Follows the nodes through the stages of a plan, and has them undo one that did not finish.
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::maintenance::{MaintenanceReport, Stage};
 use quorate_model::plan::StepKind;
 use quorate_model::view::StepState;
-use quorate_model::words::{Progress, joined};
+use quorate_model::wording::{Progress, joined};
 use quorate_model::{NodeId, Span};
 
 use crate::Run;
@@ -67,7 +67,7 @@ fn target<'a>(planner: &Planner<'_>, run: &'a Run, kind: StepKind) -> (Stage, Ve
 }
 
 pub(super) fn step_status(planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
-    let say = |message: String| Progress::Doing { said: message };
+    let say = |message: String| Progress::Doing { reported: message };
     if let Some(node) =
         participants(run).into_iter().find(|node| stage(planner, run, node) == Some(Stage::Undone))
     {
@@ -92,17 +92,17 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &mut Run, kind: StepKind) 
     let (waiting, all) =
         (joined(nodes.iter().filter(|node| !is_ready(node)), ", "), joined(&nodes, ", "));
     if !waiting.is_empty() {
-        run.doubted = None;
+        run.had_warning = None;
         return StepStatus::Running(say(format!("waiting for {waiting}")));
     }
     if (kind == StepKind::Restart || wanted == Stage::Lowered)
-        && planner.now.since(*run.doubted.get_or_insert(planner.now)) < STREAMS_FOR
+        && planner.now.since(*run.had_warning.get_or_insert(planner.now)) < STREAMS_FOR
     {
         return StepStatus::Running(say(format!("{all} is catching up")));
     }
     // No client of the primary has been affected so far.
     if is_early(kind) {
-        (run.doubted, run.since, run.outage_from, run.known_from) =
+        (run.had_warning, run.since, run.outage_from, run.known_from) =
             (None, planner.now, planner.now, planner.now);
     }
     StepStatus::Done(say(if restarts {
@@ -129,16 +129,16 @@ pub(super) fn send_commands(
         _ => {}
     }
     for node in nodes {
-        let order = match wanted {
-            Stage::Checked => Order::BeginMaintenance {
+        let instruction = match wanted {
+            Stage::Checked => Instruction::BeginMaintenance {
                 plan: Box::new(run.plan.clone()),
                 approvals: run.approvals.clone(),
             },
-            stage => Order::Maintain { plan: run.digest.clone(), stage },
+            stage => Instruction::Maintain { plan: run.digest.clone(), stage },
         };
         decision.repeat(
             node.clone(),
-            Command { id: format!("{}/{}", step_id(run, kind), run.attempts), order },
+            Command { id: format!("{}/{}", step_id(run, kind), run.attempts), instruction },
         );
     }
 }
@@ -166,7 +166,10 @@ pub(crate) fn undo_trials(planner: &Planner<'_>, decision: &mut DecisionBuilder)
             );
             decision.repeat(
                 node.clone(),
-                Command { id, order: Order::Maintain { plan: plan.clone(), stage: Stage::Undone } },
+                Command {
+                    id,
+                    instruction: Instruction::Maintain { plan: plan.clone(), stage: Stage::Undone },
+                },
             );
         }
     }

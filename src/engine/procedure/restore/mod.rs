@@ -4,10 +4,10 @@ mod plan;
 mod progress;
 
 use quorate_model::backup::BackupTask;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::plan::{Plan, StepKind};
 use quorate_model::view::Outcome;
-use quorate_model::words::{Begun, Moved, Refusal};
+use quorate_model::wording::{Begun, Moved, Refusal};
 use quorate_model::{Span, Timestamp, rules};
 
 use super::{Ending, NO_LEASE, Procedure, StepStatus, Verification, epoch_change};
@@ -93,7 +93,7 @@ impl Procedure for PointInTimeRestore {
                 run,
                 kind,
                 run.plan.to.node.clone(),
-                Order::Prove,
+                Instruction::Prove,
             ),
             _ => {}
         }

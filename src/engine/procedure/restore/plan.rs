@@ -1,11 +1,11 @@
 //! The plan of a restore.
 
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
 use quorate_model::restore::{Restore, RestoreRequest};
 use quorate_model::{DatabaseKind, NodeId, Span};
 
-use crate::JUDGE_INTERVAL_CALM;
+use crate::JUDGE_INTERVAL_STEADY;
 use crate::handlers::Planner;
 use crate::planning::plans::PlanRequest;
 
@@ -65,7 +65,7 @@ pub(super) fn draft_restore(
         }
     };
     let time = wanted.to_time.rfc3339();
-    if wanted.to_time < earliest || wanted.to_time > planner.wall + JUDGE_INTERVAL_CALM {
+    if wanted.to_time < earliest || wanted.to_time > planner.wall + JUDGE_INTERVAL_STEADY {
         return Err(format!(
             "{time} is outside the recoverable range, from {} until now",
             earliest.seconds()
@@ -121,7 +121,7 @@ pub(super) fn draft_restore(
         requested_by: request.requested_by.to_owned(),
         reason: request.what.reason.clone(),
         least_fence: FenceRung::Stopped,
-        loss: LossAccount::unknown(format!("every commit after {time} is discarded, in all databases: those of the last {discarded}, and any until the old cluster is stopped{early}")),
+        loss: LossAssessment::unknown(format!("every commit after {time} is discarded, in all databases: those of the last {discarded}, and any until the old cluster is stopped{early}")),
         max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss: true,
         budget: LONG,

@@ -1,12 +1,12 @@
 //! Follows a restore through the agents' reports. Once its target is fenced, the agents finish it without
 //! the plane.
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::StepKind;
 use quorate_model::restore::{RestoreReport, RestoreStage, RestoreStep};
 use quorate_model::view::Verdict;
-use quorate_model::words::{Part, PartName, Progress, joined};
+use quorate_model::wording::{Part, PartName, Progress, joined};
 use quorate_model::{Digest, NodeId};
 
 use crate::Run;
@@ -37,7 +37,7 @@ pub(super) fn new_primary<'a>(planner: &Planner<'a>, run: &Run) -> Option<&'a No
 
 pub(super) fn restore_step(planner: &Planner<'_>, run: &Run, kind: StepKind) -> StepStatus {
     let to = &run.plan.to.node;
-    let say = |message: String| Progress::Doing { said: message };
+    let say = |message: String| Progress::Doing { reported: message };
     let stage = |node: &NodeId| restore_stage(planner, node, &run.digest);
     let before =
         |least| Vec::from_iter(planner.nodes.keys().filter(|node| stage(node) < Some(least)));
@@ -122,14 +122,14 @@ pub(super) fn send_restore_commands(
             (StepKind::Fence, Some(RestoreStage::Checked)) if has_begun => RestoreStep::Fence,
             _ => continue,
         };
-        let order = Order::Restore {
+        let instruction = Instruction::Restore {
             plan: Box::new(run.plan.clone()),
             approvals: run.approvals.clone(),
             step,
         };
         decision.repeat(
             node.clone(),
-            Command { id: format!("{}/{}", step_id(run, kind), run.attempts), order },
+            Command { id: format!("{}/{}", step_id(run, kind), run.attempts), instruction },
         );
     }
 }
@@ -154,7 +154,7 @@ pub(crate) fn cancel_restores(planner: &Planner<'_>, decision: &mut DecisionBuil
             );
             decision.repeat(
                 node.clone(),
-                Command { id, order: Order::CancelRestore { plan: run.plan.clone() } },
+                Command { id, instruction: Instruction::CancelRestore { plan: run.plan.clone() } },
             );
         }
     }

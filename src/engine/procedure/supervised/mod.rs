@@ -6,7 +6,7 @@ mod plan;
 use quorate_model::plan::{Plan, StepKind};
 use quorate_model::supervised::{Attempt, Tool};
 use quorate_model::view::{Outcome, StepState, Verdict};
-use quorate_model::words::{Basis, Begun, Moved, PartName, Progress};
+use quorate_model::wording::{Basis, Begun, Moved, PartName, Progress};
 use quorate_model::{Span, Timestamp, rules};
 
 use super::lease_change::LeaseChange;
@@ -98,7 +98,7 @@ impl Procedure for SupervisedSwitchover {
 
     fn step_status(&self, planner: &Planner<'_>, run: &mut Run, kind: StepKind) -> StepStatus {
         let Self(tool) = *self;
-        let doing = |message: String| Progress::Doing { said: message };
+        let doing = |message: String| Progress::Doing { reported: message };
         let Some(observation) = planner.observation() else {
             return StepStatus::Running(doing(planner.state_why.to_string()));
         };

@@ -1,10 +1,10 @@
 //! The plan of a switchover that the tool carries out.
 
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
 use quorate_model::supervised::Tool;
 use quorate_model::view::Verdict;
-use quorate_model::words::{Basis, Refusal};
+use quorate_model::wording::{Basis, Refusal};
 use quorate_model::{NodeId, Span};
 
 use crate::handlers::Planner;
@@ -101,7 +101,7 @@ pub(super) fn draft_supervised(
     .in_words())
 }
 
-fn expected_loss(tool: Tool, from: &NodeId, to: &NodeId) -> LossAccount {
+fn expected_loss(tool: Tool, from: &NodeId, to: &NodeId) -> LossAssessment {
     match tool {
         Tool::Patroni | Tool::Postgres => Basis::PatroniStops.unknown(),
         Tool::Sentinel | Tool::RedisCluster => {

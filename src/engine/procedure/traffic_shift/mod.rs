@@ -13,7 +13,7 @@ mod progress;
 
 use quorate_model::plan::{Plan, PlanKind, StepKind};
 use quorate_model::view::Outcome;
-use quorate_model::words::{Begun, Moved, joined};
+use quorate_model::wording::{Begun, Moved, joined};
 use quorate_model::{NodeId, Span, Timestamp, rules};
 
 use super::{Ending, Procedure, StepStatus, Verification, epoch_change, source_change};
@@ -71,7 +71,7 @@ impl Procedure for TrafficShift {
 
     fn failed_since(&self, planner: &Planner<'_>, plan: &Plan) -> Timestamp {
         let source = plan.demoted().and_then(|node| planner.nodes.get(node));
-        source.and_then(|source| source.stuck_since.or(source.heard)).unwrap_or(planner.now)
+        source.and_then(|source| source.stuck_since.or(source.last_seen)).unwrap_or(planner.now)
     }
 
     fn start(&self, runner: &mut Runner<'_>, decision: &mut DecisionBuilder, run: &Run) {

@@ -1,11 +1,11 @@
 //! The plan of a traffic shift: its shares, steps and effect on clients.
 
-use quorate_model::loss::{FenceRung, LossAccount};
+use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
 use quorate_model::share::{Conflicts, ShareChange};
 use quorate_model::topology::Node;
 use quorate_model::view::Verdict;
-use quorate_model::words::{Basis, Excluded, Refusal, joined};
+use quorate_model::wording::{Basis, Excluded, Refusal, joined};
 use quorate_model::{Member, NodeId, Span};
 
 use crate::handlers::Planner;
@@ -30,8 +30,8 @@ pub(super) fn draft_shares(
     }
     let subject =
         planner.sharing().least_healthy().ok_or_else(|| NoPlan::new(Refusal::NoShares))?;
-    if let Some(stranger) = what.away.iter().find(|n| !planner.evidence().is_data(n)) {
-        return Err(NoPlan::new(Refusal::CannotShare { node: stranger.clone() }));
+    if let Some(unknown_identity) = what.away.iter().find(|n| !planner.evidence().is_data(n)) {
+        return Err(NoPlan::new(Refusal::CannotShare { node: unknown_identity.clone() }));
     }
     let directed = match request.directed {
         true => Some(
@@ -189,7 +189,7 @@ fn share_loss(
     from: &Member,
     kind: PlanKind,
     shares: &[ShareChange],
-) -> LossAccount {
+) -> LossAssessment {
     if kind.is_planned() && shares.iter().all(|s| s.before == 0 || s.after > 0) {
         return Basis::AllGoOn.proves(vec![], &[Excluded::Conflicts]);
     }
@@ -353,7 +353,7 @@ fn share_steps(
 /// Rewrites a plan for several writable databases as one for a service.
 fn adapt_to_service(planner: &Planner<'_>, plan: &mut Plan) {
     plan.conflicts = None;
-    plan.loss = LossAccount::None {
+    plan.loss = LossAssessment::None {
         proof: "only HAProxy's weights change".into(),
         by: vec![],
         excluded: vec!["whatever the service itself stores".into()],

@@ -1,10 +1,10 @@
 //! The status of each step of a traffic shift, its commands, and the final verification.
 
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::plan::StepKind;
 use quorate_model::share::ShareChange;
 use quorate_model::view::Verdict;
-use quorate_model::words::{Part, PartName, Progress, Proof};
+use quorate_model::wording::{Part, PartName, Progress, Proof};
 use quorate_model::{NodeId, Span, rules};
 
 use crate::Run;
@@ -214,10 +214,10 @@ fn service_drained(planner: &Planner<'_>, run: &Run, leaving: &[&ShareChange]) -
         }),
         None if planner.cluster.routes.iter().any(|route| route.kind() == "command") => {
             StepStatus::Done(Progress::Doing {
-                said: "requests through a command route may go on for its TTL".into(),
+                reported: "requests through a command route may go on for its TTL".into(),
             })
         }
-        None => StepStatus::Done(Progress::Doing { said: "no request is open".into() }),
+        None => StepStatus::Done(Progress::Doing { reported: "no request is open".into() }),
     }
 }
 
@@ -231,22 +231,24 @@ pub(super) fn send_share_commands(
     let sets = run.plan.sets();
     let (plan, approvals) = (&run.plan, &run.approvals);
     let stored_by: Vec<&NodeId> = runner.verifier().agents_with_shares(&sets).collect();
-    let to: Vec<(NodeId, Order)> = match kind {
+    let to: Vec<(NodeId, Instruction)> = match kind {
         StepKind::Verify => plan
             .shares
             .iter()
             .filter(|s| s.after > 0)
-            .map(|s| (s.node.clone(), Order::Prove))
+            .map(|s| (s.node.clone(), Instruction::Prove))
             .collect(),
         // An unreachable agent gets the shares from its peers when it returns.
         StepKind::Shift => {
-            let order =
-                || Order::Shift { plan: Box::new(plan.clone()), approvals: approvals.clone() };
+            let instruction = || Instruction::Shift {
+                plan: Box::new(plan.clone()),
+                approvals: approvals.clone(),
+            };
             runner
                 .nodes
                 .keys()
                 .filter(|n| !stored_by.contains(n) && runner.evidence().is_reachable(n))
-                .map(|n| (n.clone(), order()))
+                .map(|n| (n.clone(), instruction()))
                 .collect()
         }
         _ => vec![],
@@ -265,11 +267,11 @@ pub(super) fn send_share_commands(
         text,
         serde_json::json!({"plan": run.digest.as_str()}),
     );
-    for (node, order) in to {
+    for (node, instruction) in to {
         if let Some(evidence) = runner.nodes.get_mut(&node).filter(|_| kind == StepKind::Shift) {
             evidence.ordered_since = evidence.ordered_since.or(Some(runner.now));
         }
-        decision.command(node, Command { id: id.clone(), order });
+        decision.command(node, Command { id: id.clone(), instruction });
     }
 }
 

@@ -5,11 +5,11 @@ mod plan;
 mod progress;
 
 use quorate_model::backup::BackupTask;
-use quorate_model::command::Order;
+use quorate_model::command::Instruction;
 use quorate_model::plan::{Plan, StepKind};
 use quorate_model::upgrade::{Survey, Upgrade};
 use quorate_model::view::Outcome;
-use quorate_model::words::{Begun, Moved, PartName};
+use quorate_model::wording::{Begun, Moved, PartName};
 use quorate_model::{Span, Timestamp};
 
 use super::lease_change::LeaseChange;
@@ -98,10 +98,10 @@ impl Procedure for MajorUpgrade {
         let primary = run.plan.to.node.clone();
         match kind {
             StepKind::Checkpoint => {
-                runner.send_step_command(decision, run, kind, primary, Order::Checkpoint);
+                runner.send_step_command(decision, run, kind, primary, Instruction::Checkpoint);
             }
             StepKind::Verify => {
-                runner.send_step_command(decision, run, kind, primary, Order::Prove)
+                runner.send_step_command(decision, run, kind, primary, Instruction::Prove)
             }
             StepKind::Pause => LeaseChange.send_commands(runner, decision, run, kind),
             StepKind::Backup if progress::new_backup(&runner.planner(), run).is_none() => {

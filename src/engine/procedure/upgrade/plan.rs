@@ -1,11 +1,11 @@
 //! The plan of a major upgrade, and what the plane refuses one for.
 
 use quorate_model::backup::{BackupTask, TaskReport};
-use quorate_model::loss::LossAccount;
+use quorate_model::loss::LossAssessment;
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
 use quorate_model::upgrade::Upgrade;
-use quorate_model::words::{Excluded, Refusal};
+use quorate_model::wording::{Excluded, Refusal};
 use quorate_model::{DatabaseKind, NodeId, Span};
 
 use crate::handlers::Planner;
@@ -53,7 +53,9 @@ pub(super) fn obstacles(planner: &Planner<'_>, wanted: &Upgrade) -> Vec<String> 
         found.push(format!("an abort needs a standby that can take over: {}", none.why));
     }
     found.extend(planner.obstacle(&footprint(planner, &primary.member.node)));
-    if let Some(why) = primary.holding.as_ref().and_then(|lease| lease.doubt.why.as_ref()) {
+    if let Some(why) =
+        primary.holding.as_ref().and_then(|lease| lease.durability_warning.why.as_ref())
+    {
         found.push(format!("the primary has a durability warning: {why}"));
     }
     let undeclared =
@@ -130,7 +132,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     };
     let node = &primary.member.node;
     Ok(Plan {
-        loss: LossAccount::None {
+        loss: LossAssessment::None {
             proof: format!(
                 "pg_upgrade runs only after a clean stop of {node} that the standbys confirm"
             ),

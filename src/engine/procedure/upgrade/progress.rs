@@ -1,12 +1,12 @@
 //! Follows a major upgrade through the agents' reports.
 
 use quorate_model::backup::{BackupTask, TaskReport};
-use quorate_model::command::{Command, Order};
+use quorate_model::command::{Command, Instruction};
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::StepKind;
 use quorate_model::upgrade::{Choice, Stage, UpgradeState, UpgradeStep};
 use quorate_model::view::Verdict;
-use quorate_model::words::{Progress, joined};
+use quorate_model::wording::{Progress, joined};
 use quorate_model::{Digest, NodeId, Span};
 
 use crate::Run;
@@ -21,7 +21,7 @@ const RETURN_MAX: Span = Span::secs(20);
 const SILENCE_MAX: Span = Span::secs(60);
 
 fn say(text: impl Into<String>) -> Progress {
-    Progress::Doing { said: text.into() }
+    Progress::Doing { reported: text.into() }
 }
 
 fn state<'a>(planner: &Planner<'a>, node: &NodeId, plan: &Digest) -> Option<&'a UpgradeState> {
@@ -73,7 +73,7 @@ pub(super) fn interruption(
     let has_failed =
         |node: &NodeId| planner.nodes.get(node).is_none_or(|it| it.verdict == Verdict::Failed);
     if let Some(why) = why_aborted(planner, run) {
-        let waited = planner.now.since(*run.doubted.get_or_insert(planner.now));
+        let waited = planner.now.since(*run.had_warning.get_or_insert(planner.now));
         let has_taker = matches!(decision(planner, run), Some(Choice::Abort { .. }))
             || planner.evidence().has_fresh_report(&primary);
         return Some(match resumed(planner, run) {
@@ -214,19 +214,19 @@ pub(super) fn send_commands(
         return request_abort(planner, decision, &run.digest, &why);
     }
     for node in planner.nodes.keys() {
-        let order = match (kind, state(planner, node, &run.digest).map(|own| own.stage)) {
-            (StepKind::Check, None) => Order::BeginUpgrade {
+        let instruction = match (kind, state(planner, node, &run.digest).map(|own| own.stage)) {
+            (StepKind::Check, None) => Instruction::BeginUpgrade {
                 plan: Box::new(run.plan.clone()),
                 approvals: run.approvals.clone(),
             },
             (StepKind::Fence, Some(Stage::Ready)) if *node == primary => {
-                Order::Upgrade { plan: run.digest.clone(), step: UpgradeStep::Stop }
+                Instruction::Upgrade { plan: run.digest.clone(), step: UpgradeStep::Stop }
             }
             _ => continue,
         };
         run.count_attempt(planner.now);
         let id = format!("{}/{}", step_id(run, kind), run.attempts);
-        decision.repeat(node.clone(), Command { id, order });
+        decision.repeat(node.clone(), Command { id, instruction });
     }
 }
 
@@ -248,8 +248,9 @@ pub(crate) fn request_abort(
             planner.durable.epoch,
             plan.short()
         );
-        let order = Order::Upgrade { plan: plan.clone(), step: UpgradeStep::Abort(why.into()) };
-        decision.repeat(node.clone(), Command { id, order });
+        let instruction =
+            Instruction::Upgrade { plan: plan.clone(), step: UpgradeStep::Abort(why.into()) };
+        decision.repeat(node.clone(), Command { id, instruction });
     }
 }
 

@@ -15,8 +15,8 @@ sentences! {
         WaitsForWord => "waiting for a report".into(),
         WaitsFor { nodes: Vec<NodeId> } => format!("waiting for {}", joined(nodes, ", ")),
         Silent { node: NodeId } => format!("{node} is unreachable"),
-        Doing { said: String } => said.clone(),
-        GaveUp { node: NodeId, said: String } => format!("{node} gave up: {said}"),
+        Doing { reported: String } => reported.clone(),
+        GaveUp { node: NodeId, reported: String } => format!("{node} gave up: {reported}"),
         Failed { node: NodeId, why: String } => format!("{node} failed: {why}"),
         FailedMeanwhile { node: NodeId, why: String } => format!("{node} failed in the meantime: {why}"),
         NotNeeded => "not needed for this kind of plan".into(),
@@ -24,11 +24,11 @@ sentences! {
         // Before clients are affected.
         WritesPages => "checkpoint in progress; clients are still served".into(),
         PagesWritten { took: Span } => format!("checkpoint completed in {took}"),
-        NoCheckpoint { said: String } =>
-            format!("no checkpoint, so the shutdown may take longer: {said}"),
-        CheckpointNotStarted { node: NodeId, said: Option<String> } => format!(
+        NoCheckpoint { reported: String } =>
+            format!("no checkpoint, so the shutdown may take longer: {reported}"),
+        CheckpointNotStarted { node: NodeId, reported: Option<String> } => format!(
             "{node}'s agent did not start the checkpoint: {}",
-            said.as_deref().unwrap_or("no reason given; see the agent's log")
+            reported.as_deref().unwrap_or("no reason given; see the agent's log")
         ),
         NotWaitedFor { most: Span } => format!("stopped waiting after {most}"),
         FailedBefore { node: NodeId, why: String } =>
@@ -49,9 +49,9 @@ sentences! {
             evidence.final_position.map(|at| format!(", WAL ends at {at}")).unwrap_or_default()
         ),
         Fenced { rung: Option<FenceRung>, epoch: Epoch } =>
-            format!("{} (epoch {epoch} was won)", rung.map_or("by the votes", FenceRung::words)),
+            format!("{} (epoch {epoch} was won)", rung.map_or("by the votes", FenceRung::describe)),
         Won { epoch: Epoch, rung: Option<FenceRung> } =>
-            format!("won epoch {epoch}; fence: {}", rung.map_or("not reported", FenceRung::words)),
+            format!("won epoch {epoch}; fence: {}", rung.map_or("not reported", FenceRung::describe)),
         Database { state: ResourceState } => state.word().into(),
         Replays { bytes: u64 } => format!("replaying {} MiB of WAL first", bytes >> 20),
         Promoted { timeline: u32 } => format!("accepts writes on timeline {timeline}"),
@@ -64,7 +64,7 @@ sentences! {
             several => format!("{} are streaming", joined(several, ", ")),
         },
         WaitsForWrite => "waiting for the test write".into(),
-        WriteRefused { said: String } => format!("the test write was rejected: {said}"),
+        WriteRefused { reported: String } => format!("the test write was rejected: {reported}"),
         Proved { proof: Proof } => proof.to_string(),
 
         // Changes of traffic shares.

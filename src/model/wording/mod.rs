@@ -12,27 +12,27 @@
 /// Defines an enum and the text of each variant in one table. Tests can enumerate the variants.
 macro_rules! worded {
     ($(#[$meta:meta])* $name:ident -> $words:ty {
-        $($variant:ident $({ $($field:ident: $kind:ty),* $(,)? })? => $said:expr,)*
+        $($(#[$variant_meta:meta])* $variant:ident $({ $($(#[$field_meta:meta])* $field:ident: $kind:ty),* $(,)? })? => $reported:expr,)*
     }) => {
         $(#[$meta])*
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[allow(missing_docs, reason = "each variant is documented by its message")]
         pub enum $name {
-            $($variant $({ $($field: $kind),* })?,)*
+            $($(#[$variant_meta])* $variant $({ $($(#[$field_meta])* $field: $kind),* })?,)*
         }
 
         impl $name {
-            fn words(&self) -> $words {
+            fn describe(&self) -> $words {
                 match self {
-                    $(Self::$variant $({ $($field),* })? => $said,)*
+                    $(Self::$variant $({ $($field),* })? => $reported,)*
                 }
             }
         }
 
         #[cfg(any(test, feature = "testing"))]
-        impl $crate::words::sample::Sample for $name {
-            fn sample(turn: &mut $crate::words::sample::Choices<'_>) -> Self {
-                let all: &[fn(&mut $crate::words::sample::Choices<'_>) -> Self] =
+        impl $crate::wording::sample::Sample for $name {
+            fn sample(turn: &mut $crate::wording::sample::Choices<'_>) -> Self {
+                let all: &[fn(&mut $crate::wording::sample::Choices<'_>) -> Self] =
                     &[$(|_turn| Self::$variant $({ $($field: _turn.next()),* })?,)*];
                 all[turn.among(all.len())](turn)
             }
@@ -47,7 +47,7 @@ macro_rules! sentences {
 
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(&self.words())
+                f.write_str(&self.describe())
             }
         }
     };

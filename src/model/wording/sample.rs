@@ -3,7 +3,7 @@
 
 use super::{Basis, Finding, Space};
 use crate::constraints::{AutomationOff, Promotion, Window};
-use crate::loss::{FenceRung, LossAccount};
+use crate::loss::{FenceRung, LossAssessment};
 use crate::observation::{Blocked, Certificate, ResourceState, StopEvidence};
 use crate::plan::{Candidate, Check, PlanKind};
 use crate::readiness::Held;
@@ -83,10 +83,10 @@ samples! {
     for Promotion => Promotion::MustNot,
     for ConflictPolicy => ConflictPolicy::LastWriteWins,
     for ResourceState => ResourceState::Starting,
-    for DataFault => DataFault::Stray { timeline: 41 },
+    for DataFault => DataFault::RoguePrimary { timeline: 41 },
     for Blocked => Blocked::ReadOnly { source: t.next() },
     for Window => Window { days: vec![5, 6], from: 60, to: 300 },
-    for LossAccount => Basis::Asynchronous { holder: t.next() }.unknown(),
+    for LossAssessment => Basis::Asynchronous { holder: t.next() }.unknown(),
     for Check => Finding::Silent { age: Some(t.next()) }.check(false),
     for Candidate => Candidate { node: t.next(), eligible: false, rank: 0, checks: t.next() },
     for Drained => Drained { by: "oncall-ab".into(), at: t.next(), reason: t.next() },
@@ -102,7 +102,7 @@ samples! {
         killed: 0,
         remaining: 0,
         final_position: t.next(),
-        looked: String::new(),
+        checked: String::new(),
     },
 }
 

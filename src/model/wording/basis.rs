@@ -1,7 +1,7 @@
 //! The grounds of a data-loss assessment, and the writes that it does not cover.
 
 use super::joined;
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::{Epoch, NodeId, Position, Span};
 
 sentences! {
@@ -61,16 +61,16 @@ sentences! {
                          does not show the final LSN"
             .into(),
         NoFinalOffset => "Redis replicates asynchronously, and its former primary reported no final offset".into(),
-        NoVoterHeard => "no voter is reachable".into(),
-        NoDataHeard => "no other data node was reachable".into(),
-        TooFew { said: usize, voters: usize, needed: usize, forecast: bool } =>
-            format!("{said} of {voters} voters {}, {needed} needed", grant(*forecast)),
+        NoVoterSeen => "no voter is reachable".into(),
+        NoDataSeen => "no other data node was reachable".into(),
+        TooFew { reported: usize, voters: usize, needed: usize, forecast: bool } =>
+            format!("{reported} of {voters} voters {}, {needed} needed", grant(*forecast)),
         Overridden => "voters were removed by override: later epochs and writes known only to \
                        them are missing".into(),
         HistorySigned => "two operators declared one node's data authoritative: earlier \
                           acknowledged commits missing from it cannot be determined".into(),
         HistoryToSign => "acknowledged commits missing from that data cannot be determined".into(),
-        UnprovedLine { node: NodeId, timeline: u32 } => format!(
+        UnprovedTimeline { node: NodeId, timeline: u32 } => format!(
             "{node} has WAL on timeline {timeline}, which may belong to an elected primary; there \
              is no proof that this primary wrote it"
         ),
@@ -99,8 +99,8 @@ sentences! {
             joined(missing, " or "),
             grant(*forecast)
         ),
-        Doubted { holder: NodeId, epoch: Epoch, said: String } =>
-            format!("{said} (reported by {holder} in epoch {epoch})"),
+        WithWarning { holder: NodeId, epoch: Epoch, reported: String } =>
+            format!("{reported} (reported by {holder} in epoch {epoch})"),
         NotCopied { node: NodeId, last: Option<(u64, Span)> } => format!(
             "writes that {node} had not replicated are unavailable until it returns{}",
             last.map(|(bytes, age)| format!("; {bytes} B when last seen, {age} ago"))
@@ -137,16 +137,16 @@ fn grant(forecast: bool) -> &'static str {
 
 impl Basis {
     /// An assessment of zero data loss, based on the reports of the nodes in `by`.
-    pub fn proves(&self, by: Vec<NodeId>, excluded: &[Excluded]) -> LossAccount {
-        let excluded = excluded.iter().map(Excluded::words).collect();
-        LossAccount::None { proof: self.words(), by, excluded }
+    pub fn proves(&self, by: Vec<NodeId>, excluded: &[Excluded]) -> LossAssessment {
+        let excluded = excluded.iter().map(Excluded::describe).collect();
+        LossAssessment::None { proof: self.describe(), by, excluded }
     }
     /// An assessment that at most `bytes` of WAL are lost.
-    pub fn bounds(&self, bytes: u64) -> LossAccount {
-        LossAccount::AtMost { bytes, span: None, proof: self.words() }
+    pub fn bounds(&self, bytes: u64) -> LossAssessment {
+        LossAssessment::AtMost { bytes, span: None, proof: self.describe() }
     }
     /// An assessment that the data loss is unknown.
-    pub fn unknown(&self) -> LossAccount {
-        LossAccount::unknown(self.words())
+    pub fn unknown(&self) -> LossAssessment {
+        LossAssessment::unknown(self.describe())
     }
 }

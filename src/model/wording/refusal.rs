@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{joined, score};
 use crate::avoidable_loss::AvoidableLoss;
 use crate::constraints::AutomationOff;
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::plan::{Candidate, Check, PlanKind};
 use crate::share::ShareChange;
 use crate::view::Verdict;
@@ -51,13 +51,13 @@ worded! {
         NoCandidate { table: Vec<Candidate> } =>
             (PLAN, format!("no safe candidate: {}", joined(table.iter().map(failing), "; "))),
         CandidateUnheard => (PLAN, "the candidate has never been seen".into()),
-        TooMuchLoss { loss: LossAccount, most: u64 } => (PLAN, format!(
+        TooMuchLoss { loss: LossAssessment, most: u64 } => (PLAN, format!(
             "data loss would be {} and the policy allows {most} B ({}); an operator can accept \
              unknown data loss",
             loss.short(),
             loss.reason()
         )),
-        TooMuchLag { loss: LossAccount, limits: String } => (PLAN, format!(
+        TooMuchLag { loss: LossAssessment, limits: String } => (PLAN, format!(
             "accept_estimated_loss allows {limits}, but {}; an operator can accept unknown data loss",
             loss.reason()
         )),
@@ -187,7 +187,7 @@ sentences! {
         },
         Voters { then: u64, now: u64 } =>
             format!("voter set version changed from {then} to {now}"),
-        Loss { then: LossAccount, now: LossAccount } => format!("loss {} → {now}", then.short()),
+        Loss { then: LossAssessment, now: LossAssessment } => format!("loss {} → {now}", then.short()),
         Source { node: NodeId, verdict: Verdict, kind: PlanKind } =>
             format!("{node} is {}, but the plan is a {}", verdict.word(), kind.word()),
         Check { node: NodeId, then: Option<Box<Check>>, now: Check } => format!(
@@ -235,13 +235,13 @@ fn named(candidate: &Candidate) -> String {
 
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.words().1)
+        f.write_str(&self.describe().1)
     }
 }
 
 impl From<Refusal> for NotDone {
     fn from(refusal: Refusal) -> Self {
-        let (check, why) = refusal.words();
+        let (check, why) = refusal.describe();
         Self { reason: Some(Box::new(refusal)), ..Self::new(check, why) }
     }
 }

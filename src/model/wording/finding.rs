@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{joined, score};
 use crate::constraints::{AutomationOff, Promotion, Window};
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::observation::{Blocked, Certificate, ResourceState};
 use crate::plan::{Check, Word};
 use crate::readiness::Held;
@@ -16,7 +16,7 @@ names! {
     /// The name of a check.
     CheckName {
         HoldsData = "holds data",
-        Heard = "heard" as "last seen",
+        LastSeen = "heard" as "last seen",
         Verdict = "verdict" as "state",
         Drained = "drained",
         PromotionRule = "promotion rule",
@@ -95,13 +95,15 @@ worded! {
     Finding -> Check {
         // Checks of a candidate.
         Witness => check_of(N::HoldsData, "no", "a data node", "a data node is chosen (a witness has no data)"),
-        NotLookedAt => check_of(N::HoldsData, "unknown", "data", "the agent has inspected the data directory"),
+        #[serde(rename = "not_looked_at")]
+        NotChecked => check_of(N::HoldsData, "unknown", "data", "the agent has inspected the data directory"),
         Empty =>
             check_of(N::HoldsData, "no: empty, never cloned", "data", "the node is cloned from a primary"),
         HoldsData => check_of(N::HoldsData, "yes", "data", ""),
-        Heard => check_of(N::Heard, RECENT_REPORT, RECENT_REPORT, ""),
+        #[serde(rename = "heard")]
+        LastSeen => check_of(N::LastSeen, RECENT_REPORT, RECENT_REPORT, ""),
         Silent { age: Option<Span> } => check_of(
-            N::Heard,
+            N::LastSeen,
             or(age.map(|age| format!("{age} ago")), "never"),
             RECENT_REPORT,
             "the agent reports again",
@@ -175,7 +177,8 @@ worded! {
             "a vote",
             "the state directory is writable again",
         ),
-        Stranger => check_of(N::Votes, "no: not in the voter set", "a vote", "the node is readmitted"),
+        #[serde(rename = "stranger")]
+        UnknownIdentity => check_of(N::Votes, "no: not in the voter set", "a vote", "the node is readmitted"),
         Timeline { found: Option<u32>, newest: Option<u32> } => check_of(
             N::Timeline,
             or(*found, "unknown"),
@@ -218,15 +221,15 @@ worded! {
             "to accept writes once promoted",
             "the setting is reverted on this node",
         ),
-        RefusesAgent { said: String } => check_of(
+        RefusesAgent { #[serde(rename = "said")] reported: String } => check_of(
             N::Connections,
-            format!("refused: {said}"),
+            format!("refused: {reported}"),
             "a connection for the agent",
             "the server accepts new connections from the agent",
         ),
-        Unguarded { said: String } => check_of(
+        Unguarded { #[serde(rename = "said")] reported: String } => check_of(
             N::Guard,
-            format!("none: {said}"),
+            format!("none: {reported}"),
             "a guard process to stop the server when the lease ends",
             "`quorate guard` starts on that host; see guard.log in the state directory",
         ),
@@ -236,8 +239,8 @@ worded! {
             "at least 1 day of validity",
             "the certificate is replaced",
         ),
-        Unfit { said: String } =>
-            check_of(N::Prepared, said.clone(), "to serve clients once promoted", "that is fixed on this node"),
+        Unfit { #[serde(rename = "said")] reported: String } =>
+            check_of(N::Prepared, reported.clone(), "to serve clients once promoted", "that is fixed on this node"),
         Disk { space: Space } => check_of(N::Disk, space.found(), space.wanted(), "disk space is freed"),
         Version { runs: Option<String>, primarys: Option<String> } => check_of(
             N::Version,
@@ -260,9 +263,9 @@ worded! {
             REPLICATE,
             "",
         ),
-        NotFollowed { node: NodeId, by: NodeId, said: String } => check_of(
+        NotFollowed { node: NodeId, by: NodeId, #[serde(rename = "said")] reported: String } => check_of(
             N::Followed,
-            format!("{by} cannot connect: {said}"),
+            format!("{by} cannot connect: {reported}"),
             REPLICATE,
             format!(
                 "pg_hba.conf on {node} allows replication from the other nodes, they have the \
@@ -275,9 +278,9 @@ worded! {
             format!("fewer than {limit}"),
             "the failures age out, or an operator acknowledges them",
         ),
-        Refusals { times: u32, limit: u32, said: String } => check_of(
+        Refusals { times: u32, limit: u32, #[serde(rename = "said")] reported: String } => check_of(
             N::Refusals,
-            format!("elected but declined promotion {times} times on the same evidence: {said}"),
+            format!("elected but declined promotion {times} times on the same evidence: {reported}"),
             format!("fewer than {limit} on the same evidence"),
             "a node with more information is reachable, or an operator accepts unknown data loss",
         ),
@@ -324,7 +327,7 @@ worded! {
         Window { now: WallTime, windows: Vec<Window> } => check_of(
             N::Window,
             now.rfc3339(),
-            joined(windows.iter().map(Window::words), "; "),
+            joined(windows.iter().map(Window::describe), "; "),
             "the window opens, or the policy changes",
         ),
         Strategy { strategy: Strategy } => check_of(
@@ -385,7 +388,7 @@ worded! {
             format!("a wait of at most {most}"),
             "the former primary resumes, or the wait ends",
         ),
-        Loss { loss: LossAccount, most: u64, silent: Vec<NodeId> } => check_of(
+        Loss { loss: LossAssessment, most: u64, silent: Vec<NodeId> } => check_of(
             N::Loss,
             loss.estimate().map_or(loss.short(), |lag| format!("unknown, estimated lag {lag}")),
             loss.estimate().map_or(format!("at most {most} B"), |_| "a lag within accept_estimated_loss".into()),
@@ -437,7 +440,7 @@ fn check_of(
 impl Finding {
     /// Converts this result to a `Check`.
     pub fn check(self, passed: bool) -> Check {
-        let check = self.words();
+        let check = self.describe();
         if passed {
             Check { passed, would_change: Word::default(), ..check }
         } else {

@@ -1,7 +1,7 @@
 //! The parts of a verification.
 
 use super::{CheckName, joined};
-use crate::loss::LossAccount;
+use crate::loss::LossAssessment;
 use crate::plan::Check;
 use crate::share::ConflictPolicy;
 use crate::{Digest, Epoch, Span, WallTime};
@@ -84,11 +84,11 @@ worded! {
             if *as_declared { "shares as configured" } else { "shares differ from the configuration" }.into(),
         ),
 
-        Lost { loss: LossAccount } => (N::Loss, loss.short()),
-        Unrouted { said: String } => (N::Route, said.clone()),
-        NoAccount => (N::Loss, "the candidate's data-loss assessment is unknown".into()),
-        Doubted { said: String } => (N::Loss, format!("data loss in a failover now would be unknown: {said}")),
-        LostBefore { loss: LossAccount, plan: Digest } =>
+        Lost { loss: LossAssessment } => (N::Loss, loss.short()),
+        Unrouted { reported: String } => (N::Route, reported.clone()),
+        NoAssessment => (N::Loss, "the candidate's data-loss assessment is unknown".into()),
+        WithWarning { reported: String } => (N::Loss, format!("data loss in a failover now would be unknown: {reported}")),
+        LostBefore { loss: LossAssessment, plan: Digest } =>
             (N::Loss, format!("{} (role change by plan {})", loss.short(), plan.short())),
         NoMove => (N::Loss, "this plane has no record of a role change".into()),
 
@@ -108,10 +108,10 @@ worded! {
             (N::Write, format!("{count} of {of} nodes passed a test write with these shares")),
         Checked { count: usize, of: usize } =>
             (N::Write, format!("{count} of {of} nodes with a share passed the health check")),
-        WriteRefused { at: WallTime, said: String } =>
-            (N::Write, format!("rejected at {}: {said}", at.rfc3339())),
+        WriteRefused { at: WallTime, reported: String } =>
+            (N::Write, format!("rejected at {}: {reported}", at.rfc3339())),
         NotAsked => (N::Write, "no test write was requested".into()),
-        NotAllowed { said: String } => (N::Write, format!("not attempted: {said}")),
+        NotAllowed { reported: String } => (N::Write, format!("not attempted: {reported}")),
         NotBack => (N::Write, "the test write has not returned".into()),
 
         RedisWritten { took: Span } => (N::Redis, format!("a key was written and read back in {took}")),
@@ -124,7 +124,7 @@ worded! {
 
         Settled { by: ConflictPolicy } =>
             (N::Conflicts, format!("conflicting writes: {}", by.word())),
-        Shifted { loss: LossAccount, under: Option<ConflictPolicy> } => (
+        Shifted { loss: LossAssessment, under: Option<ConflictPolicy> } => (
             N::Conflicts,
             loss.short() + &under.map(|by| format!("; {} applies", by.word())).unwrap_or_default(),
         ),
@@ -145,13 +145,13 @@ fn constraints(failing: &[Check]) -> String {
 impl Proof {
     /// Converts this result to its recorded form; `held` is whether the part passed.
     pub fn part(&self, held: bool) -> Part {
-        let (name, found) = self.words();
+        let (name, found) = self.describe();
         (name, held, found)
     }
 }
 
 impl std::fmt::Display for Proof {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.words().1)
+        f.write_str(&self.describe().1)
     }
 }

@@ -1,10 +1,12 @@
 //! Handling of agents' reports and operators' requests. A refusal names the check that failed.
 
-use quorate_model::command::{Command, HistoryOrder, Order, OverrideOrder, VoterOrder};
+use quorate_model::command::{
+    Command, HistoryDeclaration, Instruction, OverrideRequest, VoterRequest,
+};
 use quorate_model::observation::NodeReport;
 use quorate_model::plan::{Plan, Proposal};
-use quorate_model::request::PersonOrder;
-use quorate_model::words::{Moved, Refusal};
+use quorate_model::request::OperatorRequest;
+use quorate_model::wording::{Moved, Refusal};
 use quorate_model::{Digest, Member, NodeId, NotDone, rules};
 
 use crate::decision::DecisionBuilder;
@@ -47,8 +49,8 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
-        self.admission().would_change_voters(order)
+    pub fn would_change_voters(&self, instruction: &VoterRequest) -> Result<(), NotDone> {
+        self.admission().would_change_voters(instruction)
     }
 
     /// Checks that a node's data can be accepted as the cluster's history. That requires that there
@@ -56,8 +58,8 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
-        self.admission().would_take_history(order)
+    pub fn would_take_history(&self, instruction: &HistoryDeclaration) -> Result<(), NotDone> {
+        self.admission().would_take_history(instruction)
     }
 
     /// Checks that every reported lease grant has expired. Until then, voters refuse to accept a
@@ -74,8 +76,8 @@ impl Engine {
     ///
     /// # Errors
     /// The failed check and its reason.
-    pub fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
-        self.admission().would_override(order)
+    pub fn would_override(&self, instruction: &OverrideRequest) -> Result<(), NotDone> {
+        self.admission().would_override(instruction)
     }
 
     /// Why the last request or automatic attempt was refused; empty if there is no such refusal.
@@ -134,7 +136,7 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    pub(crate) fn would_change_voters(&self, order: &VoterOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_change_voters(&self, instruction: &VoterRequest) -> Result<(), NotDone> {
         if let Some(run) = &self.durable.run {
             return Err(Refusal::Runs { plan: run.digest.clone() }.into());
         }
@@ -147,12 +149,12 @@ impl<'a> Admission<'a> {
         let Some(report) = holder else {
             return Err(Refusal::OnlyOverride.into());
         };
-        let then = order.from_version;
+        let then = instruction.from_version;
         let now = report.vote.voters_version;
         if then != now {
             return Err(Refusal::WorldMoved { moved: vec![Moved::Voters { then, now }] }.into());
         }
-        if let (None, Some(add)) = (&order.remove, &order.add)
+        if let (None, Some(add)) = (&instruction.remove, &instruction.add)
             && !report.vote.members.contains(add)
         {
             let voters = report.vote.members.len() + 1;
@@ -172,7 +174,7 @@ impl<'a> Admission<'a> {
         }
         // Only additions must be declared: a voter that is missing from the cluster file can still
         // be removed.
-        if let Some(member) = &order.add
+        if let Some(member) = &instruction.add
             && self.cluster.node(&member.node).is_none()
         {
             return Err(Refusal::Undeclared { node: member.node.clone() }.into());
@@ -187,7 +189,10 @@ impl<'a> Admission<'a> {
         reported.filter_map(|m| m.report.as_ref()).find(|r| r.holding.is_some())
     }
 
-    pub(crate) fn would_take_history(&self, order: &HistoryOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_take_history(
+        &self,
+        instruction: &HistoryDeclaration,
+    ) -> Result<(), NotDone> {
         if let Some(holder) = self.live_lease_holder() {
             return Err(Refusal::HolderIsHistory { node: holder.member.node.clone() }.into());
         }
@@ -195,17 +200,16 @@ impl<'a> Admission<'a> {
             m.age(self.now).is_some_and(|a| a < quorate_model::Span::secs(2))
         };
         let mut reported = self.nodes.values().filter(fresh).filter_map(|m| m.report.as_ref());
-        if let Some(sound) = reported
-            .clone()
-            .find(|r| r.data.system.is_some() && r.data_fault.is_none() && r.member != order.member)
-        {
+        if let Some(sound) = reported.clone().find(|r| {
+            r.data.system.is_some() && r.data_fault.is_none() && r.member != instruction.member
+        }) {
             return Err(Refusal::SoundData { node: sound.member.node.clone() }.into());
         }
-        let node = order.member.node.clone();
-        match reported.find(|r| r.member == order.member) {
-            Some(r) if r.data.system == Some(order.system) => Ok(()),
+        let node = instruction.member.node.clone();
+        match reported.find(|r| r.member == instruction.member) {
+            Some(r) if r.data.system == Some(instruction.system) => Ok(()),
             Some(r) => {
-                Err(Refusal::OtherSystem { node, found: r.data.system, signed: order.system }
+                Err(Refusal::OtherSystem { node, found: r.data.system, signed: instruction.system }
                     .into())
             }
             None => Err(Refusal::Silent { node }.into()),
@@ -221,7 +225,7 @@ impl<'a> Admission<'a> {
         Err(Refusal::LeaseRuns { left: quorate_model::Span(left) }.into())
     }
 
-    pub(crate) fn would_override(&self, order: &OverrideOrder) -> Result<(), NotDone> {
+    pub(crate) fn would_override(&self, instruction: &OverrideRequest) -> Result<(), NotDone> {
         if self.live_lease_holder().is_some() {
             return Err(Refusal::NoNeedToOverride.into());
         }
@@ -234,7 +238,7 @@ impl<'a> Admission<'a> {
                 is(m, n) && n.age(self.now).is_some_and(|a| a < quorate_model::Span::secs(10))
             })
         };
-        if let Some(alive) = order.remove.iter().find(reported) {
+        if let Some(alive) = instruction.remove.iter().find(reported) {
             return Err(Refusal::Alive { node: alive.node.clone(), answered: None }.into());
         }
         let fresh = self
@@ -244,7 +248,7 @@ impl<'a> Admission<'a> {
         for report in fresh.filter_map(|m| m.report.as_ref()) {
             let lately = |age: quorate_model::Span| age < quorate_model::Span::secs(5);
             let named = |node: &NodeId| {
-                let removed = order.remove.iter().find(|r| r.node == *node);
+                let removed = instruction.remove.iter().find(|r| r.node == *node);
                 removed.is_some_and(|r| self.nodes.get(node).is_none_or(|n| is(r, n)))
             };
             if let Some(seen) =
@@ -277,10 +281,10 @@ impl Requests<'_> {
         &mut self,
         decision: &mut DecisionBuilder,
         who: &str,
-        order: PersonOrder,
+        instruction: OperatorRequest,
     ) {
-        match order {
-            PersonOrder::Propose(what) => {
+        match instruction {
+            OperatorRequest::Propose(what) => {
                 if let Some(run) = &self.durable.run {
                     self.triggers.refusal = Refusal::Runs { plan: run.digest.clone() }.to_string();
                     return;
@@ -312,10 +316,10 @@ impl Requests<'_> {
                     Err(refusal) => self.triggers.refusal = refusal.why.to_string(),
                 }
             }
-            PersonOrder::Execute { plan, demoted, approval } => {
+            OperatorRequest::Execute { plan, demoted, approval } => {
                 self.execute(decision, &plan, &demoted, None, vec![approval]);
             }
-            PersonOrder::Verify { reason } if self.evidence().supervisor().is_some() => {
+            OperatorRequest::Verify { reason } if self.evidence().supervisor().is_some() => {
                 let text = format!("{who} requested a verification: {reason}");
                 self.evidence().note(
                     decision,
@@ -326,10 +330,10 @@ impl Requests<'_> {
                     serde_json::Value::Null,
                 );
             }
-            PersonOrder::Verify { reason } if self.evidence().shares_traffic() => {
+            OperatorRequest::Verify { reason } if self.evidence().shares_traffic() => {
                 self.verify_everywhere(decision, who, &reason)
             }
-            PersonOrder::Verify { reason } => {
+            OperatorRequest::Verify { reason } => {
                 let Some(primary) = self.evidence().primary() else {
                     self.triggers.refusal = Refusal::NeverHeld.to_string();
                     return;
@@ -348,57 +352,64 @@ impl Requests<'_> {
                     text,
                     serde_json::Value::Null,
                 );
-                decision.command(primary, Command { id, order: Order::Prove });
+                decision.command(primary, Command { id, instruction: Instruction::Prove });
             }
-            PersonOrder::Voters { order, approval } => {
+            OperatorRequest::Voters { instruction, approval } => {
                 let Some(primary) = self.evidence().primary() else { return };
                 let id = format!(
                     "{}/{}/voters/{}",
-                    self.cluster.cluster_id, self.durable.epoch, order.from_version
+                    self.cluster.cluster_id, self.durable.epoch, instruction.from_version
                 );
-                let text = format!("{who}: {}: {}", order.words(), order.reason);
-                let data = serde_json::json!({"order": order, "approval": approval});
+                let text = format!("{who}: {}: {}", instruction.describe(), instruction.reason);
+                let data = serde_json::json!({"order": instruction, "approval": approval});
                 self.evidence().note(decision, rules::VOTERS_CHANGE, who, "voters", text, data);
                 decision.command(
                     primary,
-                    Command { id, order: Order::Voters { order, approvals: vec![approval] } },
+                    Command {
+                        id,
+                        instruction: Instruction::Voters { instruction, approvals: vec![approval] },
+                    },
                 );
             }
-            PersonOrder::Override { order, approvals } => {
+            OperatorRequest::Override { instruction, approvals } => {
                 let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
-                let text = format!("OVERRIDE by {}: {}", by.join(" and "), order.words());
-                let data = serde_json::json!({"order": order, "approvals": approvals});
+                let text = format!("OVERRIDE by {}: {}", by.join(" and "), instruction.describe());
+                let data = serde_json::json!({"order": instruction, "approvals": approvals});
                 self.evidence().note(decision, rules::OVERRIDDEN, who, "override", text, data);
-                let gone = |n: &NodeId| order.remove.iter().any(|m| m.node == *n);
+                let gone = |n: &NodeId| instruction.remove.iter().any(|m| m.node == *n);
                 for node in self.nodes.keys().filter(|n| !gone(n)) {
                     let id = format!(
                         "{}/{}/override/{}/{node}",
-                        self.cluster.cluster_id, self.durable.epoch, order.left.version
+                        self.cluster.cluster_id, self.durable.epoch, instruction.left.version
                     );
-                    let order =
-                        Order::Override { order: order.clone(), approvals: approvals.clone() };
-                    decision.command(node.clone(), Command { id, order });
+                    let instruction = Instruction::Override {
+                        instruction: instruction.clone(),
+                        approvals: approvals.clone(),
+                    };
+                    decision.command(node.clone(), Command { id, instruction });
                 }
             }
-            PersonOrder::History { order, approvals } => {
+            OperatorRequest::History { instruction, approvals } => {
                 let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
-                let text = format!("HISTORY by {}: {}", by.join(" and "), order.words());
-                let data = serde_json::json!({"order": order, "approvals": approvals});
+                let text = format!("HISTORY by {}: {}", by.join(" and "), instruction.describe());
+                let data = serde_json::json!({"order": instruction, "approvals": approvals});
                 self.evidence().note(decision, rules::HISTORY, who, "history", text, data);
                 for node in self.nodes.keys() {
                     let id = format!(
                         "{}/{}/history/{}/{node}",
-                        self.cluster.cluster_id, self.durable.epoch, order.system
+                        self.cluster.cluster_id, self.durable.epoch, instruction.system
                     );
-                    let order =
-                        Order::History { order: order.clone(), approvals: approvals.clone() };
-                    decision.command(node.clone(), Command { id, order });
+                    let instruction = Instruction::History {
+                        instruction: instruction.clone(),
+                        approvals: approvals.clone(),
+                    };
+                    decision.command(node.clone(), Command { id, instruction });
                 }
             }
-            PersonOrder::CommitAlone { order, approvals } => {
-                self.commit_alone(decision, who, order, approvals)
+            OperatorRequest::CommitAlone { instruction, approvals } => {
+                self.commit_alone(decision, who, instruction, approvals)
             }
-            PersonOrder::Acknowledge { reason } => {
+            OperatorRequest::Acknowledge { reason } => {
                 self.durable.acknowledged = self.wall;
                 self.durable.lost_slots.clear();
                 self.evidence().note(
@@ -411,19 +422,21 @@ impl Requests<'_> {
                 );
                 self.triggers.retry_at = self.now;
             }
-            order @ PersonOrder::Copy { .. } => {
-                self.backup_tasks().order_copy(decision, who, &order)
+            instruction @ OperatorRequest::Copy { .. } => {
+                self.backup_tasks().order_copy(decision, who, &instruction)
             }
-            PersonOrder::Backup { task, node } => {
+            OperatorRequest::Backup { task, node } => {
                 self.backup_tasks().start_backup_task(decision, who, task, node.as_ref())
             }
-            PersonOrder::AbortRollout { reason } => {
+            OperatorRequest::AbortRollout { reason } => {
                 self.rollouts().roll_back(decision, who, &format!("aborted by {who}: {reason}"))
             }
-            PersonOrder::Hold { lasts, reason } => self.hold(decision, who, lasts, &reason),
-            PersonOrder::Restart { node, reason } => self.restart(decision, who, node, &reason),
-            PersonOrder::Drain { node, reason } => self.drain(decision, who, node, reason),
-            PersonOrder::Dismiss { plan, reason } => self.dismiss(decision, who, &plan, &reason),
+            OperatorRequest::Hold { lasts, reason } => self.hold(decision, who, lasts, &reason),
+            OperatorRequest::Restart { node, reason } => self.restart(decision, who, node, &reason),
+            OperatorRequest::Drain { node, reason } => self.drain(decision, who, node, reason),
+            OperatorRequest::Dismiss { plan, reason } => {
+                self.dismiss(decision, who, &plan, &reason)
+            }
         }
     }
 }

@@ -283,6 +283,7 @@ impl Plane {
 type Change = fn(&mut Evidence);
 
 /// How to silence a part, how to fail it, and the finding that the failure gives.
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn faults(part: Part) -> (Change, Change, Code) {
     let (lose_primary, lose_standby): (Change, Change) =
         (|e| _ = e.reports.remove(0), |e| _ = e.reports.remove(1));

@@ -188,37 +188,10 @@ impl Common {
 }
 
 pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
-    let (common, mut supervisor) = match command {
-        Command::Postgres { place, .. } if place.host.as_deref() == Some("") => {
-            return print_help();
-        }
-        Command::Postgres { urls, common, .. } => {
-            let mut supervisor = common.supervisor(Tool::Postgres, "");
-            if !urls.is_empty() {
-                supervisor.endpoints.clone_from(urls);
-            }
-            (common, supervisor)
-        }
-        Command::Patroni { url, common, .. } => (common, common.supervisor(Tool::Patroni, url)),
-        Command::RedisCluster { address, common } => {
-            (common, common.supervisor(Tool::RedisCluster, address))
-        }
-        Command::Etcd { url, common, .. } => (common, common.supervisor(Tool::Etcd, url)),
-        Command::Sentinel { address, name, redis_user, redis_password_file, common } => {
-            let name = Some(name.clone());
-            let redis_user = redis_user.clone();
-            let redis_password_file = redis_password_file.clone();
-            (
-                common,
-                Supervisor {
-                    name,
-                    redis_user,
-                    redis_password_file,
-                    ..common.supervisor(Tool::Sentinel, address)
-                },
-            )
-        }
-    };
+    if matches!(command, Command::Postgres { place, .. } if place.host.as_deref() == Some("")) {
+        return print_help();
+    }
+    let (common, mut supervisor) = supervisor_of(command);
     let logins = match command {
         Command::Postgres { place, .. } => {
             let logins = Logins::with(&supervisor, place.options()).map_err(|why| eyre!(why))?;
@@ -296,6 +269,38 @@ pub(super) fn run(Arguments { command }: &Arguments) -> Result<Outcome> {
         runtime.block_on(console).map_err(|why| eyre!(why))?;
     }
     Ok(Outcome::Done)
+}
+
+/// What the arguments say about the tool that runs the cluster.
+fn supervisor_of(command: &Command) -> (&Common, Supervisor) {
+    match command {
+        Command::Postgres { urls, common, .. } => {
+            let mut supervisor = common.supervisor(Tool::Postgres, "");
+            if !urls.is_empty() {
+                supervisor.endpoints.clone_from(urls);
+            }
+            (common, supervisor)
+        }
+        Command::Patroni { url, common, .. } => (common, common.supervisor(Tool::Patroni, url)),
+        Command::RedisCluster { address, common } => {
+            (common, common.supervisor(Tool::RedisCluster, address))
+        }
+        Command::Etcd { url, common, .. } => (common, common.supervisor(Tool::Etcd, url)),
+        Command::Sentinel { address, name, redis_user, redis_password_file, common } => {
+            let name = Some(name.clone());
+            let redis_user = redis_user.clone();
+            let redis_password_file = redis_password_file.clone();
+            (
+                common,
+                Supervisor {
+                    name,
+                    redis_user,
+                    redis_password_file,
+                    ..common.supervisor(Tool::Sentinel, address)
+                },
+            )
+        }
+    }
 }
 
 /// Asks once for the password of each user who needs one. With `may_retry`, a full server is no error.

@@ -1,6 +1,6 @@
 //! `quorate lab`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -32,73 +32,7 @@ pub(super) struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Create a lab and wait until it accepts writes.
-    Up {
-        /// The database, and what runs it.
-        #[arg(long, value_enum, default_value = "postgres", conflicts_with = "simulated")]
-        engine: Engine,
-        /// Number of nodes.
-        #[arg(long, default_value_t = 3)]
-        nodes: usize,
-        /// Number of clusters, which share one control plane (1 to 32).
-        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=32))]
-        clusters: u8,
-        /// Number of control planes (1 to 5); several share an etcd, which has to be installed.
-        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5), conflicts_with = "no_plane")]
-        planes: u8,
-        /// Number of regions to spread the nodes over; default: 1, or one for each group of --layout.
-        #[arg(long)]
-        regions: Option<usize>,
-        /// The databases of each region, and `w` for a witness, such as 2+2+w.
-        ///
-        /// Commits wait for a standby in another region, and the control plane is beside the witness.
-        /// `2+w --regions 1` is two databases and a witness in one place.
-        #[arg(long, conflicts_with = "nodes")]
-        layout: Option<Layout>,
-        /// Two or three regions, each with a cluster that accepts writes; needs PostgreSQL 17 and PgBouncer.
-        #[arg(long, value_name = "N", value_parser = ["2", "3"], hide_possible_values = true)]
-        #[arg(conflicts_with_all = ["engine", "clusters", "regions", "layout"])]
-        #[arg(conflicts_with_all = ["asynchronous", "no_plane", "simulated"])]
-        active_active: Option<String>,
-        /// Round trip to add between regions, such as 30ms.
-        #[arg(long, default_value = "0s", value_parser = quorate_model::time::parse_duration)]
-        region_delay: Duration,
-        /// Use synchronous replication with one standby (the default).
-        #[arg(long, conflicts_with = "asynchronous")]
-        sync: bool,
-        /// Use asynchronous replication. With Redis alone, `lab load` then does not use WAIT.
-        #[arg(long = "async", id = "asynchronous")]
-        asynchronous: bool,
-        /// With --async: fail over automatically within this estimated lag, such as 5s.
-        #[arg(long, value_name = "DURATION", requires = "asynchronous", value_parser = quorate_model::time::parse_duration)]
-        accept_loss: Option<std::time::Duration>,
-        /// Duration of the primary's lease.
-        #[arg(long, default_value = "2s", value_parser = quorate_model::time::parse_duration)]
-        lease: Duration,
-        /// Wait for an operator before a failover.
-        #[arg(long)]
-        manual: bool,
-        /// Require this many approvers for every plan that an operator executes (0 to 8).
-        #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=8))]
-        approvals: u8,
-        /// Also start a PgBouncer that follows the primary.
-        #[arg(long, conflicts_with = "simulated")]
-        pgbouncer: bool,
-        /// Archive to a pgBackRest repository, make a first backup, and schedule more.
-        #[arg(long, conflicts_with_all = ["simulated", "no_plane"])]
-        backups: bool,
-        /// Do not start a control plane.
-        #[arg(long)]
-        no_plane: bool,
-        /// Use simulated databases (the default if PostgreSQL is not installed).
-        #[arg(long)]
-        simulated: bool,
-        /// Directory with the PostgreSQL binaries.
-        #[arg(long, value_name = "DIR", conflicts_with = "simulated")]
-        postgres: Option<PathBuf>,
-        /// Ask for no passwords. Every user of this machine can then run programs as the lab's user.
-        #[arg(long)]
-        trust: bool,
-    },
+    Up(Up),
     /// Show the addresses and processes of the lab's nodes.
     Status {
         /// Output format: `table` or `json`.
@@ -209,151 +143,10 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         other.ok_or_else(|| color_eyre::eyre::eyre!("this lab has no cluster {id:?}"))
     };
     match arguments.command {
-        Command::Up {
-            engine,
-            nodes,
-            clusters,
-            planes,
-            regions,
-            layout,
-            region_delay,
-            active_active,
-            asynchronous,
-            accept_loss,
-            lease,
-            manual,
-            approvals,
-            pgbouncer,
-            backups,
-            no_plane,
-            simulated,
-            postgres,
-            trust,
-            sync: _,
-        } => {
-            let options = Options {
-                nodes,
-                region_delay_ms: u64::try_from(region_delay.as_millis())?,
-                synchronous_standbys: usize::from(!asynchronous),
-                accept_loss_ms: accept_loss.map(|lag| lag.as_millis().try_into()).transpose()?,
-                lease_ms: u64::try_from(lease.as_millis())?,
-                strategy: if manual { Strategy::Manual } else { Strategy::Automatic },
-                approvals: approvals.into(),
-                clusters: clusters.into(),
-                planes: planes.into(),
-                plane: !no_plane,
-                pgbouncer,
-                backups,
-                engine,
-                simulated: simulated
-                    || (engine == Engine::Postgres
-                        && postgres.is_none()
-                        && active_active.is_none()
-                        && must_simulate()?),
-                postgres: postgres.map(|p| p.canonicalize()).transpose()?,
-                is_private: !trust,
-                ..Options::default()
-            };
-            let mut options = layout.into_iter().fold(options, Options::with_layout);
-            options.regions = regions.unwrap_or(options.regions);
-            let options = match active_active.as_deref() {
-                Some("3") => options.three_writers(),
-                Some(_) => options.active_active(),
-                None => options,
-            };
-            let lab =
-                Lab::create(&dir, options, &std::env::current_exe()?, |step| errln!("  {step}"))?;
-            errln!("  waiting until the lab accepts writes");
-            let others = lab.others();
-            for one in [&lab].into_iter().chain(&others) {
-                let ready =
-                    crate::runtime()?.block_on(one.target().prepare(Duration::from_secs(60)));
-                ready.map_err(color_eyre::eyre::Error::msg)?;
-                crate::runtime()?.block_on(measure::await_protection(one))?;
-                if backups {
-                    errln!("  making the first backup");
-                    one.back_up()?;
-                }
-            }
-            if backups {
-                lab.start_schedules()?;
-            }
-            active_active.iter().for_each(|_| errln!("  creating the table notes and its link"));
-            crate::runtime()?.block_on(lab.create_link())?;
-            say!("The lab in {} accepts writes.", lab.dir().display());
-            for n in lab.status() {
-                say!("{:<8} {}", n.node_id, addresses(&lab, &n));
-            }
-            lab.login_hint().inspect(|hint| say!("To log in: {hint}"));
-            if let Some(port) = lab.pgbouncer_port() {
-                say!("Through PgBouncer: psql -h 127.0.0.1 -p {port} -U postgres");
-            }
-            if active_active.is_some() {
-                say!("That is lab in region-1.");
-                for (number, port) in (2..).zip(others.iter().filter_map(Lab::pgbouncer_port)) {
-                    say!(
-                        "lab-{number} in region-{number}: psql -h 127.0.0.1 -p {port} -U postgres"
-                    );
-                }
-                say!("Write in any: INSERT INTO notes (body) VALUES ('hello')");
-                say!("See the link with: quorate link status --cluster lab");
-            } else if !others.is_empty() {
-                say!(
-                    "That is the cluster lab. The others: quorate lab status --cluster lab-2, and so on"
-                );
-            }
-            if backups {
-                say!("Try: quorate schedule list, or quorate restore --to-copy --to-time 10s");
-            }
-            let operator = lab.dir().join("operator");
-            if operator != std::path::Path::new(crate::identity::LAB) {
-                say!("Open the console with: quorate console --identity {}", operator.display());
-            }
-            if approvals > 0 {
-                say!(
-                    "Plans need {}. Approve as another user:",
-                    counted(approvals.into(), "approval")
-                );
-                for name in lab.state.options.approvers() {
-                    let identity = lab.identity(name);
-                    say!(
-                        "  quorate approve DIGEST --reason TEXT --identity {}",
-                        identity.display()
-                    );
-                }
-            }
-        }
+        Command::Up(wanted) => up(&dir, wanted)?,
         Command::Status { output } => status(&open()?, &output)?,
         Command::Load { time, output } => {
-            let lab = open()?;
-            let target = lab.target();
-            let report = crate::runtime()?.block_on(async {
-                target.prepare(Duration::from_secs(30)).await?;
-                let stop = Arc::new(AtomicBool::new(false));
-                let end = Arc::clone(&stop);
-                quorate_os::tasks::spawn(async move {
-                    tokio::select! {
-                        () = tokio::time::sleep(time) => {}
-                        _ = tokio::signal::ctrl_c() => {}
-                    }
-                    end.store(true, std::sync::atomic::Ordering::SeqCst);
-                });
-                Ok::<_, String>(load::run(&target, stop, Arc::new(AtomicU64::new(0))).await)
-            });
-            let report = report.map_err(color_eyre::eyre::Error::msg)?;
-            if output == "json" {
-                say!("{}", serde_json::to_string_pretty(&report)?);
-            } else {
-                say!("acknowledged    {:>10}", report.acknowledged);
-                say!("failed          {:>10}", report.failed);
-                say!("unknown         {:>10}", report.unknown);
-                match report.unverified.as_str() {
-                    "" => say!("lost            {:>10}", report.lost),
-                    why => say!("lost               unknown: {why}"),
-                }
-                say!("longest outage  {:>10.1} ms", report.longest_outage_ms);
-                say!("overlaps        {:>10}", report.overlaps);
-            }
+            write_load(&open()?, time, &output)?;
         }
         Command::Measure { event, runs, floor, workload, output } => {
             let mut lab = open()?;
@@ -434,6 +227,221 @@ pub(super) fn run(arguments: Arguments) -> Result<Outcome> {
         }
     }
     Ok(Outcome::Done)
+}
+
+#[derive(Debug, clap::Args)]
+struct Up {
+    /// The database, and what runs it.
+    #[arg(long, value_enum, default_value = "postgres", conflicts_with = "simulated")]
+    engine: Engine,
+    /// Number of nodes.
+    #[arg(long, default_value_t = 3)]
+    nodes: usize,
+    /// Number of clusters, which share one control plane (1 to 32).
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=32))]
+    clusters: u8,
+    /// Number of control planes (1 to 5); several share an etcd, which has to be installed.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5), conflicts_with = "no_plane")]
+    planes: u8,
+    /// Number of regions to spread the nodes over; default: 1, or one for each group of --layout.
+    #[arg(long)]
+    regions: Option<usize>,
+    /// The databases of each region, and `w` for a witness, such as 2+2+w.
+    ///
+    /// Commits wait for a standby in another region, and the control plane is beside the witness.
+    /// `2+w --regions 1` is two databases and a witness in one place.
+    #[arg(long, conflicts_with = "nodes")]
+    layout: Option<Layout>,
+    /// Two or three regions, each with a cluster that accepts writes; needs PostgreSQL 17 and PgBouncer.
+    #[arg(long, value_name = "N", value_parser = ["2", "3"], hide_possible_values = true)]
+    #[arg(conflicts_with_all = ["engine", "clusters", "regions", "layout"])]
+    #[arg(conflicts_with_all = ["asynchronous", "no_plane", "simulated"])]
+    active_active: Option<String>,
+    /// Round trip to add between regions, such as 30ms.
+    #[arg(long, default_value = "0s", value_parser = quorate_model::time::parse_duration)]
+    region_delay: Duration,
+    /// Use synchronous replication with one standby (the default).
+    #[arg(long, conflicts_with = "asynchronous")]
+    sync: bool,
+    /// Use asynchronous replication. With Redis alone, `lab load` then does not use WAIT.
+    #[arg(long = "async", id = "asynchronous")]
+    asynchronous: bool,
+    /// With --async: fail over automatically within this estimated lag, such as 5s.
+    #[arg(long, value_name = "DURATION", requires = "asynchronous", value_parser = quorate_model::time::parse_duration)]
+    accept_loss: Option<std::time::Duration>,
+    /// Duration of the primary's lease.
+    #[arg(long, default_value = "2s", value_parser = quorate_model::time::parse_duration)]
+    lease: Duration,
+    /// Wait for an operator before a failover.
+    #[arg(long)]
+    manual: bool,
+    /// Require this many approvers for every plan that an operator executes (0 to 8).
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=8))]
+    approvals: u8,
+    /// Also start a PgBouncer that follows the primary.
+    #[arg(long, conflicts_with = "simulated")]
+    pgbouncer: bool,
+    /// Archive to a pgBackRest repository, make a first backup, and schedule more.
+    #[arg(long, conflicts_with_all = ["simulated", "no_plane"])]
+    backups: bool,
+    /// Do not start a control plane.
+    #[arg(long)]
+    no_plane: bool,
+    /// Use simulated databases (the default if PostgreSQL is not installed).
+    #[arg(long)]
+    simulated: bool,
+    /// Directory with the PostgreSQL binaries.
+    #[arg(long, value_name = "DIR", conflicts_with = "simulated")]
+    postgres: Option<PathBuf>,
+    /// Ask for no passwords. Every user of this machine can then run programs as the lab's user.
+    #[arg(long)]
+    trust: bool,
+}
+
+fn up(dir: &Path, wanted: Up) -> Result<()> {
+    let Up {
+        engine,
+        nodes,
+        clusters,
+        planes,
+        regions,
+        layout,
+        region_delay,
+        active_active,
+        asynchronous,
+        accept_loss,
+        lease,
+        manual,
+        approvals,
+        pgbouncer,
+        backups,
+        no_plane,
+        simulated,
+        postgres,
+        trust,
+        sync: _,
+    } = wanted;
+
+    let options = Options {
+        nodes,
+        region_delay_ms: u64::try_from(region_delay.as_millis())?,
+        synchronous_standbys: usize::from(!asynchronous),
+        accept_loss_ms: accept_loss.map(|lag| lag.as_millis().try_into()).transpose()?,
+        lease_ms: u64::try_from(lease.as_millis())?,
+        strategy: if manual { Strategy::Manual } else { Strategy::Automatic },
+        approvals: approvals.into(),
+        clusters: clusters.into(),
+        planes: planes.into(),
+        plane: !no_plane,
+        pgbouncer,
+        backups,
+        engine,
+        simulated: simulated
+            || (engine == Engine::Postgres
+                && postgres.is_none()
+                && active_active.is_none()
+                && must_simulate()?),
+        postgres: postgres.map(|p| p.canonicalize()).transpose()?,
+        is_private: !trust,
+        ..Options::default()
+    };
+    let mut options = layout.into_iter().fold(options, Options::with_layout);
+    options.regions = regions.unwrap_or(options.regions);
+    let options = match active_active.as_deref() {
+        Some("3") => options.three_writers(),
+        Some(_) => options.active_active(),
+        None => options,
+    };
+    let lab = Lab::create(dir, options, &std::env::current_exe()?, |step| errln!("  {step}"))?;
+    errln!("  waiting until the lab accepts writes");
+    let others = lab.others();
+    for one in [&lab].into_iter().chain(&others) {
+        let ready = crate::runtime()?.block_on(one.target().prepare(Duration::from_secs(60)));
+        ready.map_err(color_eyre::eyre::Error::msg)?;
+        crate::runtime()?.block_on(measure::await_protection(one))?;
+        if backups {
+            errln!("  making the first backup");
+            one.back_up()?;
+        }
+    }
+    if backups {
+        lab.start_schedules()?;
+    }
+    active_active.iter().for_each(|_| errln!("  creating the table notes and its link"));
+    crate::runtime()?.block_on(lab.create_link())?;
+
+    print_next_steps(&lab, active_active.is_some());
+    Ok(())
+}
+
+fn print_next_steps(lab: &Lab, is_active_active: bool) {
+    let others = lab.others();
+    let Options { approvals, backups, .. } = lab.state.options;
+    say!("The lab in {} accepts writes.", lab.dir().display());
+    for n in lab.status() {
+        say!("{:<8} {}", n.node_id, addresses(&lab, &n));
+    }
+    lab.login_hint().inspect(|hint| say!("To log in: {hint}"));
+    if let Some(port) = lab.pgbouncer_port() {
+        say!("Through PgBouncer: psql -h 127.0.0.1 -p {port} -U postgres");
+    }
+    if is_active_active {
+        say!("That is lab in region-1.");
+        for (number, port) in (2..).zip(others.iter().filter_map(Lab::pgbouncer_port)) {
+            say!("lab-{number} in region-{number}: psql -h 127.0.0.1 -p {port} -U postgres");
+        }
+        say!("Write in any: INSERT INTO notes (body) VALUES ('hello')");
+        say!("See the link with: quorate link status --cluster lab");
+    } else if !others.is_empty() {
+        say!("That is the cluster lab. The others: quorate lab status --cluster lab-2, and so on");
+    }
+    if backups {
+        say!("Try: quorate schedule list, or quorate restore --to-copy --to-time 10s");
+    }
+    let operator = lab.dir().join("operator");
+    if operator != std::path::Path::new(crate::identity::LAB) {
+        say!("Open the console with: quorate console --identity {}", operator.display());
+    }
+    if approvals > 0 {
+        say!("Plans need {}. Approve as another user:", counted(approvals, "approval"));
+        for name in lab.state.options.approvers() {
+            let identity = lab.identity(name);
+            say!("  quorate approve DIGEST --reason TEXT --identity {}", identity.display());
+        }
+    }
+}
+
+/// Writes to the lab for `time`, and prints what became of the writes.
+fn write_load(lab: &Lab, time: Duration, output: &str) -> Result<()> {
+    let target = lab.target();
+    let report = crate::runtime()?.block_on(async {
+        target.prepare(Duration::from_secs(30)).await?;
+        let stop = Arc::new(AtomicBool::new(false));
+        let end = Arc::clone(&stop);
+        quorate_os::tasks::spawn(async move {
+            tokio::select! {
+                () = tokio::time::sleep(time) => {}
+                _ = tokio::signal::ctrl_c() => {}
+            }
+            end.store(true, std::sync::atomic::Ordering::SeqCst);
+        });
+        Ok::<_, String>(load::run(&target, stop, Arc::new(AtomicU64::new(0))).await)
+    });
+    let report = report.map_err(color_eyre::eyre::Error::msg)?;
+    if output == "json" {
+        say!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        say!("acknowledged    {:>10}", report.acknowledged);
+        say!("failed          {:>10}", report.failed);
+        say!("unknown         {:>10}", report.unknown);
+        match report.unverified.as_str() {
+            "" => say!("lost            {:>10}", report.lost),
+            why => say!("lost               unknown: {why}"),
+        }
+        say!("longest outage  {:>10.1} ms", report.longest_outage_ms);
+        say!("overlaps        {:>10}", report.overlaps);
+    }
+    Ok(())
 }
 
 /// Whether the lab must use simulated databases for lack of a usable PostgreSQL. Prints the reason.

@@ -409,7 +409,34 @@ pub fn main() -> ExitCode {
     }
     let is_service =
         matches!(arguments.command, Some(Command::Agent { .. } | Command::Plane { .. }));
-    let result = match arguments.command {
+    let result = dispatch(arguments);
+    messages::finish();
+    match result {
+        Ok(Outcome::Done) => ExitCode::SUCCESS,
+        Ok(Outcome::Usage) => ExitCode::from(2),
+        Ok(Outcome::Refused) => ExitCode::from(3),
+        Ok(Outcome::Unknown) => ExitCode::from(4),
+        Ok(Outcome::NotDone) => ExitCode::from(5),
+        Ok(Outcome::Degraded) => ExitCode::from(6),
+        Ok(Outcome::Critical) => ExitCode::from(7),
+        Err(error) => {
+            let refused = match error.downcast_ref() {
+                Some(quorate_client::history::ReadError::Call(refused)) => Some(refused),
+                _ => error.downcast_ref::<quorate_wire::channel::Refused>(),
+            };
+            if let Some(refused) = refused.filter(|r| r.not_allowed) {
+                errln!("quorate: refused (role): {refused}");
+                return ExitCode::from(3);
+            }
+            let priority = if is_service && quorate_os::logs_to_journal() { "<3>" } else { "" };
+            errln!("{priority}quorate: {}", output::lines(&format!("{error:#}")));
+            ExitCode::from(1)
+        }
+    }
+}
+
+fn dispatch(arguments: Arguments) -> color_eyre::Result<Outcome> {
+    match arguments.command {
         Some(Command::Agent { config }) => {
             logging::to_stderr();
             agent(&config)
@@ -498,29 +525,6 @@ pub fn main() -> ExitCode {
         Some(Command::Attach(arguments)) => attach::run(&arguments),
         Some(Command::Lab(arguments)) => lab::run(arguments),
         None => console::alone(&arguments.alone),
-    };
-    messages::finish();
-    match result {
-        Ok(Outcome::Done) => ExitCode::SUCCESS,
-        Ok(Outcome::Usage) => ExitCode::from(2),
-        Ok(Outcome::Refused) => ExitCode::from(3),
-        Ok(Outcome::Unknown) => ExitCode::from(4),
-        Ok(Outcome::NotDone) => ExitCode::from(5),
-        Ok(Outcome::Degraded) => ExitCode::from(6),
-        Ok(Outcome::Critical) => ExitCode::from(7),
-        Err(error) => {
-            let refused = match error.downcast_ref() {
-                Some(quorate_client::history::ReadError::Call(refused)) => Some(refused),
-                _ => error.downcast_ref::<quorate_wire::channel::Refused>(),
-            };
-            if let Some(refused) = refused.filter(|r| r.not_allowed) {
-                errln!("quorate: refused (role): {refused}");
-                return ExitCode::from(3);
-            }
-            let priority = if is_service && quorate_os::logs_to_journal() { "<3>" } else { "" };
-            errln!("{priority}quorate: {}", output::lines(&format!("{error:#}")));
-            ExitCode::from(1)
-        }
     }
 }
 

@@ -466,56 +466,9 @@ impl AgentConfig {
             let allowlist = Allowlist::read_for(&allowlist, rbac.as_deref(), &cluster.cluster_id)?;
             ((cluster, policy, allowlist), sources)
         };
-        let Some(node) = cluster.node(&NodeId::new(&file.node_id.value)).cloned() else {
-            let known: Vec<_> = cluster.nodes.iter().map(|n| n.node_id.as_str()).collect();
-            let what = format!(
-                "node_id {:?} is not in cluster {}, whose nodes are {}",
-                file.node_id.value,
-                cluster.cluster_id,
-                known.join(", ")
-            );
-            return Err(Problem::at(path, &file.node_id, what).nearest(&file.node_id.value, known));
-        };
-        crate::cluster::check_single_writer(path, &cluster)?;
-        if let Some(supervisor) = &cluster.supervisor {
-            let what = format!("{} runs this cluster, so it has no agents", supervisor.tool.name());
-            return Err(Problem::file(path, what));
-        }
-        let witness = node.role == Role::Witness;
-        if witness != (file.resource.value == ResourceKind::None) {
-            let what = format!(
-                "resource does not match the node's role: {} is a {} in cluster.yaml; use \
-                 resource: none for witnesses, and only for them",
-                node.node_id,
-                node.role.word()
-            );
-            return Err(Problem::at(path, &file.resource, what));
-        }
-        file.check_sections(path, cluster.engine)?;
-        let mut routes = BTreeMap::new();
-        for peer in cluster.nodes.iter().filter(|n| n.node_id != node.node_id) {
-            let own = file.routes.get(peer.node_id.as_str());
-            let or = |own: Option<&String>, declared| {
-                own.filter(|own| !own.is_empty()).cloned().unwrap_or(declared)
-            };
-            let route = Route {
-                agent: or(own.map(|own| &own.agent), peer.agent_address.clone()),
-                postgres: or(
-                    own.map(|own| &own.postgres),
-                    format!("{}:{}", peer.hostname, peer.postgres_port),
-                ),
-                redis: or(own.map(|own| &own.redis), peer.address_for(DatabaseKind::Redis)),
-            };
-            routes.insert(peer.node_id.clone(), route);
-        }
-        let data_dir = file.postgres.as_ref().map(|p| relative_to(path, &p.data_dir));
-        if data_dir.is_some_and(|data| real(&state_dir).starts_with(real(&data))) {
-            let what = "state_dir is inside data_dir: a clone or a rewind would delete it, and \
-                        this node's votes with it. Stop the agent, move the directory and its \
-                        contents to a volume as durable as the data directory, and set \
-                        state_dir to the new path";
-            return Err(Problem::at(path, &file.state_dir, what));
-        }
+        let node = own_node(path, &file, &cluster)?;
+        let routes = peer_routes(&file, &cluster, &node);
+        check_state_dir(path, &file, &state_dir)?;
         let redis = file
             .redis
             .zip(node.redis_port)
@@ -585,6 +538,70 @@ impl AgentConfig {
         };
         file.passwords.apply(path, config)
     }
+}
+
+/// The addresses of the other nodes: those in `cluster.yaml`, unless this file has its own.
+fn peer_routes(file: &File, cluster: &Cluster, node: &Node) -> BTreeMap<NodeId, Route> {
+    let mut routes = BTreeMap::new();
+    for peer in cluster.nodes.iter().filter(|n| n.node_id != node.node_id) {
+        let own = file.routes.get(peer.node_id.as_str());
+        let or = |own: Option<&String>, declared| {
+            own.filter(|own| !own.is_empty()).cloned().unwrap_or(declared)
+        };
+        let route = Route {
+            agent: or(own.map(|own| &own.agent), peer.agent_address.clone()),
+            postgres: or(
+                own.map(|own| &own.postgres),
+                format!("{}:{}", peer.hostname, peer.postgres_port),
+            ),
+            redis: or(own.map(|own| &own.redis), peer.address_for(DatabaseKind::Redis)),
+        };
+        routes.insert(peer.node_id.clone(), route);
+    }
+    routes
+}
+
+/// The node that this file is for, once its sections fit that node.
+fn own_node(path: &Path, file: &File, cluster: &Cluster) -> Result<Node, Problem> {
+    let Some(node) = cluster.node(&NodeId::new(&file.node_id.value)).cloned() else {
+        let known: Vec<_> = cluster.nodes.iter().map(|n| n.node_id.as_str()).collect();
+        let what = format!(
+            "node_id {:?} is not in cluster {}, whose nodes are {}",
+            file.node_id.value,
+            cluster.cluster_id,
+            known.join(", ")
+        );
+        return Err(Problem::at(path, &file.node_id, what).nearest(&file.node_id.value, known));
+    };
+    crate::cluster::check_single_writer(path, cluster)?;
+    if let Some(supervisor) = &cluster.supervisor {
+        let what = format!("{} runs this cluster, so it has no agents", supervisor.tool.name());
+        return Err(Problem::file(path, what));
+    }
+    let witness = node.role == Role::Witness;
+    if witness != (file.resource.value == ResourceKind::None) {
+        let what = format!(
+            "resource does not match the node's role: {} is a {} in cluster.yaml; use \
+                 resource: none for witnesses, and only for them",
+            node.node_id,
+            node.role.word()
+        );
+        return Err(Problem::at(path, &file.resource, what));
+    }
+    file.check_sections(path, cluster.engine)?;
+    Ok(node)
+}
+
+fn check_state_dir(path: &Path, file: &File, state_dir: &Path) -> Result<(), Problem> {
+    let data_dir = file.postgres.as_ref().map(|p| relative_to(path, &p.data_dir));
+    if data_dir.is_some_and(|data| real(state_dir).starts_with(real(&data))) {
+        let what = "state_dir is inside data_dir: a clone or a rewind would delete it, and \
+                        this node's votes with it. Stop the agent, move the directory and its \
+                        contents to a volume as durable as the data directory, and set \
+                        state_dir to the new path";
+        return Err(Problem::at(path, &file.state_dir, what));
+    }
+    Ok(())
 }
 
 /// The marker file in the state directory of a released node. No agent starts while it exists.

@@ -264,81 +264,8 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     }
     check_shares(path, &file)?;
     let service = service(path, &file)?;
-    let mut primary: Option<&NodeEntry> = None;
-    for (i, node) in nodes.iter().enumerate() {
-        names::node_id(path, &node.node_id, nodes[..i].iter().map(|n| &n.node_id))?;
-        names::hostname(path, &node.hostname)?;
-        let has_zero = [node.postgres_port, node.redis_port, node.service_port].contains(&0);
-        if has_zero && node.role.value == Role::Witness {
-            let what = format!(
-                "{} has port 0; a witness has no server, so remove the key",
-                node.node_id.value
-            );
-            Problem::at(path, &node.node_id, what).warn();
-        }
-        if node.agent_port == 0 || has_zero && node.role.value != Role::Witness {
-            let what = format!("{} has port 0: expected 1 to 65535", node.node_id.value);
-            return Err(Problem::at(path, &node.node_id, what));
-        }
-        if !file.regions.contains(&node.region.value) {
-            let what =
-                format!("region {:?} is not one of the cluster's regions", node.region.value);
-            return Err(Problem::at(path, &node.region, what)
-                .nearest(&node.region.value, file.regions.iter().map(String::as_str)));
-        }
-        if !(0.0..=CAPACITY_MAX).contains(&node.capacity) {
-            let what = format!(
-                "capacity {} of {}: expected units of load, 0 to {CAPACITY_MAX}",
-                node.capacity, node.node_id.value
-            );
-            return Err(Problem::at(path, &node.node_id, what));
-        }
-        if node.role.value == Role::Primary && !file.pattern.value.has_several_writers() {
-            if let Some(first) = primary {
-                let what = format!(
-                    "{} is a second primary; {} on line {} is already the primary. A cluster has \
-                     only one: change one of them to secondary",
-                    node.node_id.value,
-                    first.node_id.value,
-                    first.role.referenced.line()
-                );
-                return Err(Problem::at(path, &node.role, what));
-            }
-            primary = Some(node);
-        }
-    }
-    if primary.is_none() && !file.pattern.value.has_several_writers() {
-        return Err(Problem::at(
-            path,
-            &file.nodes,
-            "no node has role: primary; set it on the node that starts as the primary",
-        ));
-    }
-    let voting = || nodes.iter().filter(|node| node.voting != Some(false));
-    let voters = voting().count();
-    let majority = voters / 2 + 1;
-    if let Some(quorum) =
-        file.quorum_size.as_ref().filter(|q| q.value < majority || q.value > voters)
-    {
-        let what = format!(
-            "quorum_size {} is out of range: with {} nodes it must be at least {majority} (or \
-             both sides of a partition could have a quorum) and at most {}",
-            quorum.value, voters, voters
-        );
-        return Err(Problem::at(path, quorum, what));
-    }
-    let standbys = voting().filter(|n| n.role.value == Role::Secondary).count();
-    if let Some(k) = file.synchronous_standbys.as_ref().filter(|k| k.value > standbys) {
-        return Err(Problem::at(
-            path,
-            k,
-            format!(
-                "synchronous_standbys is {}, but the number of secondary nodes is {standbys}: \
-                 commits would wait forever",
-                k.value
-            ),
-        ));
-    }
+    check_nodes(path, &file)?;
+    let (majority, standbys) = check_quorum(path, &file)?;
     let checked = |section: &Spanned<Supervisor>| {
         crate::supervisor::check(path, section.value.clone())
             .map_err(|what| Problem::at(path, section, what))
@@ -359,13 +286,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
         );
         return Err(Problem::at(path, k, what));
     }
-    let lease_ms = file.lease_ms.as_ref().map_or(5_000, |l| l.value.0);
-    if let Some(lease) =
-        file.lease_ms.as_ref().filter(|l| !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&l.value.0))
-    {
-        let what = format!("lease_ms {lease_ms} is outside {LEASE_MS_MIN} to {LEASE_MS_MAX}");
-        return Err(Problem::at(path, lease, what));
-    }
+    let lease_ms = lease_ms(path, &file)?;
     let cluster = Cluster {
         cluster_id: ClusterId::new(&file.cluster_id.value),
         name: file.name,
@@ -430,6 +351,103 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
     };
     crate::links::warn_of_routes(path, &file.links, &cluster);
     Ok(cluster)
+}
+
+fn check_nodes(path: &Path, file: &File) -> Result<(), Problem> {
+    let nodes = &file.nodes.value;
+    let mut primary: Option<&NodeEntry> = None;
+    for (i, node) in nodes.iter().enumerate() {
+        names::node_id(path, &node.node_id, nodes[..i].iter().map(|n| &n.node_id))?;
+        names::hostname(path, &node.hostname)?;
+        let has_zero = [node.postgres_port, node.redis_port, node.service_port].contains(&0);
+        if has_zero && node.role.value == Role::Witness {
+            let what = format!(
+                "{} has port 0; a witness has no server, so remove the key",
+                node.node_id.value
+            );
+            Problem::at(path, &node.node_id, what).warn();
+        }
+        if node.agent_port == 0 || has_zero && node.role.value != Role::Witness {
+            let what = format!("{} has port 0: expected 1 to 65535", node.node_id.value);
+            return Err(Problem::at(path, &node.node_id, what));
+        }
+        if !file.regions.contains(&node.region.value) {
+            let what =
+                format!("region {:?} is not one of the cluster's regions", node.region.value);
+            return Err(Problem::at(path, &node.region, what)
+                .nearest(&node.region.value, file.regions.iter().map(String::as_str)));
+        }
+        if !(0.0..=CAPACITY_MAX).contains(&node.capacity) {
+            let what = format!(
+                "capacity {} of {}: expected units of load, 0 to {CAPACITY_MAX}",
+                node.capacity, node.node_id.value
+            );
+            return Err(Problem::at(path, &node.node_id, what));
+        }
+        if node.role.value == Role::Primary && !file.pattern.value.has_several_writers() {
+            if let Some(first) = primary {
+                let what = format!(
+                    "{} is a second primary; {} on line {} is already the primary. A cluster has \
+                     only one: change one of them to secondary",
+                    node.node_id.value,
+                    first.node_id.value,
+                    first.role.referenced.line()
+                );
+                return Err(Problem::at(path, &node.role, what));
+            }
+            primary = Some(node);
+        }
+    }
+    if primary.is_none() && !file.pattern.value.has_several_writers() {
+        return Err(Problem::at(
+            path,
+            &file.nodes,
+            "no node has role: primary; set it on the node that starts as the primary",
+        ));
+    }
+    Ok(())
+}
+
+/// The size of a majority of the voters, and the number of standbys that vote.
+fn check_quorum(path: &Path, file: &File) -> Result<(usize, usize), Problem> {
+    let nodes = &file.nodes.value;
+    let voting = || nodes.iter().filter(|node| node.voting != Some(false));
+    let voters = voting().count();
+    let majority = voters / 2 + 1;
+    if let Some(quorum) =
+        file.quorum_size.as_ref().filter(|q| q.value < majority || q.value > voters)
+    {
+        let what = format!(
+            "quorum_size {} is out of range: with {} nodes it must be at least {majority} (or \
+             both sides of a partition could have a quorum) and at most {}",
+            quorum.value, voters, voters
+        );
+        return Err(Problem::at(path, quorum, what));
+    }
+    let standbys = voting().filter(|n| n.role.value == Role::Secondary).count();
+    if let Some(k) = file.synchronous_standbys.as_ref().filter(|k| k.value > standbys) {
+        return Err(Problem::at(
+            path,
+            k,
+            format!(
+                "synchronous_standbys is {}, but the number of secondary nodes is {standbys}: \
+                 commits would wait forever",
+                k.value
+            ),
+        ));
+    }
+    Ok((majority, standbys))
+}
+
+fn lease_ms(path: &Path, file: &File) -> Result<u64, Problem> {
+    let lease_ms = file.lease_ms.as_ref().map_or(5_000, |l| l.value.0);
+    if let Some(lease) =
+        file.lease_ms.as_ref().filter(|l| !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&l.value.0))
+    {
+        let what = format!("lease_ms {lease_ms} is outside {LEASE_MS_MIN} to {LEASE_MS_MAX}");
+        return Err(Problem::at(path, lease, what));
+    }
+    Ok(lease_ms)
 }
 
 fn service(path: &Path, file: &File) -> Result<Option<Service>, Problem> {

@@ -297,8 +297,47 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
         crate::layout::check_survive(cluster, key.value, file.strategy)
             .map_err(|what| Problem::at(path, key, what))?;
     }
-    let place = file.detection.unwrap_or_else(|| without_location(DetectionEntry::default()));
-    let detection = match place.value {
+    let detection = detection(path, file.detection)?;
+    Ok(Policy {
+        policy_id: file.policy_id,
+        name: file.name,
+        strategy: file.strategy,
+        max_failover_time: file.max_failover_time_s.value.span(),
+        require_quorum: file.require_quorum,
+        region_priority: file.region_priority.into_iter().map(|r| r.value).collect(),
+        site_priority: file.site_priority.into_iter().map(|s| s.value).collect(),
+        min_healthy_nodes: file.min_healthy_nodes.value,
+        max_loss_bytes: file.max_loss_bytes.0,
+        max_lag_bytes: file.max_lag_bytes.0,
+        detection,
+        reclaim_after: file.reclaim_after_s.span(),
+        approval_timeout: file.approval_timeout_s.span(),
+        stabilise: file.stabilise_s.span(),
+        constraints: file.constraints.check(path, cluster)?,
+        unsynchronised: file.unsynchronised,
+        survive: file.survive.map(|key| key.value),
+        rpo_target: file.rpo_target_ms.map(|target| target.span()),
+        drills: file.drills,
+        key_rotation_days: Some(within(
+            path,
+            ("key_rotation_days", &file.key_rotation_days),
+            (0, 366),
+        )?)
+        .filter(|days| *days > 0),
+        redis: file.redis,
+        warming: file.warming.check(path)?,
+        unlogged_tables: file.unlogged_tables,
+        silences: file
+            .silence
+            .into_iter()
+            .map(|entry| entry.check(path, cluster))
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+fn detection(path: &Path, entry: Option<Spanned<DetectionEntry>>) -> Result<Detection, Problem> {
+    let place = entry.unwrap_or_else(|| without_location(DetectionEntry::default()));
+    Ok(match place.value {
         DetectionEntry::Phi { suspect_phi, failed_phi, min_deviation_ms, acceptable_pause_ms } => {
             if !(suspect_phi > 0.0 && failed_phi > suspect_phi && failed_phi <= 300.0) {
                 let what = format!(
@@ -337,41 +376,6 @@ fn check(path: &Path, file: File, cluster: &Cluster) -> Result<Policy, Problem> 
                 jitter_percent: jitter_percent.0,
             }
         }
-    };
-    Ok(Policy {
-        policy_id: file.policy_id,
-        name: file.name,
-        strategy: file.strategy,
-        max_failover_time: file.max_failover_time_s.value.span(),
-        require_quorum: file.require_quorum,
-        region_priority: file.region_priority.into_iter().map(|r| r.value).collect(),
-        site_priority: file.site_priority.into_iter().map(|s| s.value).collect(),
-        min_healthy_nodes: file.min_healthy_nodes.value,
-        max_loss_bytes: file.max_loss_bytes.0,
-        max_lag_bytes: file.max_lag_bytes.0,
-        detection,
-        reclaim_after: file.reclaim_after_s.span(),
-        approval_timeout: file.approval_timeout_s.span(),
-        stabilise: file.stabilise_s.span(),
-        constraints: file.constraints.check(path, cluster)?,
-        unsynchronised: file.unsynchronised,
-        survive: file.survive.map(|key| key.value),
-        rpo_target: file.rpo_target_ms.map(|target| target.span()),
-        drills: file.drills,
-        key_rotation_days: Some(within(
-            path,
-            ("key_rotation_days", &file.key_rotation_days),
-            (0, 366),
-        )?)
-        .filter(|days| *days > 0),
-        redis: file.redis,
-        warming: file.warming.check(path)?,
-        unlogged_tables: file.unlogged_tables,
-        silences: file
-            .silence
-            .into_iter()
-            .map(|entry| entry.check(path, cluster))
-            .collect::<Result<_, _>>()?,
     })
 }
 

@@ -255,6 +255,17 @@ pub(super) fn check(
     let enforced = entry.classes.iter().filter(|(_, class)| class.value.refuse_new_copies);
     let enforced = enforced.map(|(name, _)| name.clone()).collect();
     let rules = Residency { classes, exceptions, countries, enforced };
+    check_placement(path, &entry, &rules, cluster)?;
+    Ok(rules)
+}
+
+/// Fails if no region of the cluster may hold one of its classes.
+fn check_placement(
+    path: &Path,
+    entry: &ResidencyEntry,
+    rules: &Residency,
+    cluster: &Cluster,
+) -> Result<(), Problem> {
     for class in &cluster.data_classes {
         let here = |region: &String| cluster.regions.contains(region);
         let excepted = rules.exceptions.iter().any(|e| e.class == *class && here(&e.to));
@@ -274,5 +285,5 @@ pub(super) fn check(
                 .nearest(first, cluster.regions.iter().map(String::as_str)));
         }
     }
-    Ok(rules)
+    Ok(())
 }

@@ -11,6 +11,11 @@
 //! By design, no single key changes production, and `update` and `view` do no I/O and read no
 //! clock. The console is a client: it depends on neither the agent nor the plane.
 
+#![allow(
+    clippy::too_many_lines,
+    reason = "its pages and forms are not built from shared parts yet"
+)]
+
 mod connection;
 pub mod event;
 pub mod input;

@@ -225,19 +225,7 @@ impl Runner {
                 approver.consider(request.filter(|r| awaited || r.requested_by.is_some())).await;
             }
             if let Some(key) = key.as_ref().filter(|_| is_fresh && session.ending().is_none()) {
-                if let Some((.., answer)) = session.question() {
-                    session.input(DrillInput::Pick(answer + 1));
-                } else if session.drill().incident().is_some() {
-                    if let Some(words) = random::remedy(session.view())
-                        .filter(|words| remedied.as_ref() != Some(words))
-                    {
-                        remedied =
-                            self.command(words.iter().map(String::as_str)).await.then_some(words);
-                    }
-                } else if let Some(request) = script::next(&session, &identity.name, key) {
-                    // The next view shows whether it worked, and the debrief lists refusals.
-                    let _ = client.call(&request).await;
-                }
+                self.play_script(&client, &mut session, identity, key, &mut remedied).await;
             }
             if let Some(Ok(Err(why))) = staging.try_join_next() {
                 session.end(Ending::Aborted(format!("the incident was not staged: {why}")));
@@ -288,6 +276,29 @@ impl Runner {
         // Without this, `quorate drill end` only checks once more.
         let _ = self.journal.save();
         Ok(result)
+    }
+
+    /// Takes the next step of a scripted participant. `remedied` is the last remedy that it has applied.
+    async fn play_script(
+        &self,
+        client: &Client,
+        session: &mut Session,
+        identity: &Identity,
+        key: &ApprovalKey,
+        remedied: &mut Option<Vec<String>>,
+    ) {
+        if let Some((.., answer)) = session.question() {
+            session.input(DrillInput::Pick(answer + 1));
+        } else if session.drill().incident().is_some() {
+            if let Some(words) =
+                random::remedy(session.view()).filter(|words| remedied.as_ref() != Some(words))
+            {
+                *remedied = self.command(words.iter().map(String::as_str)).await.then_some(words);
+            }
+        } else if let Some(request) = script::next(session, &identity.name, key) {
+            // The next view shows whether it worked, and the debrief lists refusals.
+            let _ = client.call(&request).await;
+        }
     }
 
     /// Runs a command as the lab's operator, and returns whether it succeeded.

@@ -187,24 +187,7 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
         place(node) != terms.leave && terms.to.as_deref().is_none_or(|to| place(node) == to)
     };
     let eligible = || view.outlook.candidates.iter().filter(|c| c.eligible && outside(&c.node));
-    let why_not = || {
-        let failing = |c: &quorate_model::plan::Candidate| {
-            let failed: Vec<&str> =
-                c.checks.iter().filter(|k| !k.passed).map(|k| k.name.word()).collect();
-            format!("{} ({})", c.node, failed.join(", "))
-        };
-        let others: Vec<String> =
-            view.outlook.candidates.iter().filter(|c| outside(&c.node)).map(failing).collect();
-        let whither = terms
-            .to
-            .as_ref()
-            .map_or_else(|| format!("outside {}", terms.leave), |to| format!("in {to}"));
-        if others.is_empty() {
-            format!("the cluster has no node {whither}")
-        } else {
-            format!("no node {whither} is eligible: {}", others.join("; "))
-        }
-    };
+    let why_not = || why_no_candidate(view, terms, outside);
     let has_shares = view.nodes.iter().any(|n| n.share.is_some());
     if has_shares {
         let there = || {
@@ -282,6 +265,30 @@ fn consider(view: &ClusterView, terms: &Terms) -> Considered {
             peer: None,
         }),
         None => Considered::Cannot(why_not()),
+    }
+}
+
+/// Why none of the nodes `outside` the region can take over.
+fn why_no_candidate(
+    view: &ClusterView,
+    terms: &Terms,
+    outside: impl Fn(&NodeId) -> bool,
+) -> String {
+    let failing = |c: &quorate_model::plan::Candidate| {
+        let failed: Vec<&str> =
+            c.checks.iter().filter(|k| !k.passed).map(|k| k.name.word()).collect();
+        format!("{} ({})", c.node, failed.join(", "))
+    };
+    let others: Vec<String> =
+        view.outlook.candidates.iter().filter(|c| outside(&c.node)).map(failing).collect();
+    let whither = terms
+        .to
+        .as_ref()
+        .map_or_else(|| format!("outside {}", terms.leave), |to| format!("in {to}"));
+    if others.is_empty() {
+        format!("the cluster has no node {whither}")
+    } else {
+        format!("no node {whither} is eligible: {}", others.join("; "))
     }
 }
 

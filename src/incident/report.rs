@@ -10,7 +10,7 @@ use quorate_model::plan::PlanKind;
 use quorate_model::protection::Domain;
 use quorate_model::resilience::first_unsurvived;
 use quorate_model::text::counted;
-use quorate_model::topology::Strategy;
+use quorate_model::topology::{Policy, Strategy};
 use quorate_model::view::{ClusterState, ClusterView, Outcome};
 use quorate_model::{ClusterId, Span, freshness};
 use quorate_presentation::number;
@@ -257,14 +257,6 @@ fn checklist(
     config: &Configuration,
     view: &ClusterView,
 ) -> Vec<Item> {
-    let item = |item, met: Option<bool>, evidence: String| {
-        let state = match met {
-            Some(true) => Readiness::Met,
-            Some(false) => Readiness::NotMet,
-            None => Readiness::NotMeasured,
-        };
-        Item { item, state, evidence }
-    };
     let unmeasured = |name, why: &str| item(name, None, why.to_owned());
     // Whether all of several results are good; unknown if there are none.
     let all = |good: usize, of: usize| (of > 0).then_some(good == of);
@@ -275,65 +267,22 @@ fn checklist(
     let verified = failovers.iter().filter(|c| c.outcome == Some(Outcome::Verified)).count();
     let timed: Vec<Span> = changes.filter_map(|change| change.outage).collect();
     let in_time = timed.iter().filter(|outage| **outage <= policy.max_failover_time).count();
-    let plans = history.incidents.items.iter().flat_map(|incident| &incident.plans);
-    let promoted = plans.filter(|p| p.kind == PlanKind::Failover && p.times.is_some());
-    let (promoted, fenced) =
-        (promoted.clone().count(), promoted.filter(|p| p.fence.is_some()).count());
+
     let drills = &history.drills.items;
     let passed = drills.iter().filter(|drill| drill.passed).count();
-    let reported = view
-        .nodes
-        .iter()
-        .filter(|n| n.heartbeat_age.is_some_and(|a| a < freshness::SUPERVISOR))
-        .count();
+    let reported = reporting_nodes(view);
     // An auditor sees what a policy has silenced, too.
-    let against = |affects: fn(&Finding) -> bool| {
-        let found = view.findings.iter().find(|one| one.answer == Answer::Bad && affects(one));
-        found.map(|finding| format!("now {}", finding.summary))
-    };
+
     let eligible = view.outlook.candidates.iter().filter(|candidate| candidate.eligible).count();
     let resolved = history.incidents.items.iter().filter(|incident| incident.resolved.is_some());
     let (resolved, reviewed) =
         (resolved.clone().count(), resolved.filter(|i| i.review.is_some()).count());
     let (votes, voters, quorum, nodes) = (view.votes, view.voters, view.quorum, view.nodes.len());
-    let limits = &policy.constraints;
+    let [breakers, limits, bulkheads, retries, error_budget] = limit_items(report, policy);
     let automatic = policy.strategy != Strategy::Manual;
     let held = if view.automation_off.is_some() { ", on hold" } else { "" };
     let runbooks = view.runbooks.available.len();
-    let (recovers, backups) = match view
-        .jobs
-        .iter()
-        .filter(|job| job.kind == "restore_test")
-        .find_map(|job| job.problem())
-    {
-        Some(run) => (Some(false), format!("job {} {}", run.job, run.state.word())),
-        None if let Some(text) = against(|one| one.effect.data == DataEffect::Backups) => {
-            (Some(false), text)
-        }
-        None => recovery_from_backups(view.backup.as_ref(), history.backups_verified),
-    };
-    let (survives, regions) = match first_unsurvived(&view.losses, Domain::Region) {
-        Some(loss) => (loss.is_survived(), loss.sentence()),
-        None if view.losses.is_empty() => {
-            (None, "the loss of a region cannot be assessed now".into())
-        }
-        None => (Some(true), "writes return automatically after the loss of any region".into()),
-    };
-    let elsewhere = quorate_model::flows::second_region(&config.cluster, view);
-    let has_regions =
-        config.cluster.backup.as_ref().is_some_and(|backup| !backup.regions.is_empty());
-    let (outlasts, copy) = match elsewhere.region {
-        Some(region) => (Some(true), format!("a recent backup is in {region}")),
-        None if has_regions && !elsewhere.violations.is_empty() => {
-            (Some(false), "no recent backup is outside the primary's region".into())
-        }
-        None => (None, "no backup is known to be in a second region".into()),
-    };
-    let budgets = view.probes.iter().filter_map(|probe| {
-        let budget = probe.budget.as_ref()?;
-        Some((budget.met, format!("now {} has its {budget}", probe.name)))
-    });
-    let (is_fast, latencies) = combined(budgets, "no probe has a latency budget");
+
     let limit = number::span(policy.max_failover_time);
     let tests = [
         (
@@ -361,16 +310,8 @@ fn checklist(
             all(reported, nodes),
             format!("now {reported} of {nodes} nodes send heartbeats"),
         ),
-        item(
-            "split-brain prevention",
-            all(fenced, promoted),
-            format!("{fenced} of {promoted} failovers in incidents proved the fence"),
-        ),
-        item(
-            "disaster recovery",
-            worst([recovers, survives, outlasts]),
-            format!("{backups}; {regions}; {copy}"),
-        ),
+        fencing(history),
+        disaster_recovery(history, config, view),
         item(
             "chaos tests",
             all(passed, drills.len()),
@@ -387,6 +328,101 @@ fn checklist(
             ),
         ),
         item("recovery tests", is_tested, tests),
+        breakers,
+        limits,
+        bulkheads,
+        retries,
+        error_budget,
+        latency_budget(view),
+        unmeasured("monitoring", "quorate cannot see whether anything watches it"),
+        unmeasured("alert thresholds", "alerts are configured outside quorate"),
+        item(
+            "procedures",
+            if config.workflows.is_empty() { Some(false) } else { all(reviewed, resolved) },
+            format!(
+                "{}; {reviewed} of {resolved} resolved incidents reviewed",
+                counted(config.workflows.len(), "approval workflow")
+            ),
+        ),
+        item(
+            "automation",
+            Some(automatic && held.is_empty()),
+            format!("the strategy is {}{held}", policy.strategy.word()),
+        ),
+        item("drills scheduled", is_drilled, scheduled),
+        match against(view, |one| one.effect.failover != FailoverEffect::None && one.degrades()) {
+            Some(text) => item("capacity", Some(false), text),
+            None => item(
+                "capacity",
+                known.then_some(eligible > 0),
+                format!("now {} could take over", counted(eligible, "standby")),
+            ),
+        },
+    ]
+}
+
+fn reporting_nodes(view: &ClusterView) -> usize {
+    view.nodes.iter().filter(|n| n.heartbeat_age.is_some_and(|a| a < freshness::SUPERVISOR)).count()
+}
+
+/// `met` is `None` if it was not measured.
+fn item(item: &'static str, met: Option<bool>, evidence: String) -> Item {
+    let state = match met {
+        Some(true) => Readiness::Met,
+        Some(false) => Readiness::NotMet,
+        None => Readiness::NotMeasured,
+    };
+    Item { item, state, evidence }
+}
+
+/// The first problem that `affects` an item.
+fn against(view: &ClusterView, affects: fn(&Finding) -> bool) -> Option<String> {
+    let found = view.findings.iter().find(|one| one.answer == Answer::Bad && affects(one));
+    found.map(|finding| format!("now {}", finding.summary))
+}
+
+fn disaster_recovery(history: &History, config: &Configuration, view: &ClusterView) -> Item {
+    let (recovers, backups) = match view
+        .jobs
+        .iter()
+        .filter(|job| job.kind == "restore_test")
+        .find_map(|job| job.problem())
+    {
+        Some(run) => (Some(false), format!("job {} {}", run.job, run.state.word())),
+        None if let Some(text) = against(view, |one| one.effect.data == DataEffect::Backups) => {
+            (Some(false), text)
+        }
+        None => recovery_from_backups(view.backup.as_ref(), history.backups_verified),
+    };
+    let (survives, regions) = match first_unsurvived(&view.losses, Domain::Region) {
+        Some(loss) => (loss.is_survived(), loss.sentence()),
+        None if view.losses.is_empty() => {
+            (None, "the loss of a region cannot be assessed now".into())
+        }
+        None => (Some(true), "writes return automatically after the loss of any region".into()),
+    };
+    let elsewhere = quorate_model::flows::second_region(&config.cluster, view);
+    let has_regions =
+        config.cluster.backup.as_ref().is_some_and(|backup| !backup.regions.is_empty());
+    let (outlasts, copy) = match elsewhere.region {
+        Some(region) => (Some(true), format!("a recent backup is in {region}")),
+        None if has_regions && !elsewhere.violations.is_empty() => {
+            (Some(false), "no recent backup is outside the primary's region".into())
+        }
+        None => (None, "no backup is known to be in a second region".into()),
+    };
+    item(
+        "disaster recovery",
+        worst([recovers, survives, outlasts]),
+        format!("{backups}; {regions}; {copy}"),
+    )
+}
+
+/// The limits that keep a fault from spreading.
+fn limit_items(report: &Report, policy: &Policy) -> [Item; 5] {
+    let limits = &policy.constraints;
+    let unmeasured = |name, why: &str| item(name, None, why.to_owned());
+    [
         item(
             "breakers",
             Some(limits.crash_loop_failures > 0),
@@ -416,32 +452,28 @@ fn checklist(
                 number::span(Span::millis(report.error_budget_ms))
             ),
         ),
-        item("latency budget", is_fast, latencies),
-        unmeasured("monitoring", "quorate cannot see whether anything watches it"),
-        unmeasured("alert thresholds", "alerts are configured outside quorate"),
-        item(
-            "procedures",
-            if config.workflows.is_empty() { Some(false) } else { all(reviewed, resolved) },
-            format!(
-                "{}; {reviewed} of {resolved} resolved incidents reviewed",
-                counted(config.workflows.len(), "approval workflow")
-            ),
-        ),
-        item(
-            "automation",
-            Some(automatic && held.is_empty()),
-            format!("the strategy is {}{held}", policy.strategy.word()),
-        ),
-        item("drills scheduled", is_drilled, scheduled),
-        match against(|one| one.effect.failover != FailoverEffect::None && one.degrades()) {
-            Some(text) => item("capacity", Some(false), text),
-            None => item(
-                "capacity",
-                known.then_some(eligible > 0),
-                format!("now {} could take over", counted(eligible, "standby")),
-            ),
-        },
     ]
+}
+
+fn fencing(history: &History) -> Item {
+    let plans = history.incidents.items.iter().flat_map(|incident| &incident.plans);
+    let promoted = plans.filter(|p| p.kind == PlanKind::Failover && p.times.is_some());
+    let (promoted, fenced) =
+        (promoted.clone().count(), promoted.filter(|p| p.fence.is_some()).count());
+    item(
+        "split-brain prevention",
+        (promoted > 0).then_some(fenced == promoted),
+        format!("{fenced} of {promoted} failovers in incidents proved the fence"),
+    )
+}
+
+fn latency_budget(view: &ClusterView) -> Item {
+    let budgets = view.probes.iter().filter_map(|probe| {
+        let budget = probe.budget.as_ref()?;
+        Some((budget.met, format!("now {} has its {budget}", probe.name)))
+    });
+    let (is_fast, latencies) = combined(budgets, "no probe has a latency budget");
+    item("latency budget", is_fast, latencies)
 }
 
 #[cfg(test)]

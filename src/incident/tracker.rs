@@ -135,11 +135,7 @@ impl Incidents {
         let now = Observation { view, ..now };
         let state = state(view);
         let was_open = self.watch.open.is_some();
-        let was_out = self
-            .watch
-            .open
-            .as_ref()
-            .is_some_and(|open| open.outages.last().is_some_and(|last| last.until.is_none()));
+        let was_out = self.is_in_outage();
         let outages = self.watch.open.as_ref().map_or(0, |open| open.outages.len());
         let first_call = self.watch.seen.is_none();
         let before = self.seen().unwrap_or(0);
@@ -204,11 +200,7 @@ impl Incidents {
         }
         let is_out =
             state == ClusterState::Critical || unplanned.is_some_and(|run| run.body.is_emergency());
-        if is_out && !self.watch.has_seen_writes {
-            self.watch.unwatched = Some(Unwatched::Ongoing);
-        } else if !is_out && view.database_writes().is_possible() {
-            self.watch.unwatched.take_if(|outage| *outage == Unwatched::Ongoing);
-        }
+        self.note_unwatched(view, is_out);
         self.watch_applications(now);
         self.watch_partial_outage(now);
         if let Some(run) = ended {
@@ -246,6 +238,22 @@ impl Incidents {
             self.watch.quiet_until = newest;
         }
         events
+    }
+
+    /// Remembers an outage that had begun before this plane saw any write.
+    fn note_unwatched(&mut self, view: &ClusterView, is_out: bool) {
+        if is_out && !self.watch.has_seen_writes {
+            self.watch.unwatched = Some(Unwatched::Ongoing);
+        } else if !is_out && view.database_writes().is_possible() {
+            self.watch.unwatched.take_if(|outage| *outage == Unwatched::Ongoing);
+        }
+    }
+
+    fn is_in_outage(&self) -> bool {
+        self.watch
+            .open
+            .as_ref()
+            .is_some_and(|open| open.outages.last().is_some_and(|last| last.until.is_none()))
     }
 
     /// Opens an incident if the primary has its lease, but its writes fail or no route leads to it.

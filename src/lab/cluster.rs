@@ -132,37 +132,7 @@ impl Lab {
                 dir.display()
             )));
         }
-        if options.planes > 1 {
-            crate::planes::etcd_program()?;
-        }
-        options.engine.check_programs(options.postgres.as_deref())?;
-        options.check_active_active()?;
-        if options.backups {
-            crate::backups::check(&options)?;
-        }
-        if options.pgbouncer {
-            if options.simulated
-                || !matches!(options.engine, Engine::Postgres | Engine::PostgresRedis)
-            {
-                return Err(LabError("PgBouncer needs a real PostgreSQL that agents run".into()));
-            }
-            crate::pgbouncer::program()?;
-        }
-        if options.engine.supervisor().is_some() && options.layout.is_some() {
-            return Err(LabError(
-                "a layout needs quorate's agents, not Patroni or Sentinel".into(),
-            ));
-        }
-        if options.engine.supervisor().is_some() && options.clusters > 1 {
-            return Err(LabError("a lab with Patroni or Sentinel has one cluster".into()));
-        }
-        if let Some(tool) = options.engine.supervisor().filter(|_| options.is_private) {
-            return Err(LabError(format!(
-                "a lab with {} asks for no passwords, so every user of this machine can run \
-                 programs through it. Hint: accept that with --trust",
-                tool.name()
-            )));
-        }
+        check_options(&options)?;
         std::fs::create_dir_all(dir).map_err(io(dir.display()))?;
         let dir = dir.canonicalize().map_err(io(dir.display()))?;
         if dir.as_os_str().len() > 70 {
@@ -196,29 +166,7 @@ impl Lab {
         std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(mode))
             .map_err(io(dir.display()))?;
         let nodes: Vec<String> = (1..=options.nodes).map(|i| format!("node-{i}")).collect();
-        let mut blocks = vec![];
-        let mut ports = Vec::<Ports>::new();
-        for _ in 0..options.clusters {
-            let mut block = Block::reserve().map_err(io("no free ports"))?;
-            let mut own = Ports::find(&mut block, &nodes).map_err(io("no free ports"))?;
-            match ports.first() {
-                Some(first) => own.use_planes_of(first),
-                None => own
-                    .add_planes(&mut block, options.planes, options.engine == Engine::Patroni)
-                    .map_err(io("no free ports"))?,
-            }
-            if options.engine.database().has_redis() {
-                own.add_redis(&mut block).map_err(io("no free ports"))?;
-            }
-            own.pgbouncer =
-                options.pgbouncer.then(|| block.take()).transpose().map_err(io("no free ports"))?;
-            own.link_planes(&mut block).map_err(io("no free ports"))?;
-            let options = options.of_cluster(ports.len());
-            own.place_links(&options);
-            own.link_peer(&mut block, &options).map_err(io("no free ports"))?;
-            blocks.push(block);
-            ports.push(own);
-        }
+        let (blocks, ports) = reserve_ports(&options, &nodes)?;
         progress("writing certificates and configuration");
         layout::write(&dir, &options, &nodes, &ports).map_err(other("writing the lab's files"))?;
         // The unprivileged user may not have access to the directory of this executable.
@@ -729,6 +677,70 @@ impl Lab {
         }
         std::fs::remove_dir_all(&self.dir).map_err(io(format!("removing {}", self.dir.display())))
     }
+}
+
+/// Fails if a program is missing, or if the options contradict each other.
+fn check_options(options: &Options) -> Result<(), LabError> {
+    if options.planes > 1 {
+        crate::planes::etcd_program()?;
+    }
+    options.engine.check_programs(options.postgres.as_deref())?;
+    options.check_active_active()?;
+    if options.backups {
+        crate::backups::check(options)?;
+    }
+    if options.pgbouncer {
+        if options.simulated || !matches!(options.engine, Engine::Postgres | Engine::PostgresRedis)
+        {
+            return Err(LabError("PgBouncer needs a real PostgreSQL that agents run".into()));
+        }
+        crate::pgbouncer::program()?;
+    }
+    if options.engine.supervisor().is_some() && options.layout.is_some() {
+        return Err(LabError("a layout needs quorate's agents, not Patroni or Sentinel".into()));
+    }
+    if options.engine.supervisor().is_some() && options.clusters > 1 {
+        return Err(LabError("a lab with Patroni or Sentinel has one cluster".into()));
+    }
+    if let Some(tool) = options.engine.supervisor().filter(|_| options.is_private) {
+        return Err(LabError(format!(
+            "a lab with {} asks for no passwords, so every user of this machine can run \
+                 programs through it. Hint: accept that with --trust",
+            tool.name()
+        )));
+    }
+    Ok(())
+}
+
+/// The ports of each cluster, and the blocks that reserve them until its processes start.
+fn reserve_ports(
+    options: &Options,
+    nodes: &[String],
+) -> Result<(Vec<Block>, Vec<Ports>), LabError> {
+    let mut blocks = vec![];
+    let mut ports = Vec::<Ports>::new();
+    for _ in 0..options.clusters {
+        let mut block = Block::reserve().map_err(io("no free ports"))?;
+        let mut own = Ports::find(&mut block, nodes).map_err(io("no free ports"))?;
+        match ports.first() {
+            Some(first) => own.use_planes_of(first),
+            None => own
+                .add_planes(&mut block, options.planes, options.engine == Engine::Patroni)
+                .map_err(io("no free ports"))?,
+        }
+        if options.engine.database().has_redis() {
+            own.add_redis(&mut block).map_err(io("no free ports"))?;
+        }
+        own.pgbouncer =
+            options.pgbouncer.then(|| block.take()).transpose().map_err(io("no free ports"))?;
+        own.link_planes(&mut block).map_err(io("no free ports"))?;
+        let options = options.of_cluster(ports.len());
+        own.place_links(&options);
+        own.link_peer(&mut block, &options).map_err(io("no free ports"))?;
+        blocks.push(block);
+        ports.push(own);
+    }
+    Ok((blocks, ports))
 }
 
 /// How long to wait for a killed process to exit.

@@ -143,18 +143,7 @@ impl Lab {
             }
             Incident::CorruptPage => self.damage_page(node, &here, &primary).await?,
             Incident::ReplayConflict => {
-                primary.run(&["CREATE TABLE reports ()"]).await?;
-                here.until("SELECT to_regclass('reports') IS NOT NULL").await?;
-                here.run(&[
-                    "ALTER SYSTEM SET max_standby_streaming_delay = -1",
-                    "SELECT pg_reload_conf()",
-                ])
-                .await?;
-                here.run(&["BEGIN", "SELECT FROM reports"]).await?;
-                primary.run(&["DROP TABLE reports"]).await?;
-                staged();
-                here.ended().await;
-                return Ok(());
+                return block_replay(here, primary, staged).await;
             }
             Incident::LockQueue => {
                 here.run(&[
@@ -219,6 +208,19 @@ impl Lab {
             other => Err(format!("the server did not notice the damage: {other:?}")),
         }
     }
+}
+
+/// Blocks a standby's replay with a query, until that is ended.
+async fn block_replay(here: Session, primary: Session, staged: impl FnOnce()) -> Staged {
+    primary.run(&["CREATE TABLE reports ()"]).await?;
+    here.until("SELECT to_regclass('reports') IS NOT NULL").await?;
+    here.run(&["ALTER SYSTEM SET max_standby_streaming_delay = -1", "SELECT pg_reload_conf()"])
+        .await?;
+    here.run(&["BEGIN", "SELECT FROM reports"]).await?;
+    primary.run(&["DROP TABLE reports"]).await?;
+    staged();
+    here.ended().await;
+    Ok(())
 }
 
 /// Runs one statement in many sessions, until all have ended.

@@ -2,7 +2,8 @@
 
 use quorate_model::command::Instruction;
 use quorate_model::observation::ArmedStage;
-use quorate_model::plan::{Plan, PlanKind};
+use quorate_model::plan::{Approval, Plan, PlanKind};
+use quorate_model::unlogged::Transfer;
 use quorate_model::{Digest, Epoch, Timestamp};
 
 use crate::lease_state::PLANNED_STOP_MAX;
@@ -54,91 +55,11 @@ impl Machine {
             }
             Instruction::Arm { plan, approvals, late_transfer } => {
                 authority?;
-                let digest = plan.digest();
-                if self.knows(&digest) {
-                    return Ok(());
-                }
-                self.fits(&plan)?;
-                self.check_lag_limits(&plan, &plan.loss)?;
-                if plan.to != self.setup.me {
-                    return Err(format!(
-                        "the plan's candidate is {:?}, but this node is {:?}",
-                        plan.to, self.setup.me
-                    ));
-                }
-                if !matches!(self.lease_state, LeaseState::None) {
-                    return Err("this node holds the lease".into());
-                }
-                if let Some(attempt) = &self.attempt
-                    && !attempt.is_waiting()
-                {
-                    return Err(format!("busy: {}", attempt.describe()));
-                }
-                if !self.resource.has_data {
-                    return Err("this node has no database".into());
-                }
-                if let Some(fault) = self.data_fault() {
-                    return Err(fault.to_string());
-                }
-                output.effects.push(Effect::Note(format!("prepared for plan {}", digest.short())));
-                if matches!(self.goal, Goal::Stopped(_)) || plan.kind == PlanKind::Resume {
-                    self.cut(output);
-                }
-                let transfer = plan.unlogged.clone().or(late_transfer);
-                let reason = Reason::Armed { plan, digest, approvals };
-                self.attempt = Some(Attempt::new(now, reason, Epoch(0)).moving(transfer));
-                output.effects.push(Effect::Report);
-                Ok(())
+                self.arm(now, plan, approvals, late_transfer, output)
             }
             Instruction::Demote { plan, .. } => {
                 authority?;
-                let done = self
-                    .record()
-                    .released
-                    .iter()
-                    .any(|r| r.epoch == plan.epoch && r.holder == self.setup.me);
-                // A release is forgotten once the successor is promoted.
-                let has_successor = self
-                    .record()
-                    .last_won()
-                    .is_some_and(|won| won.epoch > plan.epoch && won.holder == plan.to);
-                if done || has_successor && plan.to != self.setup.me {
-                    return Ok(());
-                }
-                self.fits(&plan)?;
-                let digest = plan.digest();
-                if let Some((_, why)) = self.cancelled.as_ref().filter(|(plan, _)| *plan == digest)
-                {
-                    return Err(why.clone());
-                }
-                let LeaseState::Holding { stopping, promoted, .. } = &mut self.lease_state else {
-                    return Err("this node is not the primary".into());
-                };
-                if stopping.is_some() {
-                    return Ok(());
-                }
-                if plan.from.as_ref() != Some(&self.setup.me) || promoted.is_none() {
-                    return Err("the plan demotes another node".into());
-                }
-                *stopping = Some((digest, now + PLANNED_STOP_MAX));
-                self.is_hand_over_abandoned = false;
-                self.is_unlogged_loss_accepted = plan
-                    .accepted_losses
-                    .contains(&quorate_model::avoidable_loss::LossKind::UnloggedTables);
-                let record = self.voter.begin_hand_over(plan.epoch);
-                Self::persist(output, Some(record));
-                self.attempt = None;
-                let goal =
-                    if self.setup.database.demotes_in_place || self.setup.database.has_companion {
-                        Goal::HandOver { successor: plan.to.node.clone() }
-                    } else {
-                        Goal::Stopped(Manner::Graceful)
-                    };
-                // Only a failure from now on cancels the hand-over.
-                self.resource.failure.clear();
-                self.set_goal(goal, output);
-                output.effects.push(Effect::Report);
-                Ok(())
+                self.demote_for(now, &plan, output)
             }
             // The runtime passes these on to the routes.
             Instruction::Pause { plan, .. }
@@ -192,34 +113,9 @@ impl Machine {
                 self.take_shares(&plan, output)
             }
             Instruction::EndLease { epoch } => {
-                if matches!(self.lease_state, LeaseState::Ending { epoch: ending, .. } if ending == epoch)
-                {
-                    return Ok(());
-                }
-                authority?;
-                let holder = self.lease_state.held(now).filter(|holder| holder.epoch() == epoch);
-                let holder =
-                    holder.ok_or_else(|| format!("this node is not primary in epoch {epoch}"))?;
-                // The plane may have assessed the loss before this warning.
-                if let Some(why) = &holder.durability_warning().why {
-                    return Err(format!("the data loss of a failover is unknown: {why}"));
-                }
-                self.end(epoch, "the data volume is frozen", output);
-                Ok(())
+                self.end_lease_on_request(now, epoch, authority, output)
             }
-            Instruction::Restart => {
-                if !matches!(self.lease_state, LeaseState::None) {
-                    return Err("this node is the primary: switch over first".into());
-                }
-                if self.attempt.is_some() {
-                    return Err("busy: this node is about to become primary".into());
-                }
-                if !matches!(self.goal, Goal::Standby { upstream: Some(_), .. }) {
-                    return Err("this node is not a standby with an upstream".into());
-                }
-                output.effects.push(Effect::Restart);
-                Ok(())
-            }
+            Instruction::Restart => self.restart_on_request(output),
             Instruction::Checkpoint => {
                 if self.lease_state.held(now).is_none() {
                     return Err("this node is not the primary".into());
@@ -235,6 +131,140 @@ impl Machine {
                 Ok(())
             }
         }
+    }
+
+    /// Prepares to claim the lease for a plan.
+    fn arm(
+        &mut self,
+        now: Timestamp,
+        plan: Box<Plan>,
+        approvals: Vec<Approval>,
+        late_transfer: Option<Transfer>,
+        output: &mut Output,
+    ) -> Result<(), String> {
+        let digest = plan.digest();
+        if self.knows(&digest) {
+            return Ok(());
+        }
+        self.fits(&plan)?;
+        self.check_lag_limits(&plan, &plan.loss)?;
+        if plan.to != self.setup.me {
+            return Err(format!(
+                "the plan's candidate is {:?}, but this node is {:?}",
+                plan.to, self.setup.me
+            ));
+        }
+        if !matches!(self.lease_state, LeaseState::None) {
+            return Err("this node holds the lease".into());
+        }
+        if let Some(attempt) = &self.attempt
+            && !attempt.is_waiting()
+        {
+            return Err(format!("busy: {}", attempt.describe()));
+        }
+        if !self.resource.has_data {
+            return Err("this node has no database".into());
+        }
+        if let Some(fault) = self.data_fault() {
+            return Err(fault.to_string());
+        }
+        output.effects.push(Effect::Note(format!("prepared for plan {}", digest.short())));
+        if matches!(self.goal, Goal::Stopped(_)) || plan.kind == PlanKind::Resume {
+            self.cut(output);
+        }
+        let transfer = plan.unlogged.clone().or(late_transfer);
+        let reason = Reason::Armed { plan, digest, approvals };
+        self.attempt = Some(Attempt::new(now, reason, Epoch(0)).moving(transfer));
+        output.effects.push(Effect::Report);
+        Ok(())
+    }
+
+    /// Stops or hands over the primary for a plan.
+    fn demote_for(
+        &mut self,
+        now: Timestamp,
+        plan: &Plan,
+        output: &mut Output,
+    ) -> Result<(), String> {
+        let done = self
+            .record()
+            .released
+            .iter()
+            .any(|r| r.epoch == plan.epoch && r.holder == self.setup.me);
+        // A release is forgotten once the successor is promoted.
+        let has_successor = self
+            .record()
+            .last_won()
+            .is_some_and(|won| won.epoch > plan.epoch && won.holder == plan.to);
+        if done || has_successor && plan.to != self.setup.me {
+            return Ok(());
+        }
+        self.fits(plan)?;
+        let digest = plan.digest();
+        if let Some((_, why)) = self.cancelled.as_ref().filter(|(plan, _)| *plan == digest) {
+            return Err(why.clone());
+        }
+        let LeaseState::Holding { stopping, promoted, .. } = &mut self.lease_state else {
+            return Err("this node is not the primary".into());
+        };
+        if stopping.is_some() {
+            return Ok(());
+        }
+        if plan.from.as_ref() != Some(&self.setup.me) || promoted.is_none() {
+            return Err("the plan demotes another node".into());
+        }
+        *stopping = Some((digest, now + PLANNED_STOP_MAX));
+        self.is_hand_over_abandoned = false;
+        self.is_unlogged_loss_accepted =
+            plan.accepted_losses.contains(&quorate_model::avoidable_loss::LossKind::UnloggedTables);
+        let record = self.voter.begin_hand_over(plan.epoch);
+        Self::persist(output, Some(record));
+        self.attempt = None;
+        let goal = if self.setup.database.demotes_in_place || self.setup.database.has_companion {
+            Goal::HandOver { successor: plan.to.node.clone() }
+        } else {
+            Goal::Stopped(Manner::Graceful)
+        };
+        // Only a failure from now on cancels the hand-over.
+        self.resource.failure.clear();
+        self.set_goal(goal, output);
+        output.effects.push(Effect::Report);
+        Ok(())
+    }
+
+    fn end_lease_on_request(
+        &mut self,
+        now: Timestamp,
+        epoch: Epoch,
+        authority: Result<(), String>,
+        output: &mut Output,
+    ) -> Result<(), String> {
+        if matches!(self.lease_state, LeaseState::Ending { epoch: ending, .. } if ending == epoch) {
+            return Ok(());
+        }
+        authority?;
+        let holder = self.lease_state.held(now).filter(|holder| holder.epoch() == epoch);
+        let holder = holder.ok_or_else(|| format!("this node is not primary in epoch {epoch}"))?;
+        // The plane may have assessed the loss before this warning.
+        if let Some(why) = &holder.durability_warning().why {
+            return Err(format!("the data loss of a failover is unknown: {why}"));
+        }
+        self.end(epoch, "the data volume is frozen", output);
+        Ok(())
+    }
+
+    fn restart_on_request(&mut self, output: &mut Output) -> Result<(), String> {
+        if !matches!(self.lease_state, LeaseState::None) {
+            return Err("this node is the primary: switch over first".into());
+        }
+        if self.attempt.is_some() {
+            return Err("busy: this node is about to become primary".into());
+        }
+        if !matches!(self.goal, Goal::Standby { upstream: Some(_), .. }) {
+            return Err("this node is not a standby with an upstream".into());
+        }
+        output.effects.push(Effect::Restart);
+        Ok(())
     }
 
     /// Marks the armed plan as done once this node holds the lease and its promotion has completed.

@@ -536,6 +536,7 @@ fn an_unfinished_switchover_is_undone_by_the_next_process() {
 
 /// Every command is accepted, or refused with a reason, in every state of the agent.
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn every_command_is_answered_in_every_state() {
     let voters = record("n1").voters.unwrap();
     let change = VoterRequest {

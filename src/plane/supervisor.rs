@@ -142,10 +142,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     let PlaneFiles { listen, http, tls, directory, .. } = files.clone();
     let mut hangup = os::Hangup::listen().map_err(|e| other("signals", e))?;
     let mut end = signal(SignalKind::terminate()).map_err(|e| other("signals", e))?;
-    let listener = std::net::TcpListener::bind(&listen).map_err(|e| {
-        let hint = format!("{e}; is another plane running, or is the port taken?");
-        other(&format!("cannot listen on {listen}"), hint)
-    })?;
+    let listener = bind(&listen)?;
     let shared = directory.as_ref().map(|directory| Arc::new(directory.allowlist.clone()));
     let credentials = Credentials::of_service(&tls, &files.state_dir)?;
     let mut handshakes = credentials.clone();
@@ -174,10 +171,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
         (watch::channel(Role::starting()), watch::Sender::default());
     let etcd = storage::etcd_client(&files).await?;
     let clusters = files.clusters.keys().cloned().collect();
-    // A standby plane has to page too, once it leads.
-    let channels =
-        files.clusters.values().flatten().flat_map(|config| &config.notifications.channels);
-    os::secrets::remember(channels.flat_map(|channel| channel.target.secrets()));
+    remember_secrets(&files);
     let space = crate::etcd_space::watch(etcd.clone(), &files);
     let rotations = crate::rotation::start(&files, state.clone(), planes.subscribe());
     let storage = Storage {
@@ -191,11 +185,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     };
     let actors = BTreeMap::new();
     let started = os::wall();
-    let approved = files
-        .clusters
-        .iter()
-        .map(|(id, config)| (id.clone(), Approved::of(config, started)))
-        .collect();
+    let approved = approved_at(&files, started);
     let mut supervisor = Supervisor {
         host: host.clone(),
         allowlist,
@@ -231,17 +221,65 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
     api::start(&http, host.clone())?;
     server::start(listener, host, &supervisor.files)?;
     tracing::info!(clusters = supervisor.files.clusters.len(), %listen, "plane started");
+    let ended = supervise(
+        &mut supervisor,
+        &mut election,
+        candidate.is_some(),
+        &mut rescan,
+        &mut hangup,
+        &mut end,
+    )
+    .await;
+    supervisor.stop_all().await;
+    // The candidate then gives up its lease, so that another plane takes over at once.
+    drop(election);
+    if let Some(candidate) = candidate {
+        let _ = tokio::time::timeout(PATIENCE, candidate).await;
+    }
+    ended
+}
+
+fn bind(listen: &str) -> Result<std::net::TcpListener, StartError> {
+    std::net::TcpListener::bind(listen).map_err(|e| {
+        let hint = format!("{e}; is another plane running, or is the port taken?");
+        other(&format!("cannot listen on {listen}"), hint)
+    })
+}
+
+fn remember_secrets(files: &PlaneFiles) {
+    // A standby plane has to page too, once it leads.
+    let channels =
+        files.clusters.values().flatten().flat_map(|config| &config.notifications.channels);
+    os::secrets::remember(channels.flat_map(|channel| channel.target.secrets()));
+}
+
+fn approved_at(
+    files: &PlaneFiles,
+    started: quorate_model::WallTime,
+) -> BTreeMap<ClusterId, Approved> {
+    files.clusters.iter().map(|(id, config)| (id.clone(), Approved::of(config, started))).collect()
+}
+
+/// Follows elections, signals and reloads until the plane has to end.
+async fn supervise(
+    supervisor: &mut Supervisor,
+    election: &mut watch::Receiver<Role>,
+    is_candidate: bool,
+    rescan: &mut mpsc::Receiver<Rescan>,
+    hangup: &mut os::Hangup,
+    end: &mut tokio::signal::unix::Signal,
+) -> Result<(), StartError> {
     let mut second = runtime::every(Duration::from_secs(1));
     let mut resignation = Resignation::default();
-    let ended = loop {
+    loop {
         tokio::select! {
-            _ = second.tick(), if candidate.is_some() => supervisor.consider(&mut resignation),
+            _ = second.tick(), if is_candidate => supervisor.consider(&mut resignation),
             _ = end.recv() => break Ok(()),
             () = hangup.recv() => supervisor.signalled().await,
             Some(Rescan { who, request, reply }) = rescan.recv() => {
                 let _ = reply.send(supervisor.rescan(&who, &request).await);
             }
-            changed = election.changed(), if candidate.is_some() => {
+            changed = election.changed(), if is_candidate => {
                 if let Err(error) = changed {
                     break Err(other("the election's thread failed", error));
                 }
@@ -253,14 +291,7 @@ pub async fn run(files: PlaneFiles) -> Result<(), StartError> {
                 break failed;
             }
         }
-    };
-    supervisor.stop_all().await;
-    // The candidate then gives up its lease, so that another plane takes over at once.
-    drop(election);
-    if let Some(candidate) = candidate {
-        let _ = tokio::time::timeout(PATIENCE, candidate).await;
     }
-    ended
 }
 
 impl Supervisor {

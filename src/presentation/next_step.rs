@@ -12,7 +12,7 @@ use quorate_model::recovery::{Act, Ground, RecoveryOption};
 use quorate_model::remedy::{Intervention, Offered};
 use quorate_model::runbook::{Awaits, RunbookRun, RunbookStep, StepType};
 use quorate_model::sessions::{Doing, Owner};
-use quorate_model::view::{ClusterState, ClusterView, Maker, Phase};
+use quorate_model::view::{ClusterState, ClusterView, Maker, Phase, RunView};
 use quorate_model::{NodeId, Span};
 
 use crate::answers::sentence;
@@ -176,17 +176,7 @@ pub fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
         if let Some(volume) = worst.filter(|worst| has_not_begun && worst.is(Code::VolumeFrozen)) {
             return of_finding(view, volume, user);
         }
-        let mut steps = (1..).zip(&run.steps).filter(|_| run.body.upgrade.is_some());
-        if let Some((number, step)) =
-            steps.find(|(_, step)| step.state == quorate_model::view::StepState::Running)
-        {
-            return NextStep::note(format!(
-                "Upgrade, step {number} of {}: {}",
-                run.steps.len(),
-                step.found
-            ));
-        }
-        return NextStep::note(format!("quorate is carrying out the {}", title(&run.body)));
+        return of_running_plan(run);
     }
     // Restoring writes comes before any other work.
     let outage = worst.filter(|worst| worst.stops_writes());
@@ -258,6 +248,21 @@ pub fn of_cluster(view: &ClusterView, user: User<'_>, since: Span) -> NextStep {
         }
         (None, _) => NextStep::note("Nothing to do"),
     }
+}
+
+/// The note while a plan runs.
+fn of_running_plan(run: &RunView) -> NextStep {
+    let mut steps = (1..).zip(&run.steps).filter(|_| run.body.upgrade.is_some());
+    if let Some((number, step)) =
+        steps.find(|(_, step)| step.state == quorate_model::view::StepState::Running)
+    {
+        return NextStep::note(format!(
+            "Upgrade, step {number} of {}: {}",
+            run.steps.len(),
+            step.found
+        ));
+    }
+    NextStep::note(format!("quorate is carrying out the {}", title(&run.body)))
 }
 
 /// The recovery option that leads. The engine puts those first that lose nothing. A finding says more about a

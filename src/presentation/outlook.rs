@@ -2,7 +2,7 @@
 
 use quorate_model::loss::LossAssessment;
 use quorate_model::outlook::{
-    Answer, Count, Death, ForecastView, IfDied, Next, Outlook, Rehearsed, Then,
+    Answer, Count, Death, ForecastView, Gain, IfDied, Next, Outlook, Rehearsed, Then,
 };
 use quorate_model::plan::Candidate;
 use quorate_model::resilience::{Hint, Returns};
@@ -290,22 +290,7 @@ fn follows(death: &Death, time: Sentence, table: &[Candidate]) -> Sentence {
                 sentence
             }
         }
-        Then::Shared { gains, shed } => {
-            let mut sentence = Sentence::new();
-            for (i, gain) in gains.iter().enumerate() {
-                let promoted = if gain.promoted { " (promoted)" } else { "" };
-                let words = format!("{} {} → {}{promoted}", gain.node, gain.before, gain.after);
-                sentence = sentence.then(u8::from(i > 0), ", ").say(Ink::Text, words);
-            }
-            if gains.is_empty() {
-                sentence = sentence.say(Ink::Bad, "no node has spare capacity");
-            }
-            if *shed > 0 {
-                sentence =
-                    sentence.then(0, " · ").say(Ink::Bad, format!("{shed} load units rejected"));
-            }
-            sentence.then(1, " · ").say(Ink::Text, "anything stored only there is unavailable")
-        }
+        Then::Shared { gains, shed } => shared(gains, *shed),
         Then::NoQuorum { count } => {
             Sentence::text(format!("no quorum for a failover: {}", in_reach(*count)))
         }
@@ -388,6 +373,23 @@ fn follows(death: &Death, time: Sentence, table: &[Candidate]) -> Sentence {
             None => sentence,
         },
     }
+}
+
+/// Which nodes would take over the traffic, and how much would be rejected.
+fn shared(gains: &[Gain], shed: u64) -> Sentence {
+    let mut sentence = Sentence::new();
+    for (i, gain) in gains.iter().enumerate() {
+        let promoted = if gain.promoted { " (promoted)" } else { "" };
+        let words = format!("{} {} → {}{promoted}", gain.node, gain.before, gain.after);
+        sentence = sentence.then(u8::from(i > 0), ", ").say(Ink::Text, words);
+    }
+    if gains.is_empty() {
+        sentence = sentence.say(Ink::Bad, "no node has spare capacity");
+    }
+    if shed > 0 {
+        sentence = sentence.then(0, " · ").say(Ink::Bad, format!("{shed} load units rejected"));
+    }
+    sentence.then(1, " · ").say(Ink::Text, "anything stored only there is unavailable")
 }
 
 /// Why the promotion that follows a failure of the server would not follow the loss of its host.

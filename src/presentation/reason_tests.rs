@@ -29,6 +29,7 @@ fn stopped() -> StopEvidence {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn of_nodes(name: &str) -> Vec<NodeReason> {
     let (sentence, lasts, age) = (|| MESSAGE.to_owned(), Span::secs(12), Span::millis(9_800));
     let silent = |age, seeing, observers| NodeReason::Silent { age, seeing, observers };

@@ -20,6 +20,7 @@ pub(crate) fn at_deadline(what: AtDeadline) -> &'static str {
 }
 
 /// The action and the reason for it.
+#[expect(clippy::too_many_lines, reason = "one short arm for each variant")]
 pub fn describe(option: &RecoveryOption) -> Sentence {
     let because = |what: String, join: &'static str, why: &str| {
         Sentence::text(what).then(1, join).say(Ink::Text, why)

@@ -275,6 +275,7 @@ fn every_outlook_fits_its_lines_with_long_names() {
 }
 
 /// Every `Ground`, paired with an `Act` that the engine uses with it.
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn options(name: &str) -> Vec<RecoveryOption> {
     let node = NodeId::new(name);
     let nodes = vec![node.clone(), NodeId::new("n2")];

@@ -1,5 +1,7 @@
 //! A cluster of any size whose nodes have been reporting for a while.
 
+#![allow(clippy::too_many_lines, reason = "a scenario or a sample reads best in one piece")]
+
 use std::path::Path;
 
 use quorate_config as config;

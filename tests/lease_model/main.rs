@@ -10,6 +10,7 @@
 //! decreases. Reachability: a stranded voter rejoins; a changed set takes effect. A mutant shows
 //! that each check can fail.
 
+#![allow(clippy::too_many_lines, reason = "a scenario or a sample reads best in one piece")]
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -2,6 +2,7 @@
 //! instead of sleeping. Correctness is asserted; timings are only reported. Each module tests one topic,
 //! except `harness`, which has what they share.
 
+#![allow(clippy::too_many_lines, reason = "a scenario or a sample reads best in one piece")]
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -114,11 +114,7 @@ async fn session(
 ) -> Result<(), Status> {
     let (up, up_stream) = mpsc::channel(16);
     let mut stub = AttachClient::new(client.channel()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut request = client.request(ReceiverStream::new(up_stream));
-    for (key, value) in wire::AGENT_METADATA {
-        request.metadata_mut().insert(key, MetadataValue::from_static(value));
-    }
-    leader::add_token(request.metadata_mut(), obeyed.token);
+    let request = opening(client, up_stream, obeyed);
     let (announced, mut down, _) = stub.attach(request).await?.into_parts();
     // Every command on this stream is that plane's, and the agent has no other stream.
     obeyed.admit(leader::token_in(&announced)).await?;
@@ -131,11 +127,7 @@ async fn session(
     if requests.send(Inward::Founding(founding)).await.is_err() {
         return Ok(());
     }
-    // Aborted when the session ends.
-    let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(quorate_os::tasks::boxed(super::settings::report(reloader.running(), up.clone())));
-    tasks.spawn(quorate_os::tasks::boxed(vitals.report(up.clone())));
-    tasks.spawn(quorate_os::tasks::boxed(reads.report(up.clone())));
+    let _reporters = start_reporters(reloader, vitals, reads, &up);
     let workload = super::workload::Reader::new(up.clone());
     let mut applied = reloader.applied();
     applied.mark_changed();
@@ -222,6 +214,33 @@ async fn session(
             }
         }
     }
+}
+
+/// The tasks end when the set is dropped.
+fn start_reporters(
+    reloader: &Reloader,
+    vitals: crate::runtime::vitals::Collector,
+    reads: crate::runtime::reads::ReadLog,
+    up: &mpsc::Sender<wire::proto::Envelope>,
+) -> tokio::task::JoinSet<()> {
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(quorate_os::tasks::boxed(super::settings::report(reloader.running(), up.clone())));
+    tasks.spawn(quorate_os::tasks::boxed(vitals.report(up.clone())));
+    tasks.spawn(quorate_os::tasks::boxed(reads.report(up.clone())));
+    tasks
+}
+
+fn opening<S>(
+    client: &wire::Client,
+    up_stream: mpsc::Receiver<S>,
+    obeyed: &Obeyed,
+) -> tonic::Request<ReceiverStream<S>> {
+    let mut request = client.request(ReceiverStream::new(up_stream));
+    for (key, value) in wire::AGENT_METADATA {
+        request.metadata_mut().insert(key, MetadataValue::from_static(value));
+    }
+    leader::add_token(request.metadata_mut(), obeyed.token);
+    request
 }
 
 #[cfg(test)]

@@ -254,70 +254,16 @@ impl Console for Service {
     }
 
     async fn call(&self, request: Request<Envelope>) -> Result<Response<Envelope>, Status> {
-        if request.get_ref().kind == certificates::KIND {
-            let asked = wire::open(certificates::KIND, request.get_ref());
-            let is_for_hosts = matches!(asked, Ok(certificates::Request::List));
-            let who = self.allow(&request, |list, name| {
-                let is_host = [Permission::Node, Permission::Plane]
-                    .iter()
-                    .any(|role| list.allows(name, &[*role]));
-                is_for_hosts && is_host || list.may(name, Privilege::ViewAudit)
-            })?;
-            let asked = asked?;
-            let recipient = Arc::clone(&self.recipient);
-            let config = self.reloader.config();
-            return certificates::respond(move || recipient.answer_as_agent(&config, &who, asked))
-                .await;
-        }
-        if request.get_ref().kind == wire::installed::KIND {
-            self.allow(&request, |list, name| list.may(name, Privilege::ViewAudit))?;
-            let version = installed_version(self.reloader.config()).await;
-            return Ok(Response::new(wire::seal(wire::installed::KIND, &version)));
-        }
-        let is_node = |list: &Allowlist, name: &str| list.allows(name, &[Permission::Node]);
-        if request.get_ref().kind == wire::warming::HOT_RANGES {
-            self.allow(&request, is_node)?;
-            return Ok(Response::new(
-                super::warming::listing::answer(self.reloader.config()).await,
-            ));
-        }
-        if request.get_ref().kind == wire::server_authorities::KIND {
-            self.allow(&request, is_node)?;
-            let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
-            let read = move || runtime.block_on(quorate_routing::authorities::own(&config));
-            let reply = tokio::task::spawn_blocking(read).await.unwrap_or_default();
-            return Ok(Response::new(wire::seal(wire::server_authorities::KIND, &reply)));
-        }
-        let kinds = [access_rules::KIND, access_rules::REDIS_KIND];
-        if let Some(kind) = kinds.into_iter().find(|kind| request.get_ref().kind == *kind) {
-            self.allow(&request, is_node)?;
-            let known = wire::open(kind, request.get_ref())?;
-            let is_primary =
-                self.shown.borrow().report.as_ref().is_some_and(|own| own.holding.is_some());
-            let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
-            let read = move || match kind {
-                access_rules::KIND => {
-                    runtime.block_on(loaded_rules(config.postgres.as_ref()?, &known))
-                }
-                _ => runtime.block_on(super::redis_users::listed(config.redis.as_ref()?, &known)),
-            };
-            let rules = tokio::task::spawn_blocking(read).await.unwrap_or_default();
-            let reply = access_rules::Reply { is_primary, rules };
-            return Ok(Response::new(wire::seal(kind, &reply)));
+        if let Some(response) = self.answer_by_kind(&request).await? {
+            return Ok(response);
         }
         let call = wire::open("call", request.get_ref());
-        let operation = call.as_ref().map_or(Operation::ReadStatus, CallRequest::operation);
+        self.admit(&request, call.as_ref().ok())?;
+        let call = call?;
+        let operation = call.operation();
         let is_permitted =
             |list: &Allowlist, name: &str| permissions::permit(list, name, operation).is_ok();
-        self.allow(&request, |list, name| match &call {
-            Ok(CallRequest::Revision(_) | CallRequest::NodeSettings { .. }) => {
-                is_permitted(list, name)
-            }
-            Ok(CallRequest::View) if list.is_host_of(&self.reloader.config().cluster, name) => true,
-            Ok(CallRequest::Link(_)) if list.allows(name, &[Permission::Plane]) => true,
-            _ => list.may(name, Privilege::ReadStatus),
-        })?;
-        let reply = match call? {
+        let reply = match call {
             CallRequest::Revision(query) => {
                 self.blocking(async move |config| {
                     let found = config.sources.find_revision(
@@ -332,12 +278,7 @@ impl Console for Service {
             CallRequest::View => CallReply::View(Box::new(self.view())),
             CallRequest::AuditHeads { offset } => {
                 self.allow(&request, is_permitted)?;
-                let heads = AuditHeads::in_directory(&self.reloader.config().state_dir);
-                match tokio::task::spawn_blocking(move || heads.page(offset)).await {
-                    Ok(Ok((heads, next))) => CallReply::AuditHeads { heads, next },
-                    Ok(Err(error)) => CallReply::Refused(NotDone::new("store", error.to_string())),
-                    Err(_) => return Err(Status::unavailable("the agent is shutting down")),
-                }
+                self.audit_heads(offset).await?
             }
             CallRequest::Inspect(inquiry) => {
                 let who = self.credentials.caller(&request)?;
@@ -404,16 +345,106 @@ impl Console for Service {
                     Err(refusal) => CallReply::Refused(refusal),
                 }
             }
-            _ => CallReply::Refused(NotDone::new(
-                "plane",
-                format!(
-                    "this is the agent of {}; plans and the audit log need the control plane. \
-                     Start a control plane, or connect to it",
-                    self.reloader.config().node.node_id
-                ),
-            )),
+            _ => CallReply::Refused(self.needs_plane()),
         };
         Ok(Response::new(wire::seal("call", &reply)))
+    }
+}
+
+impl Service {
+    async fn audit_heads(&self, offset: u64) -> Result<CallReply, Status> {
+        let heads = AuditHeads::in_directory(&self.reloader.config().state_dir);
+        Ok(match tokio::task::spawn_blocking(move || heads.page(offset)).await {
+            Ok(Ok((heads, next))) => CallReply::AuditHeads { heads, next },
+            Ok(Err(error)) => CallReply::Refused(NotDone::new("store", error.to_string())),
+            Err(_) => return Err(Status::unavailable("the agent is shutting down")),
+        })
+    }
+
+    fn needs_plane(&self) -> NotDone {
+        NotDone::new(
+            "plane",
+            format!(
+                "this is the agent of {}; plans and the audit log need the control plane. \
+                     Start a control plane, or connect to it",
+                self.reloader.config().node.node_id
+            ),
+        )
+    }
+
+    /// Answers an envelope that has a kind of its own; `None` for any other.
+    async fn answer_by_kind(
+        &self,
+        request: &Request<Envelope>,
+    ) -> Result<Option<Response<Envelope>>, Status> {
+        if request.get_ref().kind == certificates::KIND {
+            let asked = wire::open(certificates::KIND, request.get_ref());
+            let is_for_hosts = matches!(asked, Ok(certificates::Request::List));
+            let who = self.allow(request, |list, name| {
+                let is_host = [Permission::Node, Permission::Plane]
+                    .iter()
+                    .any(|role| list.allows(name, &[*role]));
+                is_for_hosts && is_host || list.may(name, Privilege::ViewAudit)
+            })?;
+            let asked = asked?;
+            let recipient = Arc::clone(&self.recipient);
+            let config = self.reloader.config();
+            return certificates::respond(move || recipient.answer_as_agent(&config, &who, asked))
+                .await
+                .map(Some);
+        }
+        if request.get_ref().kind == wire::installed::KIND {
+            self.allow(request, |list, name| list.may(name, Privilege::ViewAudit))?;
+            let version = installed_version(self.reloader.config()).await;
+            return Ok(Some(Response::new(wire::seal(wire::installed::KIND, &version))));
+        }
+        let is_node = |list: &Allowlist, name: &str| list.allows(name, &[Permission::Node]);
+        if request.get_ref().kind == wire::warming::HOT_RANGES {
+            self.allow(request, is_node)?;
+            return Ok(Some(Response::new(
+                super::warming::listing::answer(self.reloader.config()).await,
+            )));
+        }
+        if request.get_ref().kind == wire::server_authorities::KIND {
+            self.allow(request, is_node)?;
+            let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
+            let read = move || runtime.block_on(quorate_routing::authorities::own(&config));
+            let reply = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            return Ok(Some(Response::new(wire::seal(wire::server_authorities::KIND, &reply))));
+        }
+        let kinds = [access_rules::KIND, access_rules::REDIS_KIND];
+        if let Some(kind) = kinds.into_iter().find(|kind| request.get_ref().kind == *kind) {
+            self.allow(request, is_node)?;
+            let known = wire::open(kind, request.get_ref())?;
+            let is_primary =
+                self.shown.borrow().report.as_ref().is_some_and(|own| own.holding.is_some());
+            let (config, runtime) = (self.reloader.config(), tokio::runtime::Handle::current());
+            let read = move || match kind {
+                access_rules::KIND => {
+                    runtime.block_on(loaded_rules(config.postgres.as_ref()?, &known))
+                }
+                _ => runtime.block_on(super::redis_users::listed(config.redis.as_ref()?, &known)),
+            };
+            let rules = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            let reply = access_rules::Reply { is_primary, rules };
+            return Ok(Some(Response::new(wire::seal(kind, &reply))));
+        }
+        Ok(None)
+    }
+
+    /// Checks what every call needs, before its own permission.
+    fn admit(&self, request: &Request<Envelope>, call: Option<&CallRequest>) -> Result<(), Status> {
+        self.allow(request, |list, name| match call {
+            Some(call @ (CallRequest::Revision(_) | CallRequest::NodeSettings { .. })) => {
+                permissions::permit(list, name, call.operation()).is_ok()
+            }
+            Some(CallRequest::View) if list.is_host_of(&self.reloader.config().cluster, name) => {
+                true
+            }
+            Some(CallRequest::Link(_)) if list.allows(name, &[Permission::Plane]) => true,
+            _ => list.may(name, Privilege::ReadStatus),
+        })?;
+        Ok(())
     }
 }
 

@@ -51,7 +51,9 @@ use std::time::Duration;
 use quorate_adapter as adapter;
 use quorate_adapter::database::Database;
 use quorate_config::AgentConfig;
+use quorate_fencing::guard::Guard;
 use quorate_fencing::guard_supervisor::{Keeper, Kept};
+use quorate_fencing::managed_server::ManagedServer;
 use quorate_fencing::self_fence::Fence;
 use quorate_lease::VoterRecord;
 use quorate_machine::heartbeat::HeartbeatSchedule;
@@ -63,6 +65,7 @@ use quorate_model::observation::{Checkpoint, NodeReport, ResourceFacts};
 use quorate_model::restore::RestoreStage;
 use quorate_model::{DataMark, NodeId, Timestamp};
 use quorate_os as os;
+use quorate_postgres::backup::marker::Marker;
 use quorate_postgres::backup::{Backups, switch};
 use quorate_routing::facts::RouterFacts;
 use quorate_routing::{Routing, health_checks as http};
@@ -170,35 +173,16 @@ struct Agent {
 ///
 /// # Errors
 /// [`StartError`], if the agent cannot start or cannot continue.
+#[expect(
+    clippy::too_many_lines,
+    reason = "it starts each part of the agent once, and names each field"
+)]
 pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     databases::check_startable(&config)?;
     let mut database = databases::of(&config);
-    // Deal with an unguarded server before anything else that may fail the startup.
-    let restored = switch::finish(&config).map_err(StartError::Other);
-    let (restored, fenced) = match restored
-        .and_then(|marker| Ok((marker, database.open(&config).map_err(StartError::Other)?)))
-    {
-        Ok(records) => records,
-        Err(error) => {
-            fence_unrecorded(&config, &*database).await;
-            return Err(error);
-        }
-    };
+    let Inherited { restored, fenced, found, guard, armed, is_begun } =
+        inherit(&config, &mut *database).await?;
     let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
-    let (found, adopted, armed) = match &fenced {
-        Some(server) => adopt(&config, server),
-        None => (Found::default(), None, None),
-    };
-    let begun = config.state_dir.join(BEGUN).exists();
-    if !found.running_guarded {
-        // Without its password, a Redis is killed instead of demoted.
-        let _ = passwords::prepare(&config, config.cluster.lease.std() / 4).await;
-        database.fence_unguarded().await;
-    }
-    config.passwords.iter().for_each(|password| os::child::note_source(&password.source));
-    passwords::prepare(&config, os::secrets::NEEDED_MAX).await.map_err(StartError::Other)?;
-    database.prepare(&config).map_err(StartError::Other)?;
-    encryption::prepare(&config).map_err(StartError::Other)?;
     resolver::system().persist(config.state_dir.join("addresses.json"));
     let listener = bind(&config.listen).await?;
     let mut timer = os::Timer::new().map_err(|e| other("cannot create a timer", e))?;
@@ -208,40 +192,19 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     if let Some(marker) = joins.filter(|marker| marker.floor > record.saved().taken) {
         record.keep(VoterRecord { taken: marker.floor, ..record.saved().clone() })?;
     }
-    let saved = record.saved();
-    let never_managed = saved.voters.is_none() && saved.epoch == quorate_model::Epoch(0);
-    let beside = match database.foreign_redis() {
-        foreign if never_managed => UnmanagedServer::find(&config, foreign.is_some()),
-        // The agent has restarted between the bootstrap and the stop of this replica.
-        Some(_) if UnmanagedServer::is_awaited(&config) => UnmanagedServer::find(&config, true),
-        Some(foreign) => Err(format!(
-            "{foreign}, and no agent started it. Nothing was changed. Hint: stop it and disable its service"
-        )),
-        None => Ok(None),
-    };
-    let beside = beside.map_err(StartError::Other)?;
+    let beside = find_unmanaged(&config, record.saved(), &*database)?;
     let is_takeover = beside.as_ref().is_some_and(UnmanagedServer::is_takeover);
     let endpoint = Endpoint::open(config.http.as_ref(), is_takeover).await?;
     let sentinel = config.sentinel.as_ref().map(|sentinel| &sentinel.listen);
     let sentinel = Endpoint::open(sentinel, is_takeover).await?;
     let found = Found {
         beside: beside.is_some(),
-        adopted: begun || joins.is_some_and(|marker| marker.is_target),
+        adopted: is_begun || joins.is_some_and(|marker| marker.is_target),
         ..found
     };
-    let (mut supervisor, mut fence) = (None, None);
-    if let Some(server) = &fenced {
-        let threads = |e| other("cannot start the agent's threads", e);
-        let fence =
-            fence.insert(Fence::start(server.clone(), database.demoter()).map_err(threads)?);
-        if let Some(until) = armed.filter(|_| found.running_guarded) {
-            fence.arm(until);
-        }
-        supervisor = Some(
-            Keeper::start(&config.state_dir, server.clone(), database.demoter(), adopted, armed)
-                .map_err(threads)?,
-        );
-    }
+    let fences =
+        fenced.map(|server| start_fencing(&config, &*database, server, &found, guard, armed));
+    let (supervisor, fence) = fences.transpose()?.unzip();
     let reloader = Reloader::new(&config, &credentials);
     let disks = DiskSpaces::watching(
         reloader.running(),
@@ -249,18 +212,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         database.searched_for_copies(),
     )
     .map_err(|e| other("cannot start the agent's threads", e))?;
-    let mut setup = setup(&config, record.saved());
-    setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
-    let (mut machine, output) =
-        Machine::start(os::now(), setup.clone(), record.saved().clone(), &found);
-    // A service has no data that a second start could hide.
-    if config.plane.is_some() && config.cluster.engine != quorate_model::DatabaseKind::Service {
-        machine.set_founding(Founding::Unconfirmed);
-    }
-    machine.note_boot(os::processes::boot_id());
-    if joins.is_none() && was_adopted_alone(&config.state_dir) {
-        machine.adopt_alone();
-    }
+    let (setup, machine, output) = start_machine(&config, record.saved(), &found, joins);
     let (answers_in, mut answers) = mpsc::channel(64);
     let peers = Peers::start(&config, &credentials, &answers_in)?;
     let (adapter, port) = adapter::pair();
@@ -287,18 +239,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     let unmanaged = beside.as_ref().map(UnmanagedServer::facts);
     let routers = watch::Sender::new(RouterFacts { unmanaged, ..RouterFacts::new(&config) });
     routers.send_modify(|facts| logical.update(facts));
-    if let Some(endpoint) = endpoint {
-        endpoint.serve(routers.subscribe(), |listener, facts| {
-            http::start(listener, facts).map_err(|e| format!("cannot start the HTTP endpoint: {e}"))
-        })?;
-    }
-    if let Some((endpoint, section)) = sentinel.zip(config.sentinel.clone()) {
-        let config = config.clone();
-        let shown = shown_out.clone();
-        endpoint.serve(routers.subscribe(), move |listener, facts| {
-            crate::sentinel::start(&config, &section, listener, facts, shown)
-        })?;
-    }
+    serve_endpoints(&config, endpoint, sentinel, &routers, &shown_out)?;
     let maintainer = maintenance::Maintainer::start(
         &reloader,
         &credentials,
@@ -387,6 +328,135 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         Some(RestoreStage::Stopping) => Err(StartError::Restart),
         _ => Ok(()),
     }
+}
+
+/// What the last agent on this node has left behind.
+struct Inherited {
+    restored: Option<Marker>,
+    /// What a guard has to kill.
+    fenced: Option<ManagedServer>,
+    found: Found,
+    guard: Option<Guard>,
+    /// The deadline of that guard.
+    armed: Option<Timestamp>,
+    /// An adoption has begun.
+    is_begun: bool,
+}
+
+/// Takes over the server and its guard, or else stops its writes. Only then does it prepare what may fail.
+async fn inherit(
+    config: &AgentConfig,
+    database: &mut dyn Database,
+) -> Result<Inherited, StartError> {
+    // Deal with an unguarded server before anything else that may fail the startup.
+    let restored = switch::finish(config).map_err(StartError::Other);
+    let (restored, fenced) = match restored
+        .and_then(|marker| Ok((marker, database.open(config).map_err(StartError::Other)?)))
+    {
+        Ok(records) => records,
+        Err(error) => {
+            fence_unrecorded(config, database).await;
+            return Err(error);
+        }
+    };
+    let (found, guard, armed) = match &fenced {
+        Some(server) => adopt(config, server),
+        None => (Found::default(), None, None),
+    };
+    let is_begun = config.state_dir.join(BEGUN).exists();
+    if !found.running_guarded {
+        // Without its password, a Redis is killed instead of demoted.
+        let _ = passwords::prepare(config, config.cluster.lease.std() / 4).await;
+        database.fence_unguarded().await;
+    }
+    config.passwords.iter().for_each(|password| os::child::note_source(&password.source));
+    passwords::prepare(config, os::secrets::NEEDED_MAX).await.map_err(StartError::Other)?;
+    database.prepare(config).map_err(StartError::Other)?;
+    encryption::prepare(config).map_err(StartError::Other)?;
+    Ok(Inherited { restored, fenced, found, guard, armed, is_begun })
+}
+
+fn start_fencing(
+    config: &AgentConfig,
+    database: &dyn Database,
+    server: ManagedServer,
+    found: &Found,
+    guard: Option<Guard>,
+    armed: Option<Timestamp>,
+) -> Result<(Keeper, Fence), StartError> {
+    let threads = |e| other("cannot start the agent's threads", e);
+    let mut fence = Fence::start(server.clone(), database.demoter()).map_err(threads)?;
+    if found.running_guarded
+        && let Some(until) = armed
+    {
+        fence.arm(until);
+    }
+    let supervisor = Keeper::start(&config.state_dir, server, database.demoter(), guard, armed)
+        .map_err(threads)?;
+    Ok((supervisor, fence))
+}
+
+/// `joins` is the restore that has fenced this node.
+fn start_machine(
+    config: &AgentConfig,
+    saved: &VoterRecord,
+    found: &Found,
+    joins: Option<&Marker>,
+) -> (Setup, Machine, Output) {
+    let mut setup = setup(config, saved);
+    setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
+    let (mut machine, output) = Machine::start(os::now(), setup.clone(), saved.clone(), found);
+    // A service has no data that a second start could hide.
+    if config.plane.is_some() && config.cluster.engine != quorate_model::DatabaseKind::Service {
+        machine.set_founding(Founding::Unconfirmed);
+    }
+    machine.note_boot(os::processes::boot_id());
+    if joins.is_none() && was_adopted_alone(&config.state_dir) {
+        machine.adopt_alone();
+    }
+    (setup, machine, output)
+}
+
+/// Answers load balancers and Sentinel clients.
+fn serve_endpoints(
+    config: &AgentConfig,
+    endpoint: Option<Endpoint>,
+    sentinel: Option<Endpoint>,
+    routers: &watch::Sender<RouterFacts>,
+    shown: &watch::Receiver<Shown>,
+) -> Result<(), StartError> {
+    if let Some(endpoint) = endpoint {
+        endpoint.serve(routers.subscribe(), |listener, facts| {
+            http::start(listener, facts).map_err(|e| format!("cannot start the HTTP endpoint: {e}"))
+        })?;
+    }
+    if let Some((endpoint, section)) = sentinel.zip(config.sentinel.clone()) {
+        let config = config.clone();
+        let shown = shown.clone();
+        endpoint.serve(routers.subscribe(), move |listener, facts| {
+            crate::sentinel::start(&config, &section, listener, facts, shown)
+        })?;
+    }
+    Ok(())
+}
+
+/// The server that runs on this node although no agent manages it yet.
+fn find_unmanaged(
+    config: &AgentConfig,
+    saved: &VoterRecord,
+    database: &dyn Database,
+) -> Result<Option<UnmanagedServer>, StartError> {
+    let never_managed = saved.voters.is_none() && saved.epoch == quorate_model::Epoch(0);
+    let beside = match database.foreign_redis() {
+        foreign if never_managed => UnmanagedServer::find(config, foreign.is_some()),
+        // The agent has restarted between the bootstrap and the stop of this replica.
+        Some(_) if UnmanagedServer::is_awaited(config) => UnmanagedServer::find(config, true),
+        Some(foreign) => Err(format!(
+            "{foreign}, and no agent started it. Nothing was changed. Hint: stop it and disable its service"
+        )),
+        None => Ok(None),
+    };
+    beside.map_err(StartError::Other)
 }
 
 /// The agent's event loop. It returns when the agent is asked to stop.

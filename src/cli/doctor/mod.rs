@@ -384,24 +384,7 @@ async fn running(
     }
     waits_for_standbys(client, config, findings).await?;
     check_commit_overrides(client, config, findings).await?;
-    for database in sql::read_only_databases(client).await? {
-        let whose = match database.as_str() {
-            "" => "all roles".to_owned(),
-            name => format!("database {name}"),
-        };
-        let finding = Finding {
-            kind: Kind::Guarded.word(),
-            wanted: "off".into(),
-            ..Finding::new(
-                "settings",
-                format!("{}, {whose}", quorate_pgdata::settings::READ_ONLY),
-                "on".to_owned(),
-            )
-        };
-        let advice = "client writes are rejected; hint: run ALTER DATABASE … RESET or ALTER ROLE \
-                      ALL RESET";
-        findings.push(finding.but(Verdict::Wrong, advice.to_owned()));
-    }
+    check_read_only_databases(client, findings).await?;
     let text_of = |name: &str| force.get(name).map(|(v, _)| v.clone()).unwrap_or_default();
     let archiver = sql::archiver(client).await?;
     let mut finding = Finding::new("archive", "archive_command", text_of("archive_command"));
@@ -421,6 +404,31 @@ async fn running(
         findings.push(Finding::new("slots", "replication slots", "none but quorate's"));
     }
     findings.extend(slots.into_iter().map(slot));
+    Ok(())
+}
+
+async fn check_read_only_databases(
+    client: &Session,
+    findings: &mut Vec<Finding>,
+) -> Result<(), sql::QueryError> {
+    for database in sql::read_only_databases(client).await? {
+        let whose = match database.as_str() {
+            "" => "all roles".to_owned(),
+            name => format!("database {name}"),
+        };
+        let finding = Finding {
+            kind: Kind::Guarded.word(),
+            wanted: "off".into(),
+            ..Finding::new(
+                "settings",
+                format!("{}, {whose}", quorate_pgdata::settings::READ_ONLY),
+                "on".to_owned(),
+            )
+        };
+        let advice = "client writes are rejected; hint: run ALTER DATABASE … RESET or ALTER ROLE \
+                      ALL RESET";
+        findings.push(finding.but(Verdict::Wrong, advice.to_owned()));
+    }
     Ok(())
 }
 

@@ -381,14 +381,7 @@ pub(super) fn plan(
         ));
     }
     let text = bstr::join("\n", &ini.0);
-    if pooler.resets_sessions == Some(true)
-        && let Some(name) = session_reset::with_connect_query(&text.to_str_lossy())
-    {
-        plan.obstacles.push(format!(
-            "{name} in {PGBOUNCER_INI} {}",
-            quorate_model::route::CONNECT_QUERY_IS_RESET
-        ));
-    }
+    check_connect_query(pooler, &text, plan);
     lacking.extend(ini.lacking_for_reset(pooler));
     adjust_unit(ini.includes_settings(pooler), plan)?;
     let restarts = lacking.iter().any(|(_, line)| line == OPEN);
@@ -430,6 +423,11 @@ pub(super) fn plan(
             )?;
         }
     }
+    apply_changes(restarts, plan);
+    Ok(())
+}
+
+fn apply_changes(restarts: bool, plan: &mut Plan) {
     if restarts {
         plan.systemctl(
             "restart PgBouncer, so that it listens on the network",
@@ -438,7 +436,17 @@ pub(super) fn plan(
     } else if systemctl(&["is-active", "pgbouncer"]).is_ok() {
         plan.systemctl("", &["reload", "pgbouncer"]);
     }
-    Ok(())
+}
+
+fn check_connect_query(pooler: &Pooler, text: &[u8], plan: &mut Plan) {
+    if pooler.resets_sessions == Some(true)
+        && let Some(name) = session_reset::with_connect_query(&text.to_str_lossy())
+    {
+        plan.obstacles.push(format!(
+            "{name} in {PGBOUNCER_INI} {}",
+            quorate_model::route::CONNECT_QUERY_IS_RESET
+        ));
+    }
 }
 
 /// An installed file is read as the agent's user, so that root discloses nothing to it.

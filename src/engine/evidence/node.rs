@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::detector::{Detector, Silence};
 use super::duplicate_agents::{AgentProcesses, is_voter_instead};
 use super::health::Latencies;
-use crate::status::without_plane::own_word;
+use crate::status::without_plane::own_verdict;
 
 /// The number of lag samples kept for the view.
 pub(crate) const LAGS_MAX: usize = 60;
@@ -238,7 +238,7 @@ impl NodeEvidence {
         let spoke = age <= freshness::NODE.max(Span(usual.0 * 3));
         if matches!(silence, Silence::None | Silence::Unknown) && spoke {
             // The node's own report counts while it is fresh.
-            let (verdict, why) = own_word(report);
+            let (verdict, why) = own_verdict(report);
             if self.voices.has_duplicates(now) && !verdict.is_suspect_or_failed() {
                 return (Verdict::Degraded, NodeReason::TwoAgents);
             }

@@ -383,10 +383,10 @@ impl Assessor<'_> {
             observers::votes(self.cluster, self.nodes, of, self.now).iter().any(|(_, sees)| *sees)
         };
         // A plane that started during a partition knows no less than one that lost the primary in it.
-        let is_unheard = evidence.why == NodeReason::NeverSeen
+        let is_unseen = evidence.why == NodeReason::NeverSeen
             && sees(&primary)
             && self.lease_left() != LastLease::Over;
-        let is_suspect = evidence.verdict == Verdict::Suspect || is_unheard;
+        let is_suspect = evidence.verdict == Verdict::Suspect || is_unseen;
         // A suspect primary must not hide another writable server.
         if let Some(why) = self.second_writer().filter(|_| is_suspect) {
             return (ClusterState::Critical, why);
@@ -420,43 +420,7 @@ impl Assessor<'_> {
             .as_ref()
             .filter(|r| r.holding.is_some() && !evidence.verdict.is_suspect_or_failed());
         let Some(report) = holding else {
-            // Only a fresh report describes the current state.
-            let speaks = self.evidence().has_fresh_report(&primary);
-            let own_word = speaks
-                && evidence.report.as_ref().is_some_and(|r| {
-                    r.holding.is_none() || matches!(r.resource.state, ResourceState::Stopped(_))
-                });
-            if evidence.verdict == Verdict::Failed && !own_word {
-                // The plane cannot reach the primary, but its voters may, and its lease may be
-                // valid.
-                let lease = self.lease_left();
-                return (ClusterState::Critical, StateReason::Failed { node: primary, lease });
-            }
-            // Repeat what the agent reported, without claiming that it still holds. A running
-            // server may accept writes until its lease expires, a stopped one or a standby may have
-            // been promoted since, and another node may have won unnoticed.
-            let claims = |r: &NodeReport| {
-                let itself = r.vote.holder.as_ref() == Some(&r.member) && !r.vote.released;
-                itself && r.vote.epoch > self.durable.epoch
-            };
-            let another =
-                |r: &NodeReport| self.durable.holder.as_ref().is_some_and(|h| *h != r.member);
-            let vote_is_of_now =
-                |r: &NodeReport| (r.vote.epoch, r.vote.won) >= (self.durable.epoch, true);
-            let report = evidence.report.as_ref().filter(|_| speaks);
-            let writes = match report.map(|r| (&r.resource.state, r)) {
-                Some((ResourceState::Standby, _)) => LastWrites::Standby,
-                Some((ResourceState::Starting, _)) => LastWrites::Starting,
-                Some((
-                    ResourceState::None | ResourceState::Stopped(_) | ResourceState::Rebuilding,
-                    r,
-                )) if another(r) || vote_is_of_now(r) && !claims(r) => LastWrites::Stopped,
-                _ if self.evidence().lease_is_over() => LastWrites::Over,
-                _ => LastWrites::Until,
-            };
-            let message = report.map_or(String::new(), |r| r.complaint.clone());
-            let why = StateReason::NoLease { node: primary, writes, reported: message };
-            return (ClusterState::Critical, why);
+            return self.conclude_without_lease(primary);
         };
         if let Some(message) = connection_refusal(report) {
             let message = message.to_owned();
@@ -471,6 +435,55 @@ impl Assessor<'_> {
         if matches!(report.resource.state, ResourceState::Standby | ResourceState::Starting) {
             return (ClusterState::Critical, StateReason::NotPromoted { node: primary });
         }
+        if let Some(why) = self.waiting_commits(&primary, report) {
+            return (ClusterState::Critical, why);
+        }
+        self.conclude_with_lease(primary, report)
+    }
+
+    /// The primary has failed, or does not report a lease.
+    fn conclude_without_lease(&self, primary: NodeId) -> (ClusterState, StateReason) {
+        let evidence = &self.nodes[&primary];
+        // Only a fresh report describes the current state.
+        let speaks = self.evidence().has_fresh_report(&primary);
+        let confirms_it = speaks
+            && evidence.report.as_ref().is_some_and(|r| {
+                r.holding.is_none() || matches!(r.resource.state, ResourceState::Stopped(_))
+            });
+        if evidence.verdict == Verdict::Failed && !confirms_it {
+            // The plane cannot reach the primary, but its voters may, and its lease may be
+            // valid.
+            let lease = self.lease_left();
+            return (ClusterState::Critical, StateReason::Failed { node: primary, lease });
+        }
+        // Repeat what the agent reported, without claiming that it still holds. A running
+        // server may accept writes until its lease expires, a stopped one or a standby may have
+        // been promoted since, and another node may have won unnoticed.
+        let claims = |r: &NodeReport| {
+            let itself = r.vote.holder.as_ref() == Some(&r.member) && !r.vote.released;
+            itself && r.vote.epoch > self.durable.epoch
+        };
+        let another = |r: &NodeReport| self.durable.holder.as_ref().is_some_and(|h| *h != r.member);
+        let vote_is_of_now =
+            |r: &NodeReport| (r.vote.epoch, r.vote.won) >= (self.durable.epoch, true);
+        let report = evidence.report.as_ref().filter(|_| speaks);
+        let writes = match report.map(|r| (&r.resource.state, r)) {
+            Some((ResourceState::Standby, _)) => LastWrites::Standby,
+            Some((ResourceState::Starting, _)) => LastWrites::Starting,
+            Some((
+                ResourceState::None | ResourceState::Stopped(_) | ResourceState::Rebuilding,
+                r,
+            )) if another(r) || vote_is_of_now(r) && !claims(r) => LastWrites::Stopped,
+            _ if self.evidence().lease_is_over() => LastWrites::Over,
+            _ => LastWrites::Until,
+        };
+        let message = report.map_or(String::new(), |r| r.complaint.clone());
+        let why = StateReason::NoLease { node: primary, writes, reported: message };
+        (ClusterState::Critical, why)
+    }
+
+    /// Why commits wait, if too few standbys acknowledge them.
+    fn waiting_commits(&self, primary: &NodeId, report: &NodeReport) -> Option<StateReason> {
         // Use the synchronous set in effect; the cluster file may not be applied yet.
         let sync = report.holding.as_ref().map(|h| h.sync.clone()).unwrap_or_default();
         let in_force = sync.k;
@@ -481,7 +494,6 @@ impl Assessor<'_> {
             streaming.map(|s| &s.node).partition(|node| report.resource.stalled.contains(node));
         let confirming = confirming.len();
         let durability_warnings = report.holding.as_ref().map(|h| &h.durability_warning);
-        let warning = durability_warnings.and_then(|d| d.why.as_ref());
         let unaccounted = |why: &Message| Unaccounted { node: primary.clone(), why: why.clone() };
         // A change of its settings makes a standby reconnect, which no client notices.
         let is_recent = |since: Timestamp| self.now.since(since) < RECONNECTS_WITHIN;
@@ -490,7 +502,7 @@ impl Assessor<'_> {
                 && r.resource.state == ResourceState::Standby
                 && r.resource.last_error().is_none()
         };
-        let reconnects = self.nodes[&primary].lacks_standby_since.is_some_and(is_recent)
+        let reconnects = self.nodes[primary].lacks_standby_since.is_some_and(is_recent)
             && stalled.is_empty()
             && self.evidence().fresh_reports().filter(runs).count() >= in_force;
         if confirming < in_force && !reconnects {
@@ -512,8 +524,20 @@ impl Assessor<'_> {
                 coming: coming.map(|r| (r.member.node.clone(), r.resource.state.word().to_owned())),
                 unaccounted: own.map(unaccounted),
             };
-            return (ClusterState::Critical, why);
+            return Some(why);
         }
+        None
+    }
+
+    /// The primary holds its lease, and has the standbys that commits need.
+    fn conclude_with_lease(
+        &self,
+        primary: NodeId,
+        report: &NodeReport,
+    ) -> (ClusterState, StateReason) {
+        let durability_warnings = report.holding.as_ref().map(|h| &h.durability_warning);
+        let warning = durability_warnings.and_then(|d| d.why.as_ref());
+        let unaccounted = |why: &Message| Unaccounted { node: primary.clone(), why: why.clone() };
         if let Some(why) = self.redis().redis_outage(&primary) {
             return (ClusterState::Critical, StateReason::Text(why));
         }

@@ -352,6 +352,21 @@ impl Ranking<'_> {
             measured(Finding::Unfit { reported: message }.check(false));
         }
         measured(disk_space::check(report, self.policy.constraints.disk_free_min));
+        measured(self.version_check(node, report, from));
+        let score = crate::evidence::health::usual_score(evidence, self.policy, self.now);
+        let least = self.policy.constraints.decision.target_at_least;
+        let found = (runs && self.evidence().has_fresh_report(&node.node_id)).then_some(score);
+        let fit = crate::evidence::health::is_fit(evidence.fit, score, least);
+        measured(Finding::Health { found, runs, least }.check(fit));
+        checks.extend(self.followed_check(&node.node_id));
+        checks.push(self.limits().crash_loop_check(&node.node_id));
+        checks.extend(self.refusals_check(&node.node_id));
+        checks
+    }
+
+    /// Whether a node runs the major version of the node that it would take over from.
+    fn version_check(&self, node: &Node, report: &NodeReport, from: Option<&NodeId>) -> Check {
+        let resource = &report.resource;
         let major = |version: &str| version.split(['.', ' ']).next().unwrap_or_default().to_owned();
         let of_source = from
             .and_then(|f| self.nodes.get(f))
@@ -364,16 +379,7 @@ impl Ranking<'_> {
         let primarys = of_source.filter(|v| !v.is_empty() && !is_newer_redis);
         let same = primarys.as_ref().is_none_or(|theirs| *theirs == major(&resource.version));
         let version = Some(resource.version.clone()).filter(|v| !v.is_empty());
-        measured(Finding::Version { runs: version, primarys }.check(same));
-        let score = crate::evidence::health::usual_score(evidence, self.policy, self.now);
-        let least = self.policy.constraints.decision.target_at_least;
-        let found = (runs && self.evidence().has_fresh_report(&node.node_id)).then_some(score);
-        let fit = crate::evidence::health::is_fit(evidence.fit, score, least);
-        measured(Finding::Health { found, runs, least }.check(fit));
-        checks.extend(self.followed_check(&node.node_id));
-        checks.push(self.limits().crash_loop_check(&node.node_id));
-        checks.extend(self.refusals_check(&node.node_id));
-        checks
+        Finding::Version { runs: version, primarys }.check(same)
     }
 }
 

@@ -107,7 +107,7 @@ impl<'a> RedisChecks<'a> {
                 Some(why) => StepStatus::Done(Progress::RedisWithheld { why: why.into() }),
                 None => StepStatus::Running(Progress::WaitsForAgent),
             },
-            None => StepStatus::Running(Progress::WaitsForWord),
+            None => StepStatus::Running(Progress::WaitsForReport),
         }
     }
 

@@ -118,81 +118,77 @@ impl Automation<'_> {
                     self.consider_failed(decision, &primary);
                 }
             }
-            Verdict::Healthy | Verdict::Degraded => {
-                self.triggers.gathering_since = None;
-                self.triggers.awaits_former_since = None;
-                if self.durable.pending.as_ref().is_some_and(|p| p.plan.kind == PlanKind::Failover)
-                {
-                    let plan = self.durable.pending.as_ref().map(|p| &p.plan);
-                    let whom = plan.and_then(|p| p.demoted()).unwrap_or(&primary).clone();
-                    self.phases()
-                        .drop_pending("is no longer valid", &format!("{whom} is reachable again"));
-                    self.phases().enter(
-                        decision,
-                        rules::WORLD_MOVED,
-                        Phase::Steady,
-                        format!("{whom} is reachable again; the failover plan is cancelled"),
-                    );
-                }
-                match self.durable.phase {
-                    Phase::Suspecting | Phase::Deciding => {
-                        self.phases().enter(
-                            decision,
-                            rules::PRIMARY_RECOVERED,
-                            Phase::Steady,
-                            format!("{primary} is primary again; no failover took place"),
-                        );
-                    }
-                    Phase::AwaitingApproval
-                        if self
-                            .durable
-                            .pending
-                            .as_ref()
-                            .is_some_and(|p| p.plan.epoch != self.durable.epoch) =>
-                    {
-                        self.phases().drop_pending("is no longer valid", "its epoch has ended");
-                        self.phases().enter(
-                            decision,
-                            rules::WORLD_MOVED,
-                            Phase::Steady,
-                            "the plan's epoch has ended; the plan is cancelled".into(),
-                        );
-                    }
-                    Phase::AwaitingApproval if self.is_proposal_needless(&primary) => {
-                        let why = format!("{primary} has recovered");
-                        self.phases().drop_pending("is no longer needed", &why);
-                        let text = format!("{why}; the proposed switchover is cancelled");
-                        self.phases().enter(decision, rules::WORLD_MOVED, Phase::Steady, text);
-                    }
-                    Phase::Stabilising
-                        if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
-                    {
-                        self.phases().enter(
-                            decision,
-                            rules::STABLE,
-                            Phase::Steady,
-                            "stable".into(),
-                        );
-                    }
-                    Phase::Steady if self.durable.pending.is_none() => {
-                        self.consider_planned_change(decision, &primary)
-                    }
-                    Phase::NeedsOperator | Phase::Aborted | Phase::RolledBack
-                        if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
-                    {
-                        self.phases().enter(
-                            decision,
-                            rules::STABLE,
-                            Phase::Steady,
-                            "the cluster has a primary again".into(),
-                        );
-                    }
-                    _ => {}
-                }
-            }
+            Verdict::Healthy | Verdict::Degraded => self.consider_serving(decision, &primary),
             Verdict::Unknown => {}
         }
         self.phases().expire_pending(decision);
+    }
+
+    /// The primary is healthy and serves: ends what its trouble has begun, or considers a planned change.
+    fn consider_serving(&mut self, decision: &mut DecisionBuilder, primary: &NodeId) {
+        self.triggers.gathering_since = None;
+        self.triggers.awaits_former_since = None;
+        if self.durable.pending.as_ref().is_some_and(|p| p.plan.kind == PlanKind::Failover) {
+            let plan = self.durable.pending.as_ref().map(|p| &p.plan);
+            let whom = plan.and_then(|p| p.demoted()).unwrap_or(primary).clone();
+            self.phases().drop_pending("is no longer valid", &format!("{whom} is reachable again"));
+            self.phases().enter(
+                decision,
+                rules::WORLD_MOVED,
+                Phase::Steady,
+                format!("{whom} is reachable again; the failover plan is cancelled"),
+            );
+        }
+        match self.durable.phase {
+            Phase::Suspecting | Phase::Deciding => {
+                self.phases().enter(
+                    decision,
+                    rules::PRIMARY_RECOVERED,
+                    Phase::Steady,
+                    format!("{primary} is primary again; no failover took place"),
+                );
+            }
+            Phase::AwaitingApproval
+                if self
+                    .durable
+                    .pending
+                    .as_ref()
+                    .is_some_and(|p| p.plan.epoch != self.durable.epoch) =>
+            {
+                self.phases().drop_pending("is no longer valid", "its epoch has ended");
+                self.phases().enter(
+                    decision,
+                    rules::WORLD_MOVED,
+                    Phase::Steady,
+                    "the plan's epoch has ended; the plan is cancelled".into(),
+                );
+            }
+            Phase::AwaitingApproval if self.is_proposal_needless(primary) => {
+                let why = format!("{primary} has recovered");
+                self.phases().drop_pending("is no longer needed", &why);
+                let text = format!("{why}; the proposed switchover is cancelled");
+                self.phases().enter(decision, rules::WORLD_MOVED, Phase::Steady, text);
+            }
+            Phase::Stabilising
+                if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
+            {
+                self.phases().enter(decision, rules::STABLE, Phase::Steady, "stable".into());
+            }
+            Phase::Steady if self.durable.pending.is_none() => {
+                self.consider_planned_change(decision, primary)
+            }
+            Phase::NeedsOperator | Phase::Aborted | Phase::RolledBack
+                if self.now.since(self.durable.phase_since) >= self.policy.stabilise =>
+            {
+                self.phases().enter(
+                    decision,
+                    rules::STABLE,
+                    Phase::Steady,
+                    "the cluster has a primary again".into(),
+                );
+            }
+            _ => {}
+        }
     }
 
     /// Whether the node reports that it holds the lease. Always true with traffic shares.

@@ -4,7 +4,7 @@ use quorate_model::command::{
     Command, HistoryDeclaration, Instruction, OverrideRequest, VoterRequest,
 };
 use quorate_model::observation::NodeReport;
-use quorate_model::plan::{Plan, Proposal};
+use quorate_model::plan::{Approval, Plan, Proposal};
 use quorate_model::request::OperatorRequest;
 use quorate_model::wording::{Moved, Refusal};
 use quorate_model::{Digest, Member, NodeId, NotDone, rules};
@@ -284,38 +284,7 @@ impl Requests<'_> {
         instruction: OperatorRequest,
     ) {
         match instruction {
-            OperatorRequest::Propose(what) => {
-                if let Some(run) = &self.durable.run {
-                    self.triggers.refusal = Refusal::Runs { plan: run.digest.clone() }.to_string();
-                    return;
-                }
-                let request = PlanRequest::of(who, what);
-                match self.runner().make_plan(&request) {
-                    Ok(plan) => {
-                        self.triggers.refusal.clear();
-                        let (digest, data) = plan.sealed();
-                        let text = format!(
-                            "{who} requested plan {}: {}",
-                            digest.short(),
-                            crate::planning::plans::summary(&plan)
-                        );
-                        let before =
-                            self.durable.pending.as_ref().map(|p| p.digest.short().to_owned());
-                        self.pending_plan.notice = None;
-                        if let Some(before) = before {
-                            let now = digest.short();
-                            self.phases().set_plan_notice(format!(
-                                "plan {before} was replaced by plan {now}, requested by {who}; \
-                                 review it"
-                            ));
-                        }
-                        self.evidence().note(decision, rules::PROPOSED, who, "plan", text, data);
-                        self.durable.pending =
-                            Some(Pending { plan, digest, since: self.now, expires: None });
-                    }
-                    Err(refusal) => self.triggers.refusal = refusal.why.to_string(),
-                }
-            }
+            OperatorRequest::Propose(what) => self.propose(decision, who, what),
             OperatorRequest::Execute { plan, demoted, approval } => {
                 self.execute(decision, &plan, &demoted, None, vec![approval]);
             }
@@ -334,25 +303,7 @@ impl Requests<'_> {
                 self.verify_everywhere(decision, who, &reason)
             }
             OperatorRequest::Verify { reason } => {
-                let Some(primary) = self.evidence().primary() else {
-                    self.triggers.refusal = Refusal::NeverHeld.to_string();
-                    return;
-                };
-                let id = format!(
-                    "{}/{}/verify/{}",
-                    self.cluster.cluster_id, self.durable.epoch, self.now.0
-                );
-                self.attempts.verify_asked.clone_from(&id);
-                let text = format!("{who} requested a test write on {primary}: {reason}");
-                self.evidence().note(
-                    decision,
-                    rules::VERIFY_ASKED,
-                    who,
-                    "command",
-                    text,
-                    serde_json::Value::Null,
-                );
-                decision.command(primary, Command { id, instruction: Instruction::Prove });
+                self.request_test_write(decision, who, reason.as_str())
             }
             OperatorRequest::Voters { instruction, approval } => {
                 let Some(primary) = self.evidence().primary() else { return };
@@ -372,22 +323,7 @@ impl Requests<'_> {
                 );
             }
             OperatorRequest::Override { instruction, approvals } => {
-                let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
-                let text = format!("OVERRIDE by {}: {}", by.join(" and "), instruction.describe());
-                let data = serde_json::json!({"order": instruction, "approvals": approvals});
-                self.evidence().note(decision, rules::OVERRIDDEN, who, "override", text, data);
-                let gone = |n: &NodeId| instruction.remove.iter().any(|m| m.node == *n);
-                for node in self.nodes.keys().filter(|n| !gone(n)) {
-                    let id = format!(
-                        "{}/{}/override/{}/{node}",
-                        self.cluster.cluster_id, self.durable.epoch, instruction.left.version
-                    );
-                    let instruction = Instruction::Override {
-                        instruction: instruction.clone(),
-                        approvals: approvals.clone(),
-                    };
-                    decision.command(node.clone(), Command { id, instruction });
-                }
+                self.override_voters(decision, who, instruction, approvals)
             }
             OperatorRequest::History { instruction, approvals } => {
                 let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
@@ -437,6 +373,83 @@ impl Requests<'_> {
             OperatorRequest::Dismiss { plan, reason } => {
                 self.dismiss(decision, who, &plan, &reason)
             }
+        }
+    }
+
+    fn propose(&mut self, decision: &mut DecisionBuilder, who: &str, what: Proposal) {
+        if let Some(run) = &self.durable.run {
+            self.triggers.refusal = Refusal::Runs { plan: run.digest.clone() }.to_string();
+            return;
+        }
+        let request = PlanRequest::of(who, what);
+        match self.runner().make_plan(&request) {
+            Ok(plan) => {
+                self.triggers.refusal.clear();
+                let (digest, data) = plan.sealed();
+                let text = format!(
+                    "{who} requested plan {}: {}",
+                    digest.short(),
+                    crate::planning::plans::summary(&plan)
+                );
+                let before = self.durable.pending.as_ref().map(|p| p.digest.short().to_owned());
+                self.pending_plan.notice = None;
+                if let Some(before) = before {
+                    let now = digest.short();
+                    self.phases().set_plan_notice(format!(
+                        "plan {before} was replaced by plan {now}, requested by {who}; \
+                                 review it"
+                    ));
+                }
+                self.evidence().note(decision, rules::PROPOSED, who, "plan", text, data);
+                self.durable.pending =
+                    Some(Pending { plan, digest, since: self.now, expires: None });
+            }
+            Err(refusal) => self.triggers.refusal = refusal.why.to_string(),
+        }
+    }
+
+    fn request_test_write(&mut self, decision: &mut DecisionBuilder, who: &str, reason: &str) {
+        let Some(primary) = self.evidence().primary() else {
+            self.triggers.refusal = Refusal::NeverHeld.to_string();
+            return;
+        };
+        let id =
+            format!("{}/{}/verify/{}", self.cluster.cluster_id, self.durable.epoch, self.now.0);
+        self.attempts.verify_asked.clone_from(&id);
+        let text = format!("{who} requested a test write on {primary}: {reason}");
+        self.evidence().note(
+            decision,
+            rules::VERIFY_ASKED,
+            who,
+            "command",
+            text,
+            serde_json::Value::Null,
+        );
+        decision.command(primary, Command { id, instruction: Instruction::Prove });
+    }
+
+    fn override_voters(
+        &mut self,
+        decision: &mut DecisionBuilder,
+        who: &str,
+        instruction: OverrideRequest,
+        approvals: Vec<Approval>,
+    ) {
+        let by: Vec<&str> = approvals.iter().map(|a| a.by.as_str()).collect();
+        let text = format!("OVERRIDE by {}: {}", by.join(" and "), instruction.describe());
+        let data = serde_json::json!({"order": instruction, "approvals": approvals});
+        self.evidence().note(decision, rules::OVERRIDDEN, who, "override", text, data);
+        let gone = |n: &NodeId| instruction.remove.iter().any(|m| m.node == *n);
+        for node in self.nodes.keys().filter(|n| !gone(n)) {
+            let id = format!(
+                "{}/{}/override/{}/{node}",
+                self.cluster.cluster_id, self.durable.epoch, instruction.left.version
+            );
+            let instruction = Instruction::Override {
+                instruction: instruction.clone(),
+                approvals: approvals.clone(),
+            };
+            decision.command(node.clone(), Command { id, instruction });
         }
     }
 }

@@ -44,72 +44,13 @@ pub fn from_agents(
     reported: &[LastSeen],
     made: WallTime,
 ) -> ClusterView {
-    let fresh =
-        |node: &NodeId| reported.iter().find(|h| h.report.member.node == *node && h.age < STALE);
     let holder = reported
         .iter()
         .filter(|h| h.age < STALE)
         .filter_map(|h| h.report.holding.as_ref().map(|l| (l.epoch, &h.report)))
         .max_by_key(|(e, _)| *e);
     let primary = holder.map(|(_, report)| report);
-    let end = primary.map(|p| p.resource.position);
-    let nodes = cluster
-        .nodes
-        .iter()
-        .map(|node| {
-            let any = reported.iter().find(|h| h.report.member.node == node.node_id);
-            let report = any.map(|h| h.report.clone());
-            let is_primary = primary.is_some_and(|p| p.member.node == node.node_id);
-            let role = match node.role {
-                Role::Witness => Role::Witness,
-                _ if is_primary => Role::Primary,
-                Role::Primary | Role::Secondary => Role::Secondary,
-            };
-            let (verdict, reason) = match (fresh(&node.node_id), any) {
-                (Some(h), _) => own_word(&h.report),
-                (None, Some(h)) => (Verdict::Unknown, NodeReason::Old { age: h.age }),
-                (None, None) => (Verdict::Unknown, NodeReason::NeverSeen),
-            };
-            let lag = end
-                .filter(|_| !is_primary)
-                .and_then(|end| report.as_ref()?.resource.lag_behind(end));
-            NodeView {
-                node: node.node_id.clone(),
-                declared: node.role,
-                non_voting: node.non_voting,
-                role,
-                place: format!("{}/{}", node.region, node.site),
-                address: node.address_for(cluster.engine),
-                redis_port: node
-                    .redis_port
-                    .filter(|_| cluster.engine == quorate_model::DatabaseKind::PostgresRedis),
-                verdict,
-                why: reason.message(),
-                reason,
-                phi_milli: 0,
-                heartbeat_age: any.map(|h| h.age),
-                votes: vec![],
-                closed: vec![],
-                lag_bytes: lag.filter(|_| node.role != Role::Witness),
-                replay_lag_bytes: primary
-                    .zip(report.as_ref())
-                    .and_then(|(p, r)| r.replay_lag_behind(p))
-                    .filter(|_| role == Role::Secondary),
-                lag: None,
-                lag_history: vec![],
-                interval: None,
-                health: None,
-                share: report
-                    .as_ref()
-                    .and_then(|r| r.shares.as_ref())
-                    .and_then(|s| s.of.get(&node.node_id).copied()),
-                capacity: None,
-                drained: None,
-                server: None,
-                report,
-            }
-        })
-        .collect();
+    let nodes = node_views(cluster, reported, primary);
     let epoch = reported.iter().map(|h| h.report.vote.epoch).max().unwrap_or(Epoch(0));
     let state = if primary.is_some() { ClusterState::Degraded } else { ClusterState::Unknown };
     let reason = StateReason::NoPlane {
@@ -163,6 +104,74 @@ pub fn from_agents(
         residency_violations: residency::violations(cluster, policy, made),
         ..super::view::blank(cluster, policy, made)
     }
+}
+
+/// Each node, from the last report that this agent has of it.
+fn node_views(
+    cluster: &Cluster,
+    reported: &[LastSeen],
+    primary: Option<&NodeReport>,
+) -> Vec<NodeView> {
+    let fresh =
+        |node: &NodeId| reported.iter().find(|h| h.report.member.node == *node && h.age < STALE);
+    let end = primary.map(|p| p.resource.position);
+    cluster
+        .nodes
+        .iter()
+        .map(|node| {
+            let any = reported.iter().find(|h| h.report.member.node == node.node_id);
+            let report = any.map(|h| h.report.clone());
+            let is_primary = primary.is_some_and(|p| p.member.node == node.node_id);
+            let role = match node.role {
+                Role::Witness => Role::Witness,
+                _ if is_primary => Role::Primary,
+                Role::Primary | Role::Secondary => Role::Secondary,
+            };
+            let (verdict, reason) = match (fresh(&node.node_id), any) {
+                (Some(h), _) => own_verdict(&h.report),
+                (None, Some(h)) => (Verdict::Unknown, NodeReason::Old { age: h.age }),
+                (None, None) => (Verdict::Unknown, NodeReason::NeverSeen),
+            };
+            let lag = end
+                .filter(|_| !is_primary)
+                .and_then(|end| report.as_ref()?.resource.lag_behind(end));
+            NodeView {
+                node: node.node_id.clone(),
+                declared: node.role,
+                non_voting: node.non_voting,
+                role,
+                place: format!("{}/{}", node.region, node.site),
+                address: node.address_for(cluster.engine),
+                redis_port: node
+                    .redis_port
+                    .filter(|_| cluster.engine == quorate_model::DatabaseKind::PostgresRedis),
+                verdict,
+                why: reason.message(),
+                reason,
+                phi_milli: 0,
+                heartbeat_age: any.map(|h| h.age),
+                votes: vec![],
+                closed: vec![],
+                lag_bytes: lag.filter(|_| node.role != Role::Witness),
+                replay_lag_bytes: primary
+                    .zip(report.as_ref())
+                    .and_then(|(p, r)| r.replay_lag_behind(p))
+                    .filter(|_| role == Role::Secondary),
+                lag: None,
+                lag_history: vec![],
+                interval: None,
+                health: None,
+                share: report
+                    .as_ref()
+                    .and_then(|r| r.shares.as_ref())
+                    .and_then(|s| s.of.get(&node.node_id).copied()),
+                capacity: None,
+                drained: None,
+                server: None,
+                report,
+            }
+        })
+        .collect()
 }
 
 /// Adds why the planes that the agent reaches have no leader.
@@ -221,7 +230,7 @@ fn recovery_options(
 }
 
 /// The verdict and reason that follow from a node's own report.
-pub(crate) fn own_word(report: &NodeReport) -> (Verdict, NodeReason) {
+pub(crate) fn own_verdict(report: &NodeReport) -> (Verdict, NodeReason) {
     let resource = &report.resource;
     if !report.beside.is_empty() {
         return (Verdict::Degraded, NodeReason::NotOwned { role: report.beside.clone() });

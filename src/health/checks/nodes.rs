@@ -4,12 +4,12 @@ use quorate_model::error::{ErrorKind, ServerError};
 use quorate_model::finding::{Action, Code, Finding, Part};
 use quorate_model::message::{Kind, Message, message};
 use quorate_model::notification::Severity;
-use quorate_model::observation::{NodeReport, ResourceState, VoteFacts};
+use quorate_model::observation::{NodeReport, ResourceFacts, ResourceState, Setback, VoteFacts};
 use quorate_model::reason::NodeReason;
 use quorate_model::text::counted;
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterView, NodeView, Verdict};
-use quorate_model::{Span, freshness};
+use quorate_model::{NodeId, Span, freshness};
 
 use super::{Case, own_reason, upstream};
 use crate::answers::{Answers, Fresh, Missing};
@@ -346,33 +346,7 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
     let is_serving = matches!(server.state, ResourceState::Standby | ResourceState::Primary);
     let has_no_server = !is_serving && server.state != ResourceState::Hung;
     if let Some(setback) = server.setback.as_ref().filter(|_| has_no_server) {
-        let summary =
-            format!("{id} has failed to recover {}", counted(setback.times as usize, "time"));
-        let last = setback.what.clone().about("the last error");
-        let found = Code::RecoveryFailing.about(id).detailed(Message::from(&summary).and(last));
-        let error = server.last_error()?;
-        let of_peer = error.host.as_ref().and_then(|_| upstream::of_error(case, &found, &error));
-        return Some(match (of_peer, error.gist()) {
-            (Some(found), _) => found,
-            (None, Some(_)) if error.kind == ErrorKind::DamagedFile && may_rebuild(case, id) => {
-                let found = found.saying(summary).with_error(error);
-                match server.state == ResourceState::Rebuilding || is_just_rebuilt(case, id) {
-                    true => {
-                        found.remedied(format!("wait for the new copy of {id}")).by(Action::Wait)
-                    }
-                    false => found
-                        .remedied(format!("rebuild {id}"))
-                        .by(Action::Rebuild { node: id.clone() }),
-                }
-            }
-            (None, Some(_)) if error.kind != ErrorKind::Other => {
-                found.saying(summary).with_error(error)
-            }
-            // "No such file" says nothing without the file's name.
-            (None, _) => {
-                found.saying(format!("{id} cannot start: {}", ServerError::of_start(&setback.what)))
-            }
-        });
+        return failing_recovery(case, id, server, setback);
     }
     let finding = match own_reason(node) {
         NodeReason::TwoAgents
@@ -440,6 +414,39 @@ fn server(case: &Case<'_>, node: &NodeView, report: &NodeReport) -> Option<Findi
             .self_explained(!matches!(reason, NodeReason::TurnsAway { .. })),
     };
     Some(finding.detailed(detail(node)))
+}
+
+/// A server that fails each time that it is started or rebuilt.
+fn failing_recovery(
+    case: &Case<'_>,
+    id: &NodeId,
+    server: &ResourceFacts,
+    setback: &Setback,
+) -> Option<Finding> {
+    let summary = format!("{id} has failed to recover {}", counted(setback.times as usize, "time"));
+    let last = setback.what.clone().about("the last error");
+    let found = Code::RecoveryFailing.about(id).detailed(Message::from(&summary).and(last));
+    let error = server.last_error()?;
+    let of_peer = error.host.as_ref().and_then(|_| upstream::of_error(case, &found, &error));
+    Some(match (of_peer, error.gist()) {
+        (Some(found), _) => found,
+        (None, Some(_)) if error.kind == ErrorKind::DamagedFile && may_rebuild(case, id) => {
+            let found = found.saying(summary).with_error(error);
+            match server.state == ResourceState::Rebuilding || is_just_rebuilt(case, id) {
+                true => found.remedied(format!("wait for the new copy of {id}")).by(Action::Wait),
+                false => {
+                    found.remedied(format!("rebuild {id}")).by(Action::Rebuild { node: id.clone() })
+                }
+            }
+        }
+        (None, Some(_)) if error.kind != ErrorKind::Other => {
+            found.saying(summary).with_error(error)
+        }
+        // "No such file" says nothing without the file's name.
+        (None, _) => {
+            found.saying(format!("{id} cannot start: {}", ServerError::of_start(&setback.what)))
+        }
+    })
 }
 
 #[cfg(test)]

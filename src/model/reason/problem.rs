@@ -129,6 +129,7 @@ pub enum Problem {
 display_message!(Problem);
 
 impl Problem {
+    #[expect(clippy::too_many_lines, reason = "one short arm for each variant")]
     pub fn message(&self) -> Message {
         match self {
             Self::Node { node, verdict } => message!("{node} {}", verdict.word()),

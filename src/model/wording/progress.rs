@@ -12,7 +12,7 @@ sentences! {
     Progress {
         // Any step.
         WaitsForAgent => "waiting for the agent".into(),
-        WaitsForWord => "waiting for a report".into(),
+        WaitsForReport => "waiting for a report".into(),
         WaitsFor { nodes: Vec<NodeId> } => format!("waiting for {}", joined(nodes, ", ")),
         Silent { node: NodeId } => format!("{node} is unreachable"),
         Doing { reported: String } => reported.clone(),

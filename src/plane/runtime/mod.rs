@@ -318,24 +318,7 @@ fn open(
         broken: None,
         config,
     };
-    plane.tasks.spawn(os::tasks::boxed(host_checks::watch_certificates(
-        credentials.clone(),
-        requests_in.clone(),
-    )));
-    let state_dir = plane.config.state_dir.clone();
-    plane.tasks.spawn(os::tasks::boxed(host_checks::watch_disk_space(
-        state_dir,
-        current.clone(),
-        requests_in.clone(),
-    )));
-    plane.tend_probes();
-    plane.resume_notifications()?;
-    plane.resume_transfers()?;
-    plane.resume_reads()?;
-    plane.resume_links()?;
-    plane.settle(first);
-    plane.record_election();
-    plane.record_offline_change(read_at)?;
+    plane.resume(first, read_at, &requests_in)?;
     let (id, published) = (plane.config.cluster.cluster_id.clone(), plane.monitoring.published());
     let running = current.clone();
     let cluster = Cluster {
@@ -370,6 +353,36 @@ fn open(
         plane.tasks.spawn(os::tasks::boxed(simulations.simulate_plans()));
     }
     Ok(Box::new(plane))
+}
+
+impl Plane {
+    /// Starts the checks of this host, and takes up what the store says was in progress.
+    fn resume(
+        &mut self,
+        first: Decision,
+        read_at: quorate_model::WallTime,
+        requests: &mpsc::Sender<Request>,
+    ) -> Result<(), StartError> {
+        self.tasks.spawn(os::tasks::boxed(host_checks::watch_certificates(
+            self.credentials.clone(),
+            requests.clone(),
+        )));
+        let state_dir = self.config.state_dir.clone();
+        self.tasks.spawn(os::tasks::boxed(host_checks::watch_disk_space(
+            state_dir,
+            self.running.subscribe(),
+            requests.clone(),
+        )));
+        self.tend_probes();
+        self.resume_notifications()?;
+        self.resume_transfers()?;
+        self.resume_reads()?;
+        self.resume_links()?;
+        self.settle(first);
+        self.record_election();
+        self.record_offline_change(read_at)?;
+        Ok(())
+    }
 }
 
 /// A timer that ticks at once, and does not make up for missed ticks. All timers of one period tick together, so

@@ -144,6 +144,42 @@ impl Driver {
         if is_listed && let Err(failure) = self.copy_physical_slots().await {
             tracing::debug!("cannot maintain the copies of physical slots: {}", failure.0);
         }
+        self.read_configuration().await;
+        let rows =
+            async { self.connection.session().await.ok()?.query(SENDERS, &[]).await.ok() }.await;
+        self.downstream.senders = rows.map(|rows| {
+            rows.iter().map(|row| Sender { name: row.get(0), is_encrypted: row.get(1) }).collect()
+        });
+        self.archiving.backlog.update(&self.setup, &mut self.connection).await;
+        (self.data.diverged_bytes, self.data.kept_unlogged) =
+            diverged_wal::prune(&self.setup, &mut self.report);
+        self.settings.report_overridden(&self.setup, &mut self.connection, &mut self.report).await;
+        // The recorded collation version is replicated, so maintenance on the primary changes the
+        // result here.
+        let asked = self.checks.collations.0;
+        if major >= 15
+            && asked.is_none_or(|at| now.since(at) >= COLLATIONS_INTERVAL)
+            && let Ok(client) = self.connection.session().await
+            && let Ok(differ) = sql::collations(client).await
+        {
+            self.checks.collations = (Some(now), differ);
+        }
+        self.settings.monitor.find_read_only(&mut self.connection).await;
+        let archives =
+            self.archiving.poll_archiver(&self.setup, &mut self.connection, &mut self.report).await;
+        // With backups, the repository's own list shows the gaps.
+        if let Some(history) = &self.report.resource.history
+            && archives
+            && self.report.resource.writable
+            && self.backup.borrow().is_none()
+        {
+            self.archiving.segment_gaps.inspect(&self.setup, history);
+        }
+    }
+
+    /// Reads the configuration, and what is pending in it. A query that fails leaves its last result.
+    async fn read_configuration(&mut self) {
+        let major = self.setup.programs.major;
         if let Ok(client) = self.connection.session().await
             && let Ok(unreadable) = sql::unreadable(client).await
         {
@@ -185,36 +221,6 @@ impl Driver {
         {
             self.settings.missing_database =
                 if rows.is_empty() { config.database } else { String::new() };
-        }
-        let rows =
-            async { self.connection.session().await.ok()?.query(SENDERS, &[]).await.ok() }.await;
-        self.downstream.senders = rows.map(|rows| {
-            rows.iter().map(|row| Sender { name: row.get(0), is_encrypted: row.get(1) }).collect()
-        });
-        self.archiving.backlog.update(&self.setup, &mut self.connection).await;
-        (self.data.diverged_bytes, self.data.kept_unlogged) =
-            diverged_wal::prune(&self.setup, &mut self.report);
-        self.settings.report_overridden(&self.setup, &mut self.connection, &mut self.report).await;
-        // The recorded collation version is replicated, so maintenance on the primary changes the
-        // result here.
-        let asked = self.checks.collations.0;
-        if major >= 15
-            && asked.is_none_or(|at| now.since(at) >= COLLATIONS_INTERVAL)
-            && let Ok(client) = self.connection.session().await
-            && let Ok(differ) = sql::collations(client).await
-        {
-            self.checks.collations = (Some(now), differ);
-        }
-        self.settings.monitor.find_read_only(&mut self.connection).await;
-        let archives =
-            self.archiving.poll_archiver(&self.setup, &mut self.connection, &mut self.report).await;
-        // With backups, the repository's own list shows the gaps.
-        if let Some(history) = &self.report.resource.history
-            && archives
-            && self.report.resource.writable
-            && self.backup.borrow().is_none()
-        {
-            self.archiving.segment_gaps.inspect(&self.setup, history);
         }
     }
 

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use crate::failure::Failed;
 use quorate_adapter::background::{Checkpointing, Proving};
 use quorate_adapter::{Asked, Port, Seen};
 use quorate_machine::Goal;
 use quorate_model::message::Message;
 use quorate_model::observation::{Blocked, ResourceState, Setback};
 use quorate_model::record::shape;
-use quorate_model::{Span, SyncSet};
+use quorate_model::{Epoch, Span, SyncSet, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::session::Session;
 use quorate_pgdata as pgdata;
@@ -18,6 +17,7 @@ use quorate_pgdata::directory;
 use super::{Driver, Shared};
 use crate::archive::archiver::Archiving;
 use crate::connection::Connection;
+use crate::failure::Failed;
 use crate::lifecycle::data_identity::DataState;
 use crate::monitor::checks::HealthChecks;
 use crate::monitor::readiness::PeerProbes;
@@ -26,11 +26,10 @@ use crate::process::{ServerProcess, exited};
 use crate::replication::downstream::Downstream;
 use crate::replication::upstream_link::UpstreamLink;
 use crate::report::Report;
-use crate::roles;
 use crate::roles::server::Reached;
 use crate::settings::state::SettingsState;
 use crate::setup::Setup;
-use crate::{archive, unlogged};
+use crate::{archive, roles, unlogged};
 
 /// A server that ran this long before exiting is not in a crash loop.
 pub(crate) const CRASH_LOOP_WINDOW: Span = Span::secs(60);
@@ -129,13 +128,7 @@ impl Driver {
                     continue;
                 }
                 Err(failure) => {
-                    let is_repeated = shape(&self.report.resource.failure) == shape(&failure.0);
-                    if !is_repeated {
-                        tracing::warn!("the server cannot {}: {}", goal.describe(), failure.0);
-                    }
-                    let before = self.report.facts.setback.take();
-                    self.report.facts.setback =
-                        Some(Setback::after(before, &failure.0, os::wall()));
+                    self.note_failure(goal, &failure);
                     self.wait_to_retry(goal, failure.0).await;
                     continue;
                 }
@@ -159,17 +152,7 @@ impl Driver {
                             // Restart a standby, but not a primary, which must win a new epoch
                             // first.
                             Goal::Standby { .. } => {
-                                let asked = pgdata::control::ended_cleanly(&self.setup.config.data_dir);
-                                if asked || os::now().since(reached) >= CRASH_LOOP_WINDOW {
-                                    short_lived = None;
-                                }
-                                if !asked {
-                                    short_lived = Some(self.server.record_early_exit(&self.setup, short_lived.take()));
-                                }
-                                let pauses = short_lived.as_ref().map_or(1, Setback::pauses);
-                                self.report.facts.setback = short_lived.clone().filter(|s| s.times > 1);
-                                self.send_report().await;
-                                tokio::time::sleep(Duration::from_millis(200) * pauses).await;
+                                self.pause_before_restart(reached, &mut short_lived).await;
                                 break;
                             }
                             Goal::Primary { .. } | Goal::Sharing { .. } | Goal::Stopped(_) | Goal::HandOver { .. } => {}
@@ -183,22 +166,7 @@ impl Driver {
                     changed = asked.checkpoint.changed(), if checkpointing.is_none() => {
                         if changed.is_ok() && matches!(goal, Goal::Primary { .. }) {
                             let step = asked.checkpoint.borrow_and_update().clone();
-                            let config = self.setup.config.clone();
-                            // Meanwhile, test whether this node could follow the next primary.
-                            let tries = self.upstream.probes.clone().try_now();
-                            let surveyor = self.checks.unlogged.clone();
-                            let next_start = self.checks.next_start.clone();
-                            let write = async move {
-                                let write = async {
-                                    let session = Session::connect(&config).await?;
-                                    session.execute_unbounded("CHECKPOINT").await
-                                };
-                                let written = tokio::join!(write, tries, Box::pin(next_start.rehearse())).0;
-                                // The plane checks the plan once more, with these tables and the slots.
-                                surveyor.survey(config, true).await;
-                                written
-                            };
-                            *checkpointing = Some(Checkpointing::begin(&mut self.report.facts, step, write));
+                            *checkpointing = Some(self.begin_checkpoint(step));
                             self.send_report().await;
                         }
                     }
@@ -212,13 +180,7 @@ impl Driver {
                     changed = asked.prove.changed(), if proving.is_none() => {
                         if changed.is_ok() && let Goal::Primary { epoch, .. } = goal {
                             let asked = asked.prove.borrow_and_update().clone();
-                            let config = self.setup.config.clone();
-                            let epoch = *epoch;
-                            let writes = self.checks.writes.clone();
-                            let write = async move {
-                                writes.prove(&config, os::now()).await.map_err(|e| e.to_string())
-                            };
-                            *proving = Some(Proving::begin(&mut self.report.facts, epoch, asked, write));
+                            *proving = Some(self.begin_proof(*epoch, asked));
                         }
                     }
                     message = Proving::end(proving) => {
@@ -235,23 +197,7 @@ impl Driver {
                         if short_lived.is_some() && os::now().since(reached) >= CRASH_LOOP_WINDOW {
                             (short_lived, self.report.facts.setback) = (None, None);
                         }
-                        if self.kill_if_data_dir_moved().await {
-                            self.send_report().await;
-                            if matches!(goal, Goal::Standby { .. }) { break; }
-                        }
-                        self.inspect().await;
-                        if matches!(goal, Goal::Standby { .. }) {
-                            self.append_needed_wal().await;
-                        }
-                        let again = self.enforce_goal(goal).await
-                            || self.restart_if_settings_too_low(goal).await
-                            || self.restart_if_broken(goal).await;
-                        self.send_report().await;
-                        if again || self.must_rebuild(goal).await { break; }
-                        self.back_off(goal, reached);
-                        let managed = &mut self.settings.managed;
-                        managed.fill_again(&self.setup, &mut self.report, &self.server, &self.idle);
-                        self.note_pace(goal);
+                        if !self.poll_goal(goal, reached).await { break; }
                     }
                 }
             }
@@ -260,6 +206,88 @@ impl Driver {
                 self.report.resource.settled = 0;
             }
         }
+    }
+
+    /// Counts a failed attempt, and logs it unless it is like the last.
+    fn note_failure(&mut self, goal: &Goal, failure: &Failed) {
+        let is_repeated = shape(&self.report.resource.failure) == shape(&failure.0);
+        if !is_repeated {
+            tracing::warn!("the server cannot {}: {}", goal.describe(), failure.0);
+        }
+        let before = self.report.facts.setback.take();
+        self.report.facts.setback = Some(Setback::after(before, &failure.0, os::wall()));
+    }
+
+    fn begin_checkpoint(&mut self, step: String) -> Checkpointing {
+        let config = self.setup.config.clone();
+        // Meanwhile, test whether this node could follow the next primary.
+        let tries = self.upstream.probes.clone().try_now();
+        let surveyor = self.checks.unlogged.clone();
+        let next_start = self.checks.next_start.clone();
+        let write = async move {
+            let write = async {
+                let session = Session::connect(&config).await?;
+                session.execute_unbounded("CHECKPOINT").await
+            };
+            let written = tokio::join!(write, tries, Box::pin(next_start.rehearse())).0;
+            // The plane checks the plan once more, with these tables and the slots.
+            surveyor.survey(config, true).await;
+            written
+        };
+        Checkpointing::begin(&mut self.report.facts, step, write)
+    }
+
+    /// Counts the exit of a standby that has run since `reached`, and waits longer after each early one.
+    async fn pause_before_restart(
+        &mut self,
+        reached: Timestamp,
+        short_lived: &mut Option<Setback>,
+    ) {
+        let asked = pgdata::control::ended_cleanly(&self.setup.config.data_dir);
+        if asked || os::now().since(reached) >= CRASH_LOOP_WINDOW {
+            *short_lived = None;
+        }
+        if !asked {
+            *short_lived = Some(self.server.record_early_exit(&self.setup, short_lived.take()));
+        }
+        let pauses = short_lived.as_ref().map_or(1, Setback::pauses);
+        self.report.facts.setback = short_lived.clone().filter(|s| s.times > 1);
+        self.send_report().await;
+        tokio::time::sleep(Duration::from_millis(200) * pauses).await;
+    }
+
+    /// One poll. Returns whether the goal still holds.
+    async fn poll_goal(&mut self, goal: &Goal, reached: Timestamp) -> bool {
+        if self.kill_if_data_dir_moved().await {
+            self.send_report().await;
+            if matches!(goal, Goal::Standby { .. }) {
+                return false;
+            }
+        }
+        self.inspect().await;
+        if matches!(goal, Goal::Standby { .. }) {
+            self.append_needed_wal().await;
+        }
+        let again = self.enforce_goal(goal).await
+            || self.restart_if_settings_too_low(goal).await
+            || self.restart_if_broken(goal).await;
+        self.send_report().await;
+        if again || self.must_rebuild(goal).await {
+            return false;
+        }
+        self.back_off(goal, reached);
+        let managed = &mut self.settings.managed;
+        managed.fill_again(&self.setup, &mut self.report, &self.server, &self.idle);
+        self.note_pace(goal);
+        true
+    }
+
+    fn begin_proof(&mut self, epoch: Epoch, asked: String) -> Proving {
+        let config = self.setup.config.clone();
+        let writes = self.checks.writes.clone();
+        let write =
+            async move { writes.prove(&config, os::now()).await.map_err(|e| e.to_string()) };
+        Proving::begin(&mut self.report.facts, epoch, asked, write)
     }
 
     /// Reports why the goal is not reached, and waits longer after each setback.

@@ -331,32 +331,7 @@ fn play(
     events.extend(numbers);
     events.extend(more);
     events.sort_by_key(|(at, _)| *at);
-    let mut removed: Vec<Whom> = vec![];
-    for (at, fault) in events {
-        world.run_watched(begin + at);
-        match fault {
-            // A node removed by override is wiped before it is powered on again
-            // (docs/respond/recovery.md).
-            Fault::PowerOn(_) if !removed.is_empty() => {
-                world.inject(&Fault::Reinstall(std::mem::take(&mut removed)));
-                world.inject(&fault);
-            }
-            // The operators check first, and attest only to hosts that are powered off.
-            Fault::Override(gone) => {
-                let off = |w: &Whom| matches!(w, Whom::Node(n) if world.index(n).is_some_and(|h| !world.hosts[h].up));
-                let gone: Vec<Whom> = gone.into_iter().filter(off).collect();
-                if !gone.is_empty() {
-                    removed.extend(gone.iter().cloned());
-                    world.inject(&Fault::Override(gone));
-                }
-            }
-            fault => world.inject(&fault),
-        }
-    }
-    world.run_watched(begin + STORM);
-    if !removed.is_empty() {
-        world.inject(&Fault::Reinstall(removed));
-    }
+    inject_storm(&mut world, begin, events);
     world.tidy();
     // Repair the cluster, except for at most one node that stays broken.
     let broken = random
@@ -422,6 +397,36 @@ fn play(
         world.oracle.settle(world.now, name.as_str(), &db);
     }
     Day::of(world, words)
+}
+
+/// Injects each fault at its time, until the storm is over.
+fn inject_storm(world: &mut World, begin: Timestamp, events: Vec<(Span, Fault)>) {
+    let mut removed: Vec<Whom> = vec![];
+    for (at, fault) in events {
+        world.run_watched(begin + at);
+        match fault {
+            // A node removed by override is wiped before it is powered on again
+            // (docs/respond/recovery.md).
+            Fault::PowerOn(_) if !removed.is_empty() => {
+                world.inject(&Fault::Reinstall(std::mem::take(&mut removed)));
+                world.inject(&fault);
+            }
+            // The operators check first, and attest only to hosts that are powered off.
+            Fault::Override(gone) => {
+                let off = |w: &Whom| matches!(w, Whom::Node(n) if world.index(n).is_some_and(|h| !world.hosts[h].up));
+                let gone: Vec<Whom> = gone.into_iter().filter(off).collect();
+                if !gone.is_empty() {
+                    removed.extend(gone.iter().cloned());
+                    world.inject(&Fault::Override(gone));
+                }
+            }
+            fault => world.inject(&fault),
+        }
+    }
+    world.run_watched(begin + STORM);
+    if !removed.is_empty() {
+        world.inject(&Fault::Reinstall(removed));
+    }
 }
 
 impl Day {

@@ -671,7 +671,7 @@ impl World {
     fn make_report(&mut self, host: usize) -> NodeReport {
         let wall = self.wall();
         let world_now = self.now;
-        let several = self.has_several_writers().then(|| (self.copies(host), self.load(host)));
+        let resource = self.resource_facts(host);
         let names: Vec<_> = (0..self.hosts.len()).map(|i| self.name(i)).collect();
         let closed: Vec<bool> = (0..self.hosts.len())
             .map(|peer| {
@@ -682,11 +682,11 @@ impl World {
             .collect();
         let here = &mut self.hosts[host];
         let now = here.clock(world_now);
-        let flush = here.disk.flush;
+
         let Some(agent) = &mut here.agent else { unreachable!("only a running agent reports") };
         agent.report_due = false;
         agent.sequence += 1;
-        let db = &here.db;
+
         let probe = |peer: usize| {
             let seen = agent.seen[peer];
             PeerProbe {
@@ -699,6 +699,64 @@ impl World {
                 is_pending: false,
             }
         };
+
+        NodeReport {
+            message_parts: vec![],
+            routes: Default::default(),
+            resolver: String::new(),
+            member: here.record.me.clone(),
+            process: agent.born,
+            sequence: agent.sequence,
+            sent: wall,
+            pids: Pids { agent: 0, guard: None, postmaster: None },
+            vote: agent.machine.vote_facts(now),
+            holding: agent.machine.holding_facts(now),
+            resource,
+            peers: (0..names.len()).filter(|i| *i != host).map(probe).collect(),
+            armed: agent.machine.armed(),
+            shares: agent.machine.shares().cloned(),
+            disks: vec![],
+            certificates: vec![],
+            beside: String::new(),
+            other_manager: None,
+            hba_problem: None,
+            broken_lookups: Default::default(),
+            encryption: None,
+            secret_problems: vec![],
+            maintenance: None,
+            revision: None,
+            has_active_manager: false,
+            sentinel: None,
+            unguarded: if here.can_guard {
+                String::new()
+            } else {
+                "no guard can be started".into()
+            },
+            copies: vec![],
+            stale: vec![],
+            workflows: self.allowlist.workflow_digest().to_owned(),
+            activity: agent.machine.activity(),
+            complaint: match agent.is_saved() {
+                true => agent.machine.complaint().to_owned(),
+                false => "no vote: lease grants cannot be saved".into(),
+            },
+            data: agent.machine.data().clone(),
+            mark: agent.machine.mark(),
+            data_fault: agent.machine.data_fault(),
+            backup: None,
+            logical: None,
+        }
+    }
+
+    /// What a host's adapter would report of its database.
+    fn resource_facts(&mut self, host: usize) -> ResourceFacts {
+        let (wall, world_now) = (self.wall(), self.now);
+        let several = self.has_several_writers().then(|| (self.copies(host), self.load(host)));
+        let names: Vec<_> = (0..self.hosts.len()).map(|i| self.name(i)).collect();
+        let here = &self.hosts[host];
+        let flush = here.disk.flush;
+        let Some(agent) = &here.agent else { unreachable!("only a running agent reports") };
+        let db = &here.db;
         let alive = db.running && !db.hung;
         let fresh = db.receiver.filter(|r| r.streaming && alive);
         let standbys = db.senders.iter().filter(|_| alive).map(|(i, s)| StandbyFacts {
@@ -713,7 +771,7 @@ impl World {
             replay_lag: None,
         });
         let witness = here.node.role == Role::Witness;
-        let resource = ResourceFacts {
+        ResourceFacts {
             loading: None,
             start_problem: None,
             busy: false,
@@ -765,52 +823,6 @@ impl World {
             lock_waits: None,
             serving: None,
             found: agent.found.clone(),
-        };
-        NodeReport {
-            message_parts: vec![],
-            routes: Default::default(),
-            resolver: String::new(),
-            member: here.record.me.clone(),
-            process: agent.born,
-            sequence: agent.sequence,
-            sent: wall,
-            pids: Pids { agent: 0, guard: None, postmaster: None },
-            vote: agent.machine.vote_facts(now),
-            holding: agent.machine.holding_facts(now),
-            resource,
-            peers: (0..names.len()).filter(|i| *i != host).map(probe).collect(),
-            armed: agent.machine.armed(),
-            shares: agent.machine.shares().cloned(),
-            disks: vec![],
-            certificates: vec![],
-            beside: String::new(),
-            other_manager: None,
-            hba_problem: None,
-            broken_lookups: Default::default(),
-            encryption: None,
-            secret_problems: vec![],
-            maintenance: None,
-            revision: None,
-            has_active_manager: false,
-            sentinel: None,
-            unguarded: if here.can_guard {
-                String::new()
-            } else {
-                "no guard can be started".into()
-            },
-            copies: vec![],
-            stale: vec![],
-            workflows: self.allowlist.workflow_digest().to_owned(),
-            activity: agent.machine.activity(),
-            complaint: match agent.is_saved() {
-                true => agent.machine.complaint().to_owned(),
-                false => "no vote: lease grants cannot be saved".into(),
-            },
-            data: agent.machine.data().clone(),
-            mark: agent.machine.mark(),
-            data_fault: agent.machine.data_fault(),
-            backup: None,
-            logical: None,
         }
     }
 

@@ -343,6 +343,7 @@ impl World {
     }
 
     /// Applies a fault and adds it to the event log.
+    #[expect(clippy::too_many_lines, reason = "one short arm for each variant")]
     pub(crate) fn inject(&mut self, fault: &Fault) {
         let text = self.describe(fault);
         self.fact("script", 0, text);
@@ -704,6 +705,7 @@ impl World {
         self.places(whom).into_iter().map(name).collect::<Vec<_>>().join(", ")
     }
 
+    #[expect(clippy::too_many_lines, reason = "one short arm for each variant")]
     fn describe(&self, fault: &Fault) -> String {
         let n = |whom: &[Whom]| self.names(whom);
         match fault {

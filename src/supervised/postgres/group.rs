@@ -170,14 +170,7 @@ impl Group {
         sightings: &[Sighting],
         now: Timestamp,
     ) -> (Observation, QueriedServers) {
-        // A virtual IP leads to a server that may have its own URL too.
-        let mut distinct: Vec<&Sighting> = vec![];
-        for seen in sightings {
-            let identity = seen.identity();
-            if identity.is_none() || distinct.iter().all(|one| one.identity() != identity) {
-                distinct.push(seen);
-            }
-        }
+        let distinct = distinct(sightings);
         let mut answers = Vec::from_iter(
             distinct.iter().filter_map(|seen| Some((*seen, seen.result.as_ref().ok()?))),
         );
@@ -360,6 +353,18 @@ impl Group {
         }
         servers
     }
+}
+
+/// One server may have been reached at several addresses.
+fn distinct(sightings: &[Sighting]) -> Vec<&Sighting> {
+    let mut distinct: Vec<&Sighting> = vec![];
+    for seen in sightings {
+        let identity = seen.identity();
+        if identity.is_none() || distinct.iter().all(|one| one.identity() != identity) {
+            distinct.push(seen);
+        }
+    }
+    distinct
 }
 
 fn described(own: &Polled) -> Vec<(String, String)> {

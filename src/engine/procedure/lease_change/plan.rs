@@ -1,7 +1,7 @@
 //! The plan of a lease change, and what makes it out of date.
 
 use quorate_model::loss::{FenceRung, LossAssessment};
-use quorate_model::plan::{self, Check, Plan, PlanKind};
+use quorate_model::plan::{self, Candidate, Check, Plan, PlanKind, Proposal};
 use quorate_model::view::Verdict;
 use quorate_model::wording::{CheckName, Moved, Refusal};
 use quorate_model::{Member, NodeId};
@@ -26,29 +26,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     }
     let kind = kind_of(planner, request, &from)?;
     let constraints = planner.limits().permitted(request, &from, kind)?;
-    let overruled = |c: &Check| {
-        what.accept_unknown_loss && planner.ranking().is_waived_by_accepted_loss(c)
-            || what.free_replay && c.name == CheckName::Replays
-    };
-    let table = match kind {
-        PlanKind::Resume => planner.ranking().resume_table(&from),
-        PlanKind::Failover | PlanKind::Restore | PlanKind::Upgrade => {
-            planner.ranking().targets(&from.node, overruled)
-        }
-        PlanKind::Switchover | PlanKind::Failback | PlanKind::Settings | PlanKind::Diversion => {
-            planner.ranking().candidates_unless(Some(&from.node), overruled)
-        }
-    };
-    let home = if what.failback && what.to.is_none() {
-        Some(failback_target(planner, &from.node)?)
-    } else {
-        None
-    };
-    let own = (kind == PlanKind::Resume).then_some(&from.node);
-    let chosen = choose(&table, own.or(home.as_ref()).or(what.to.as_ref()))?;
-    if kind == PlanKind::Failback {
-        planner.ranking().failback_check(&chosen)?;
-    }
+    let (table, chosen) = choose_target(planner, what, &from, kind)?;
     let member = planner.nodes[&chosen].report.as_ref().map(|r| r.member.clone());
     let member = member.ok_or_else(|| NoPlan::new(Refusal::CandidateUnheard))?;
     let loss = planner.ranking().expected_loss(&from, &member, kind);
@@ -83,14 +61,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
             most: planner.policy.max_loss_bytes,
         }));
     }
-    let mut blast_radius = blast_radius(planner, kind, &from.node, &chosen);
-    let lowered = what.maintenance.iter().flat_map(|wanted| wanted.lowered());
-    if lowered.into_iter().any(|name| name == "max_connections") {
-        blast_radius[0] = format!(
-            "client sessions on {} are closed; {chosen} admits as many as the new limit allows",
-            from.node
-        );
-    }
+    let mut blast_radius = impact(planner, what, kind, &from, &chosen);
     blast_radius.extend(
         kills_redis
             .then(|| format!("Redis on {} is killed if it still does not respond", from.node)),
@@ -113,13 +84,7 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
         made: planner.wall,
         requested_by: request.requested_by.to_owned(),
         reason: what.reason.clone(),
-        least_fence: if accept_estimated_loss.is_some() {
-            FenceRung::LeaseExpired
-        } else if planner.evidence().database().durable_writes {
-            FenceRung::SyncFenced
-        } else {
-            FenceRung::Demoted
-        },
+        least_fence: least_fence(planner, accept_estimated_loss.is_some()),
         loss,
         max_loss_bytes: planner.policy.max_loss_bytes,
         accept_unknown_loss,
@@ -144,6 +109,69 @@ pub(super) fn draft(planner: &Planner<'_>, request: &PlanRequest<'_>) -> Result<
     };
     planner.ranking().add_transfer(&mut plan, &what.accept_loss);
     Ok(plan.in_words())
+}
+
+/// Ranks the candidates, and chooses the one that takes over from `from`.
+fn choose_target(
+    planner: &Planner<'_>,
+    what: &Proposal,
+    from: &Member,
+    kind: PlanKind,
+) -> Result<(Vec<Candidate>, NodeId), NoPlan> {
+    let overruled = |c: &Check| {
+        what.accept_unknown_loss && planner.ranking().is_waived_by_accepted_loss(c)
+            || what.free_replay && c.name == CheckName::Replays
+    };
+    let table = match kind {
+        PlanKind::Resume => planner.ranking().resume_table(from),
+        PlanKind::Failover | PlanKind::Restore | PlanKind::Upgrade => {
+            planner.ranking().targets(&from.node, overruled)
+        }
+        PlanKind::Switchover | PlanKind::Failback | PlanKind::Settings | PlanKind::Diversion => {
+            planner.ranking().candidates_unless(Some(&from.node), overruled)
+        }
+    };
+    let home = if what.failback && what.to.is_none() {
+        Some(failback_target(planner, &from.node)?)
+    } else {
+        None
+    };
+    let own = (kind == PlanKind::Resume).then_some(&from.node);
+    let chosen = choose(&table, own.or(home.as_ref()).or(what.to.as_ref()))?;
+    if kind == PlanKind::Failback {
+        planner.ranking().failback_check(&chosen)?;
+    }
+    Ok((table, chosen))
+}
+
+/// The weakest proof that the former primary has stopped which the plan accepts.
+fn least_fence(planner: &Planner<'_>, accepts_estimate: bool) -> FenceRung {
+    if accepts_estimate {
+        FenceRung::LeaseExpired
+    } else if planner.evidence().database().durable_writes {
+        FenceRung::SyncFenced
+    } else {
+        FenceRung::Demoted
+    }
+}
+
+/// The usual blast radius, unless the plan lowers `max_connections`.
+fn impact(
+    planner: &Planner<'_>,
+    what: &Proposal,
+    kind: PlanKind,
+    from: &Member,
+    chosen: &NodeId,
+) -> Vec<String> {
+    let mut blast_radius = blast_radius(planner, kind, &from.node, chosen);
+    let lowered = what.maintenance.iter().flat_map(|wanted| wanted.lowered());
+    if lowered.into_iter().any(|name| name == "max_connections") {
+        blast_radius[0] = format!(
+            "client sessions on {} are closed; {chosen} admits as many as the new limit allows",
+            from.node
+        );
+    }
+    blast_radius
 }
 
 /// The kind of role change that fits the request, given the state of the last primary.

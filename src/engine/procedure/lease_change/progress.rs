@@ -1,6 +1,6 @@
 //! The status of each step of a lease change, derived from the agents' reports.
 
-use quorate_model::observation::{ArmedStage, Checkpoint, ResourceState};
+use quorate_model::observation::{ArmedStage, Checkpoint, NodeReport, ResourceState};
 use quorate_model::plan::{PlanKind, StepKind};
 use quorate_model::view::Verdict;
 use quorate_model::wording::{Moved, Progress};
@@ -109,7 +109,7 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
                 Some(bytes) => Progress::Replays { bytes },
                 None => Progress::Database { state: r.resource.state.clone() },
             }),
-            None => StepStatus::Running(Progress::WaitsForWord),
+            None => StepStatus::Running(Progress::WaitsForReport),
         },
         StepKind::Pause => planner.routing().pause_step(run, planner.peer_poolers()),
         StepKind::Route => planner.routing().route_step(run),
@@ -118,30 +118,8 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
             StepStatus::Done(Progress::Doing { reported: "writes wait for no replica".into() })
         }
         StepKind::Follow => match planner.evidence().won(run) {
-            Some(r) => {
-                let streaming: Vec<NodeId> = r
-                    .resource
-                    .standbys
-                    .iter()
-                    .filter(|s| s.streams() && !planner.cluster.is_non_voting(&s.node))
-                    .map(|s| s.node.clone())
-                    .collect();
-                // The new primary may have started in fallback.
-                let own = r.holding.as_ref().filter(|_| planner.cluster.protection.falls_back());
-                let needed = own.map_or(planner.cluster.synchronous_standbys, |own| own.sync.k);
-                // Standbys that an override has removed never follow.
-                let is_standby = |node: &&NodeId| *node != to && planner.evidence().is_data(node);
-                let needed = needed
-                    .min(r.vote.members.iter().map(|voter| &voter.node).filter(is_standby).count());
-                // A logical consumer streams too, but acknowledges no commit.
-                let counts = |name: &&NodeId| planner.nodes.contains_key(*name);
-                if streaming.iter().filter(counts).count() >= needed {
-                    StepStatus::Done(Progress::Stream { nodes: streaming })
-                } else {
-                    StepStatus::Running(Progress::TooFewStream { count: streaming.len(), needed })
-                }
-            }
-            None => StepStatus::Running(Progress::WaitsForWord),
+            Some(r) => follow_status(planner, to, r),
+            None => StepStatus::Running(Progress::WaitsForReport),
         },
         StepKind::Verify => match planner.evidence().won(run) {
             Some(r)
@@ -159,8 +137,33 @@ pub(super) fn step_status(planner: &Planner<'_>, run: &Run, kind: StepKind) -> S
                     None => Progress::WaitsForWrite,
                 }),
             },
-            None => StepStatus::Running(Progress::WaitsForWord),
+            None => StepStatus::Running(Progress::WaitsForReport),
         },
+    }
+}
+
+/// Whether enough standbys stream from the successor, which has sent `report`.
+fn follow_status(planner: &Planner<'_>, to: &NodeId, report: &NodeReport) -> StepStatus {
+    let streaming: Vec<NodeId> = report
+        .resource
+        .standbys
+        .iter()
+        .filter(|s| s.streams() && !planner.cluster.is_non_voting(&s.node))
+        .map(|s| s.node.clone())
+        .collect();
+    // The new primary may have started in fallback.
+    let own = report.holding.as_ref().filter(|_| planner.cluster.protection.falls_back());
+    let needed = own.map_or(planner.cluster.synchronous_standbys, |own| own.sync.k);
+    // Standbys that an override has removed never follow.
+    let is_standby = |node: &&NodeId| *node != to && planner.evidence().is_data(node);
+    let needed =
+        needed.min(report.vote.members.iter().map(|voter| &voter.node).filter(is_standby).count());
+    // A logical consumer streams too, but acknowledges no commit.
+    let counts = |name: &&NodeId| planner.nodes.contains_key(*name);
+    if streaming.iter().filter(counts).count() >= needed {
+        StepStatus::Done(Progress::Stream { nodes: streaming })
+    } else {
+        StepStatus::Running(Progress::TooFewStream { count: streaming.len(), needed })
     }
 }
 

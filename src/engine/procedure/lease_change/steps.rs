@@ -32,26 +32,7 @@ pub(super) fn steps(
         budget,
     };
     let claim_budget = Span(lease.0 * 2 + Span::secs(5).0);
-    let (fence_action, fence_check, fence_undo, fence_budget) = match kind {
-        PlanKind::Switchover | PlanKind::Failback | PlanKind::Settings | PlanKind::Diversion => (
-            format!("checkpoint, stop {from} cleanly, release epoch {}", planner.durable.epoch),
-            "no server process remains; the final LSN is known; a voter has stored the release",
-            format!(
-                "{from} resumes as primary after {} if no other node won",
-                planner.policy.reclaim_after
-            ),
-            Span::secs(30),
-        ),
-        PlanKind::Failover | PlanKind::Resume | PlanKind::Restore | PlanKind::Upgrade => (
-            format!(
-                "wait until {from} cannot acknowledge writes: it steps down, or its lease \
-                 expires and its synchronous standbys vote"
-            ),
-            "stopped, or fenced by its synchronous standbys",
-            "none needed".to_owned(),
-            claim_budget,
-        ),
-    };
+
     let mut steps = vec![
         step(
             StepKind::Checkpoint,
@@ -71,15 +52,7 @@ pub(super) fn steps(
             "withdraw the plan",
             Span::secs(3),
         ),
-        step(
-            StepKind::Fence,
-            from,
-            &fence_action,
-            "the candidate is prepared",
-            fence_check,
-            &fence_undo,
-            fence_budget,
-        ),
+        fence_step(planner, kind, from, claim_budget),
         step(
             StepKind::Claim,
             to,
@@ -126,6 +99,47 @@ pub(super) fn steps(
             Span::secs(15),
         ),
     ];
+    adapt(planner, kind, from, to, &mut steps);
+    planner.routing().add_route_steps(kind, to, &mut steps);
+    planner.add_peer_poolers(kind, to, &mut steps);
+    steps
+}
+
+/// `claim_budget` is also how long a lost primary's lease is waited for.
+fn fence_step(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, claim_budget: Span) -> Step {
+    let (action, verification, compensation, budget) = match kind {
+        PlanKind::Switchover | PlanKind::Failback | PlanKind::Settings | PlanKind::Diversion => (
+            format!("checkpoint, stop {from} cleanly, release epoch {}", planner.durable.epoch),
+            "no server process remains; the final LSN is known; a voter has stored the release",
+            format!(
+                "{from} resumes as primary after {} if no other node won",
+                planner.policy.reclaim_after
+            ),
+            Span::secs(30),
+        ),
+        PlanKind::Failover | PlanKind::Resume | PlanKind::Restore | PlanKind::Upgrade => (
+            format!(
+                "wait until {from} cannot acknowledge writes: it steps down, or its lease \
+                 expires and its synchronous standbys vote"
+            ),
+            "stopped, or fenced by its synchronous standbys",
+            "none needed".to_owned(),
+            claim_budget,
+        ),
+    };
+    Step {
+        kind: StepKind::Fence,
+        node: from.clone(),
+        action,
+        precondition: "the candidate is prepared".into(),
+        verification: verification.into(),
+        compensation,
+        budget,
+    }
+}
+
+/// Leaves out the steps that this kind of plan or database does not need.
+fn adapt(planner: &Planner<'_>, kind: PlanKind, from: &NodeId, to: &NodeId, steps: &mut Vec<Step>) {
     // A resume has no other node to fence.
     steps.retain(|s| kind != PlanKind::Resume || s.kind != StepKind::Fence);
     // A checkpoint on a full disk crashes the server, before a candidate is prepared.
@@ -143,9 +157,6 @@ pub(super) fn steps(
         steps.retain(|s| s.kind != StepKind::Checkpoint);
         steps.iter_mut().for_each(|step| reword_for_memory(planner, step, kind, from, to));
     }
-    planner.routing().add_route_steps(kind, to, &mut steps);
-    planner.add_peer_poolers(kind, to, &mut steps);
-    steps
 }
 
 /// Describes a step for a database that keeps its data in memory and replicates asynchronously.

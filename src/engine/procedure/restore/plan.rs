@@ -71,40 +71,8 @@ pub(super) fn draft_restore(
             earliest.seconds()
         ));
     }
-    let node = request
-        .what
-        .to
-        .clone()
-        .or(status.node.clone())
-        .filter(|node| planner.evidence().is_data(node));
-    let node = node.ok_or("the node to restore on must be a data node of this cluster")?;
-    if let Some(check) = planner
-        .cluster
-        .node(&node)
-        .and_then(|node| planner.limits().residency(node).0)
-        .filter(|check| !check.passed)
-    {
-        return Err(check.to_string());
-    }
-    let valid = planner.evidence().fresh_reports().filter(|report| report.data_fault.is_none());
-    let current = valid
-        .map(|report| report.resource.position.timeline)
-        .max()
-        .filter(|timeline| *timeline > 0);
-    let timeline = wanted
-        .timeline
-        .or(current)
-        .or(repository.timeline)
-        .ok_or("the timeline is unknown; pass --timeline")?;
-    let epochs = planner
-        .evidence()
-        .fresh_reports()
-        .map(|report| report.vote.epoch.max(report.vote.taken))
-        .fold(planner.durable.epoch, Ord::max);
-    let highest = u32::try_from(epochs.0).unwrap_or(u32::MAX).max(repository.timeline.unwrap_or(0));
-    if timeline == 0 || timeline > highest {
-        return Err(format!("there is no timeline {timeline}; the highest is {highest}"));
-    }
+    let node = restoring_node(planner, request, status.node.as_ref())?;
+    let (timeline, highest) = timelines(planner, wanted.timeline, repository.timeline)?;
     let to = member(&node)?;
     let discarded = Span::secs(wanted.to_time.until(planner.wall).as_millis() / 1_000);
     let discarded = humantime::format_duration(discarded.std());
@@ -145,6 +113,51 @@ maintenance: None,
         rollout: None,
         upgrade: None,
         restore: Some(Restore { to_time: wanted.to_time, accepts_end, accepts_gap: may_end_early && repository.has_gap, timeline, new_timeline: highest.saturating_add(SPARE_TIMELINES), members }), diversion: None, accept_estimated_loss: None,})
+}
+
+/// The node that restores: the one that was asked for, or else the one that takes the backups.
+fn restoring_node(
+    planner: &Planner<'_>,
+    request: &PlanRequest<'_>,
+    usual: Option<&NodeId>,
+) -> Result<NodeId, String> {
+    let node =
+        request.what.to.clone().or(usual.cloned()).filter(|node| planner.evidence().is_data(node));
+    let node = node.ok_or("the node to restore on must be a data node of this cluster")?;
+    if let Some(check) = planner
+        .cluster
+        .node(&node)
+        .and_then(|node| planner.limits().residency(node).0)
+        .filter(|check| !check.passed)
+    {
+        return Err(check.to_string());
+    }
+    Ok(node)
+}
+
+/// The timeline to recover along, and the highest one that may exist.
+fn timelines(
+    planner: &Planner<'_>,
+    wanted: Option<u32>,
+    archived: Option<u32>,
+) -> Result<(u32, u32), String> {
+    let valid = planner.evidence().fresh_reports().filter(|report| report.data_fault.is_none());
+    let current = valid
+        .map(|report| report.resource.position.timeline)
+        .max()
+        .filter(|timeline| *timeline > 0);
+    let timeline =
+        wanted.or(current).or(archived).ok_or("the timeline is unknown; pass --timeline")?;
+    let epochs = planner
+        .evidence()
+        .fresh_reports()
+        .map(|report| report.vote.epoch.max(report.vote.taken))
+        .fold(planner.durable.epoch, Ord::max);
+    let highest = u32::try_from(epochs.0).unwrap_or(u32::MAX).max(archived.unwrap_or(0));
+    if timeline == 0 || timeline > highest {
+        return Err(format!("there is no timeline {timeline}; the highest is {highest}"));
+    }
+    Ok((timeline, highest))
 }
 
 fn restore_steps(planner: &Planner<'_>, node: &NodeId, time: &str, timeline: u32) -> Vec<Step> {

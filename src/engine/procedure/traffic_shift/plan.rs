@@ -1,7 +1,7 @@
 //! The plan of a traffic shift: its shares, steps and effect on clients.
 
 use quorate_model::loss::{FenceRung, LossAssessment};
-use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::plan::{Candidate, Plan, PlanKind, Proposal, Step, StepKind};
 use quorate_model::share::{Conflicts, ShareChange};
 use quorate_model::topology::Node;
 use quorate_model::view::Verdict;
@@ -41,26 +41,7 @@ pub(super) fn draft_shares(
         ),
         false => None,
     };
-    let loses = |to: &Distribution, n: &Node| {
-        planner
-            .sharing()
-            .units(&n.node_id)
-            .saturating_sub(to.of.get(&n.node_id).copied().unwrap_or(0))
-    };
-    let loser = directed.as_ref().and_then(|to| {
-        planner.cluster.data_nodes().min_by_key(|n| std::cmp::Reverse(loses(to, n)))
-    });
-    // The node with the largest share represents all of them in the plan.
-    let away = match loser
-        .map(|n| &n.node_id)
-        .or(what.away.iter().max_by_key(|n| planner.sharing().units(n)))
-    {
-        Some(away) => away.clone(),
-        None if what.failback => {
-            furthest_above_share(planner).ok_or_else(|| NoPlan::new(Refusal::AsDeclared))?
-        }
-        None => subject,
-    };
+    let away = giving_node(planner, what, directed.as_ref(), subject)?;
     let evidence = &planner.nodes[&away];
     let kind = match evidence.verdict {
         _ if what.failback => PlanKind::Failback,
@@ -78,39 +59,8 @@ pub(super) fn draft_shares(
     } else {
         Some(&away)
     });
-    let distribution = directed.unwrap_or_else(|| match &what.away[..] {
-        _ if what.failback => planner.sharing().spread(
-            &table,
-            true,
-            |n| {
-                planner.sharing().declared(n) == 0
-                    && planner.evidence().is_service()
-                    && planner.sharing().is_left_out(n)
-            },
-            |n| planner.sharing().declared(n),
-        ),
-        _ if request.settle => planner.without(&[]),
-        [] => planner.without(std::slice::from_ref(&away)),
-        several => planner.without(several),
-    });
-    let before = planner.sharing().shares();
-    let change = |n: &Node| ShareChange {
-        node: n.node_id.clone(),
-        before: before.of.get(&n.node_id).copied().unwrap_or(0),
-        after: distribution.of.get(&n.node_id).copied().unwrap_or(0),
-        capacity: units_of(n),
-    };
-    let shares: Vec<ShareChange> = planner.cluster.data_nodes().map(change).collect();
-    if shares.iter().all(|s| s.before == s.after) && !request.settle {
-        return Err(NoPlan::new(Refusal::SameShares { shares }));
-    }
-    if let Some(back) = shares
-        .iter()
-        .filter(|s| what.failback && s.after > s.before)
-        .find_map(|s| planner.ranking().failback_check(&s.node).err())
-    {
-        return Err(back);
-    }
+    let distribution = directed.unwrap_or_else(|| distribute(planner, request, &table, &away));
+    let shares = changes(planner, request, &distribution)?;
     let most = shares
         .iter()
         .filter(|s| s.after > 0)
@@ -167,6 +117,89 @@ pub(super) fn draft_shares(
         adapt_to_service(planner, &mut plan);
     }
     Ok(plan.in_words())
+}
+
+/// The node that gives up the most traffic.
+fn giving_node(
+    planner: &Planner<'_>,
+    what: &Proposal,
+    directed: Option<&Distribution>,
+    least_healthy: NodeId,
+) -> Result<NodeId, NoPlan> {
+    let loses = |to: &Distribution, n: &Node| {
+        planner
+            .sharing()
+            .units(&n.node_id)
+            .saturating_sub(to.of.get(&n.node_id).copied().unwrap_or(0))
+    };
+    let loser = directed.and_then(|to| {
+        planner.cluster.data_nodes().min_by_key(|n| std::cmp::Reverse(loses(to, n)))
+    });
+    // The node with the largest share represents all of them in the plan.
+    let away = match loser
+        .map(|n| &n.node_id)
+        .or(what.away.iter().max_by_key(|n| planner.sharing().units(n)))
+    {
+        Some(away) => away.clone(),
+        None if what.failback => {
+            furthest_above_share(planner).ok_or_else(|| NoPlan::new(Refusal::AsDeclared))?
+        }
+        None => least_healthy,
+    };
+    Ok(away)
+}
+
+/// The shares without `away`, or the declared ones for a failback.
+fn distribute(
+    planner: &Planner<'_>,
+    request: &PlanRequest<'_>,
+    table: &[Candidate],
+    away: &NodeId,
+) -> Distribution {
+    let what = &request.what;
+    match &what.away[..] {
+        _ if what.failback => planner.sharing().spread(
+            table,
+            true,
+            |n| {
+                planner.sharing().declared(n) == 0
+                    && planner.evidence().is_service()
+                    && planner.sharing().is_left_out(n)
+            },
+            |n| planner.sharing().declared(n),
+        ),
+        _ if request.settle => planner.without(&[]),
+        [] => planner.without(std::slice::from_ref(away)),
+        several => planner.without(several),
+    }
+}
+
+/// Each node's share before and after. Fails if nothing would change, or if a node is not ready for a failback.
+fn changes(
+    planner: &Planner<'_>,
+    request: &PlanRequest<'_>,
+    distribution: &Distribution,
+) -> Result<Vec<ShareChange>, NoPlan> {
+    let what = &request.what;
+    let before = planner.sharing().shares();
+    let change = |n: &Node| ShareChange {
+        node: n.node_id.clone(),
+        before: before.of.get(&n.node_id).copied().unwrap_or(0),
+        after: distribution.of.get(&n.node_id).copied().unwrap_or(0),
+        capacity: units_of(n),
+    };
+    let shares: Vec<ShareChange> = planner.cluster.data_nodes().map(change).collect();
+    if shares.iter().all(|s| s.before == s.after) && !request.settle {
+        return Err(NoPlan::new(Refusal::SameShares { shares }));
+    }
+    if let Some(back) = shares
+        .iter()
+        .filter(|s| what.failback && s.after > s.before)
+        .find_map(|s| planner.ranking().failback_check(&s.node).err())
+    {
+        return Err(back);
+    }
+    Ok(shares)
 }
 
 /// The node that is furthest above its declared share.

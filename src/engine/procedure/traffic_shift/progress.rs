@@ -72,34 +72,7 @@ pub(super) fn share_step_status(planner: &Planner<'_>, run: &Run, kind: StepKind
         StepKind::Drain => {
             drained(planner, &after(&|s| s.before > 0 && s.after == 0), &after(&|s| s.after > 0))
         }
-        StepKind::Keep => {
-            let mut found = vec![];
-            for s in after(&|s| s.after > 0) {
-                let Some(report) = planner.nodes[&s.node]
-                    .report
-                    .as_ref()
-                    .filter(|_| planner.evidence().is_reachable(&s.node))
-                else {
-                    return StepStatus::Running(Progress::Silent { node: s.node.clone() });
-                };
-                match report.resource.load {
-                    Some(load) if load > s.capacity => {
-                        return StepStatus::Running(Progress::Overloaded {
-                            node: s.node.clone(),
-                            load,
-                            capacity: s.capacity,
-                        });
-                    }
-                    load => found.push((s.clone(), load)),
-                }
-            }
-            let found = Progress::Carry { loads: found };
-            if planner.now.since(run.step_since) < KEEP_FOR {
-                StepStatus::Running(found)
-            } else {
-                StepStatus::Done(found)
-            }
-        }
+        StepKind::Keep => keep_status(planner, run),
         StepKind::Verify => {
             let serving = after(&|s| s.after > 0);
             let proved = |s: &&&ShareChange| {
@@ -132,6 +105,36 @@ pub(super) fn share_step_status(planner: &Planner<'_>, run: &Run, kind: StepKind
         | StepKind::Redis
         | StepKind::Pause
         | StepKind::Follow => StepStatus::Done(Progress::NotNeeded),
+    }
+}
+
+/// Whether the nodes carry their new shares for long enough.
+fn keep_status(planner: &Planner<'_>, run: &Run) -> StepStatus {
+    let mut found = vec![];
+    for s in run.plan.shares.iter().filter(|s| s.after > 0) {
+        let Some(report) = planner.nodes[&s.node]
+            .report
+            .as_ref()
+            .filter(|_| planner.evidence().is_reachable(&s.node))
+        else {
+            return StepStatus::Running(Progress::Silent { node: s.node.clone() });
+        };
+        match report.resource.load {
+            Some(load) if load > s.capacity => {
+                return StepStatus::Running(Progress::Overloaded {
+                    node: s.node.clone(),
+                    load,
+                    capacity: s.capacity,
+                });
+            }
+            load => found.push((s.clone(), load)),
+        }
+    }
+    let found = Progress::Carry { loads: found };
+    if planner.now.since(run.step_since) < KEEP_FOR {
+        StepStatus::Running(found)
+    } else {
+        StepStatus::Done(found)
     }
 }
 

@@ -379,7 +379,7 @@ fn print_next_steps(lab: &Lab, is_active_active: bool) {
     let Options { approvals, backups, .. } = lab.state.options;
     say!("The lab in {} accepts writes.", lab.dir().display());
     for n in lab.status() {
-        say!("{:<8} {}", n.node_id, addresses(&lab, &n));
+        say!("{:<8} {}", n.node_id, addresses(lab, &n));
     }
     lab.login_hint().inspect(|hint| say!("To log in: {hint}"));
     if let Some(port) = lab.pgbouncer_port() {

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
+use rustls_pki_types::ServerName;
 use serde::de::{Error as _, Unexpected};
 use serde::{Deserialize, Deserializer};
-use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::Problem;
 use crate::problem::Spanned;

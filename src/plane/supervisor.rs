@@ -544,7 +544,7 @@ impl Supervisor {
                 .allowlist
                 .borrow()
                 .as_ref()
-                .is_some_and(|list| permit(&list, who, request.operation()).is_ok())
+                .is_some_and(|list| permit(list, who, request.operation()).is_ok())
     }
 
     fn check(

@@ -8,7 +8,6 @@ use quorate_config::{AgentConfig, Allowlist};
 use quorate_engine::status::without_plane;
 use quorate_messages::{CallReply, CallRequest, PeerMessage};
 use quorate_model::NotDone;
-use quorate_model::operation::Operation;
 use quorate_model::permission::Privilege;
 use quorate_model::view::ClusterView;
 use quorate_os as os;

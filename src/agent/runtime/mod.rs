@@ -385,7 +385,7 @@ fn start_fencing(
     armed: Option<Timestamp>,
 ) -> Result<(Keeper, Fence), StartError> {
     let threads = |e| other("cannot start the agent's threads", e);
-    let mut fence = Fence::start(server.clone(), database.demoter()).map_err(threads)?;
+    let fence = Fence::start(server.clone(), database.demoter()).map_err(threads)?;
     if found.running_guarded
         && let Some(until) = armed
     {

@@ -7,7 +7,7 @@ use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{Candidate, Check};
 use quorate_model::topology::{Node, Role};
 use quorate_model::view::Verdict;
-use quorate_model::wording::{CheckName, Finding};
+use quorate_model::wording::Finding;
 use quorate_model::{NodeId, Position, Span};
 
 use super::readiness;
@@ -436,6 +436,7 @@ mod tests {
     use quorate_model::Lsn;
     use quorate_model::fixtures::{member, report, stepped_down};
     use quorate_model::topology::Strategy;
+    use quorate_model::wording::CheckName;
 
     /// The predicted next primary must not change with every report.
     #[test]

@@ -113,16 +113,7 @@ pub async fn give_back(
         format!("the server does not respond ({e}): reload its configuration manually")
     })?;
     session.execute("SELECT pg_reload_conf()").await.map_err(|e| format!("reload: {e}"))?;
-    let sync = "SELECT setting FROM pg_settings WHERE name = 'synchronous_standby_names'";
-    if let Ok(row) = session.query_one(sync, &[]).await {
-        let names: String = row.get(0);
-        if !names.is_empty() {
-            done.push(format!(
-                "synchronous_standby_names remains {names:?}: it is no longer updated \
-                 automatically when a standby goes offline"
-            ));
-        }
-    }
+    note_synchronous_standbys(&session, &mut done).await;
     done.extend(backlog::left_to_its_owner(&config.state_dir, &postgres.data_dir));
     // `pg_ctl restart` would reuse the agent's command line.
     files::forget_options(&postgres.data_dir).map_err(file_error)?;
@@ -139,6 +130,20 @@ pub async fn give_back(
             .into(),
     );
     Ok(done)
+}
+
+/// Says so if the server keeps waiting for synchronous standbys.
+async fn note_synchronous_standbys(session: &Session, done: &mut Vec<String>) {
+    let sync = "SELECT setting FROM pg_settings WHERE name = 'synchronous_standby_names'";
+    if let Ok(row) = session.query_one(sync, &[]).await {
+        let names: String = row.get(0);
+        if !names.is_empty() {
+            done.push(format!(
+                "synchronous_standby_names remains {names:?}: it is no longer updated \
+                 automatically when a standby goes offline"
+            ));
+        }
+    }
 }
 
 /// The user's `primary_slot_name`, if the upstream has no such slot. The standby could not stream

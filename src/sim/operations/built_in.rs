@@ -223,7 +223,7 @@ fn a_run_goes_on_when_the_primary_that_it_waits_for_returns() {
 fn a_task_is_not_done_while_the_cluster_contradicts_it() {
     let text =
         "{id: r, title: R, steps: [{id: a, task: Drain it., expect: 'nodes.exists(n, n.drained)'},
-        {id: b, action: {instruction: restart, node: node-3}}]}";
+        {id: b, action: {order: restart, node: node-3}}]}";
     let runbook = quorate_runbook::Runbook::parse(std::path::Path::new("r.yaml"), text).unwrap();
     let mut site = Site::new(MANUAL, RBAC, Library::of([runbook]));
     site.start("ann", "r", &[]).unwrap();

@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorate_model::event::{EventFacts, Loss};
 use quorate_model::loss::LossAssessment;
 use quorate_model::reason::StateReason;
-use quorate_model::record::ChainedRecord;
+use quorate_model::record::{ChainedRecord, Record};
 use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::wording::Excluded;
 use quorate_model::{Epoch, Span};
 use tokio_postgres::{AsyncMessage, NoTls, SimpleQueryMessage};
 
@@ -95,8 +97,11 @@ impl Ledger {
 
     /// Collects the audit records of finished role changes.
     pub fn read(&mut self, records: &[ChainedRecord]) {
-        let moves = records.iter().map(|r| &r.record).filter(|r| r.kind == "outcome");
-        let proved = moves.filter(|r| r.text.contains("RPO none (proved)"));
+        let is_proved = |record: &&Record| match record.facts() {
+            Some(EventFacts::PlanEnded(end)) => end.loss == Loss::None && !end.kind.keeps_primary(),
+            _ => false,
+        };
+        let proved = records.iter().map(|chained| &chained.record).filter(is_proved);
         self.recorded = proved.map(|r| (r.epoch, r.text.clone())).collect();
     }
 
@@ -248,9 +253,17 @@ impl Ledger {
 /// Whether the assessment proves zero loss for the ledger's rows: those in a logged table,
 /// committed synchronously, without a warning that the wait was cancelled.
 pub fn is_proved(assessment: &LossAssessment) -> bool {
-    let elsewhere = ["unlogged tables", "commits whose wait"];
-    let of_rows = |words: &String| !elsewhere.iter().any(|e| words.contains(e));
-    matches!(assessment, LossAssessment::None { .. }) && !assessment.excluded().iter().any(of_rows)
+    // The assessment stores these as text, so they are compared with the text of their variants.
+    let is_of_other_rows = |text: &String| {
+        let count = text.split(' ').find_map(|word| word.parse().ok());
+        let cancelled = [None, Some(0), count].map(|cancelled| Excluded::Counted { cancelled });
+        [Excluded::Unlogged, Excluded::Unsynchronised]
+            .iter()
+            .chain(&cancelled)
+            .any(|one| one.to_string() == *text)
+    };
+    matches!(assessment, LossAssessment::None { .. })
+        && assessment.excluded().iter().all(is_of_other_rows)
 }
 
 /// Whether a plane that can reach the primary shows the cluster as unwritable. (A primary whose
@@ -260,10 +273,12 @@ fn is_denied(view: &ClusterView) -> bool {
     let primary = view.nodes.iter().find(|n| Some(&n.node) == view.primary.as_ref());
     let reported = primary.filter(|n| n.heartbeat_age.is_some_and(|age| age <= Span::secs(1)));
     let holding = reported.and_then(|n| n.report.as_ref()?.holding.as_ref());
+    // The engine gives an outage of the Redis beside PostgreSQL no reason of its own.
+    let is_of_redis = view.engine.has_redis() && matches!(view.reason, StateReason::Text(_));
     // With a second writer, or an outage of Redis alone, PostgreSQL is known to accept writes.
     view.engine_state() == ClusterState::Critical
         && !matches!(view.reason, StateReason::SecondWriter { .. })
-        && !view.why.contains("Redis")
+        && !is_of_redis
         && holding.is_some_and(|h| h.durability_warning.why == h.durability_warning.inherited)
 }
 
@@ -387,6 +402,15 @@ fn a_missing_row_under_none_proved_is_found() {
     let view = cluster.steady();
     let real = view.run.as_ref().and_then(|run| run.rpo.clone()).unwrap();
     assert!(is_proved(&real) && !real.excluded().is_empty(), "{real:?}");
+    let mut reader = Ledger::new(BTreeMap::new());
+    let audit = quorate_messages::CallRequest::Audit { first: 1, limit: 10_000 };
+    let Ok(quorate_messages::CallReply::Audit { records, .. }) =
+        cluster.runtime.block_on(cluster.client.call(&audit))
+    else {
+        panic!()
+    };
+    reader.read(&records);
+    assert!(!reader.recorded.is_empty(), "the audit log's claim of no loss is not judged");
     let LossAssessment::None { proof, by, .. } = real.clone() else { unreachable!() };
     let role = LossAssessment::None { proof, by, excluded: vec!["role etl".into()] };
     let unknown = LossAssessment::Unknown { why: String::new(), estimate: None };

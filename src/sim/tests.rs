@@ -94,8 +94,10 @@ fn scenarios_end_as_their_files_say() {
         .map(|(n, _)| *n)
         // The simulator has no routes.
         .filter(|n| ![quorate_model::rules::NOT_ROUTED, quorate_model::rules::DIVERTS].contains(n))
-        // Nor does it probe volumes.
-        .filter(|n| *n != quorate_model::rules::VOLUME_FROZEN)
+        // Nor does it probe volumes, or cut one port of a host.
+        .filter(|n| {
+            ![quorate_model::rules::VOLUME_FROZEN, quorate_model::rules::PORT_BLOCKED].contains(n)
+        })
         .filter(|n| *n < 600 || *n == quorate_model::rules::RESTORED);
     let never: Vec<u16> = rules.filter(|n| !fired.contains(n)).collect();
     assert!(never.is_empty(), "no scenario shows the rules {never:?}");

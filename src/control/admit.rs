@@ -126,7 +126,11 @@ impl Controller {
                 engine.would_propose(who, proposal)?;
                 self.admit_diversion(proposal.divert, proposal.divert_to.as_ref())?;
                 self.admit_despite_drift(|| {
-                    engine.would_plan(who, proposal).filter(|_| proposal.maintenance.is_none())
+                    if proposal.maintenance.is_none() {
+                        engine.would_plan(who, proposal)
+                    } else {
+                        None
+                    }
                 })?;
                 proposal.rollout.iter().try_for_each(|schedule| self.admit_schedule(schedule))?;
                 // Drafting the plan again is needed only for this rare flag.
@@ -160,15 +164,15 @@ impl Controller {
                 engine.would_drain(node, reason.is_some())?;
                 let needs_approval =
                     reason.is_some() && self.allowlist.rbac().workflow_for(false).is_some();
-                match engine.reserve_replacing(node).filter(|_| needs_approval) {
-                    Some(reserve) => refused(
+                match engine.reserve_replacing(node) {
+                    Some(reserve) if needs_approval => refused(
                         "approval",
                         format!(
                             "draining {node} would move traffic to the reserve {reserve}, which needs an approval. \
                          Hint: run `quorate plan --away {node}` first"
                         ),
                     ),
-                    None => Ok(()),
+                    _ => Ok(()),
                 }
             }
             OperatorRequest::Restart { .. } if engine.cluster().service.is_some() => {
@@ -234,12 +238,11 @@ impl Controller {
 
     /// A failover is never blocked, and neither is a rolling restart, which may be the remedy.
     fn admit_despite_drift(&self, kind: impl FnOnce() -> Option<PlanKind>) -> Result<(), NotDone> {
-        match self
-            .drift
-            .as_ref()
-            .filter(|_| self.engine.policy().constraints.drift_blocks_switchover)
-        {
-            Some(what) if matches!(kind(), Some(PlanKind::Switchover | PlanKind::Failback)) => {
+        let blocks = self.engine.policy().constraints.drift_blocks_switchover;
+        match &self.drift {
+            Some(what)
+                if blocks && matches!(kind(), Some(PlanKind::Switchover | PlanKind::Failback)) =>
+            {
                 refused("drift", format!("critical drift blocks a switchover: {what}"))
             }
             _ => Ok(()),

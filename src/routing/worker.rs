@@ -240,7 +240,7 @@ impl<R: Router> Worker<R> {
                     target.node
                 ),
             }
-            self.report.last_success = self.last_success.filter(|_| result.is_err());
+            self.report.last_success = if result.is_err() { self.last_success } else { None };
             self.report.error =
                 result.as_ref().err().map(|why| error.unwrap_or_else(|| ServerError::of_text(why)));
             self.report.result = Some(result);
@@ -344,7 +344,7 @@ impl<R: Router> Worker<R> {
         peer: &ClusterId,
         must_publish: bool,
     ) -> Result<PeerPrimary, String> {
-        let link = self.link_to(peer).filter(|_| self.route.pooler().is_some());
+        let link = if self.route.pooler().is_some() { self.link_to(peer) } else { None };
         let link = link
             .ok_or("only a PgBouncer with an active-active link in cluster.yaml can be diverted")?;
         let found =
@@ -406,7 +406,7 @@ impl<R: Router> Worker<R> {
         {
             return show(self, Pause::Ended(why));
         }
-        let followed = peer.filter(|_| follows_peer).and_then(|peer| self.link_to(&peer));
+        let followed = if follows_peer { peer.and_then(|peer| self.link_to(&peer)) } else { None };
         let has_moved = |to: &Target| to.epoch > epoch || to.diversion != before;
         let why = match self.router.pause(pooler).await {
             Err(why) => why,
@@ -468,12 +468,16 @@ pub(super) async fn limited<T, E: From<String>>(
 
 /// The epoch whose primary is gone, while this agent can expect to learn of a successor.
 fn outage(facts: &RouterFacts) -> Option<Epoch> {
-    facts.ended.filter(|_| facts.sees_majority && facts.diversion.to.is_none())
+    if facts.sees_majority && facts.diversion.to.is_none() { facts.ended } else { None }
 }
 
 /// Why it is unknown which cluster a pooler should lead to.
 fn unknown_diversion<'a>(route: &Route, facts: &'a RouterFacts) -> Option<&'a Message> {
-    facts.diversion_problem.as_ref().filter(|_| route.pooler().is_some() && facts.peer.is_some())
+    if route.pooler().is_some() && facts.peer.is_some() {
+        facts.diversion_problem.as_ref()
+    } else {
+        None
+    }
 }
 
 /// Where this agent should point the route; `None` if it should leave it alone.
@@ -491,7 +495,7 @@ fn target_of(cluster: &Cluster, me: &NodeId, route: &Route, facts: &RouterFacts)
         facts.primary.as_ref().filter(|(_, until)| now < *until).map(|(node, _)| node)?
     };
     let declared = cluster.node(node)?;
-    let redis = declared.redis_port.filter(|_| cluster.engine == DatabaseKind::Redis);
+    let redis = if cluster.engine == DatabaseKind::Redis { declared.redis_port } else { None };
     Some(Target {
         epoch: facts.epoch,
         diversion: facts.diversion.clone(),

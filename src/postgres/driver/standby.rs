@@ -157,8 +157,9 @@ impl Driver {
                                restarting the server",
                 );
             }
-            if let Some(receiver) =
-                poll.receiver.filter(|_| cut && now.since(began) >= Span::millis(10))
+            if cut
+                && since >= Span::millis(10)
+                && let Some(receiver) = poll.receiver
             {
                 // The startup process may be too busy to terminate it.
                 os::signal(receiver, Signal::TERM);

@@ -224,7 +224,10 @@ impl Driver {
         // Without synchronous standbys, the end of WAL is final only if the next start is forced to
         // be as a standby.
         let latched = || quorate_fencing::standby_latch::flush(&self.setup.config.data_dir);
-        let final_position = final_position.filter(|_| self.downstream.sync.k > 0 || latched());
+        let final_position = match final_position {
+            Some(end) if self.downstream.sync.k > 0 || latched() => Some(end),
+            _ => None,
+        };
         let evidence = StopEvidence {
             at: os::wall(),
             how: how.into(),

@@ -171,7 +171,10 @@ pub(crate) enum NewData<R> {
 
 /// A restore spares the primary, but one that has not led to streaming is not repeated.
 pub(crate) fn new_data<R>(repository: Option<R>, was_tried: bool) -> NewData<R> {
-    repository.filter(|_| !was_tried).map_or(NewData::Clone, NewData::Restore)
+    match repository {
+        Some(repository) if !was_tried => NewData::Restore(repository),
+        _ => NewData::Clone,
+    }
 }
 
 #[cfg(test)]

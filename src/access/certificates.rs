@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_config::Allowlist;
+use quorate_model::digest::digest_of;
 use quorate_model::permission::Privilege;
-use quorate_model::plan::{Approval, digest_of};
+use quorate_model::plan::Approval;
 use quorate_model::text::TEXT_MAX;
 use quorate_model::{ClusterId, Digest, NotDone, WallTime};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,7 @@
 //! A commit that waited for its standbys proves that they have all earlier WAL. There is no such
 //! proof for commits that did not wait, under an earlier setting or in an earlier epoch. No I/O.
 
-use quorate_model::observation::StandbyFacts;
-use quorate_model::position::nth;
+use quorate_model::observation::{StandbyFacts, nth};
 use quorate_model::{Lsn, NodeId, Span, SyncSet, Timestamp};
 
 /// How long commits that do not wait may still be in flight after the synchronous set changes.

@@ -12,7 +12,8 @@ use quorate_model::observation::{Certificate, LockWaits, NodeReport, ResourceSta
 use quorate_model::probe::ProbeState;
 use quorate_model::readiness::{ArchiveFails, Reach};
 use quorate_model::record::Record;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::vitals::Vital;
 use quorate_model::writes::Writes;
 use quorate_model::{Span, Timestamp, WallTime, rules};

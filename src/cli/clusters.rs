@@ -6,7 +6,7 @@ use color_eyre::Result;
 use quorate_config::Identity;
 use quorate_messages::reply;
 use quorate_model::fleet::ClusterSummary;
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use quorate_wire::{Client, Refused};
 
 use crate::Outcome;

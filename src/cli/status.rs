@@ -8,7 +8,8 @@ use quorate_health::Assessed as _;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::Span;
 use quorate_model::finding::{Answer, Code, Finding};
-use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::wording::joined;
 use quorate_model::writes::Writes;
 use quorate_os as os;
@@ -238,7 +239,7 @@ fn details(view: &ClusterView, from_plane: bool) {
     if !view.planes.is_empty() {
         print("planes", &joined(&view.planes, ", "));
     }
-    if let Some((number, _)) = quorate_model::revision::standing(view.revision.as_ref(), view) {
+    if let Some((number, _)) = quorate_model::view_queries::standing(view.revision.as_ref(), view) {
         print("revision", &number.to_string());
     }
     for row in quorate_presentation::applications::rows(view) {
@@ -250,7 +251,7 @@ fn details(view: &ClusterView, from_plane: bool) {
     }
     let last = headline::changed_without_plan(view, Span::ZERO)
         .or_else(|| headline::moved(view, Span::ZERO));
-    let is_settling = view.phase.phase == quorate_model::view::Phase::Stabilising;
+    let is_settling = view.phase.phase == quorate_model::state::Phase::Stabilising;
     if let Some(run) = view.run.as_ref().filter(|_| is_settling && last.is_none()) {
         let by = run.authority.as_ref().map(|authority| format!(", {authority}"));
         print("last change", &format!("{}{}", run.body.title(), by.unwrap_or_default()));
@@ -258,7 +259,7 @@ fn details(view: &ClusterView, from_plane: bool) {
     for line in last.into_iter().chain([headline::cost(view, Span::ZERO)]) {
         print(line.label.word(), &line.reported.without_offer_of(":run").to_string());
     }
-    if from_plane && view.source == quorate_model::view::Maker::Plane {
+    if from_plane && view.source == quorate_model::state::Maker::Plane {
         print("failover", &quorate_presentation::incident::last_failover(view));
     }
     if let Some(drill) = &view.drill {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use quorate_model::ClusterId;
+use quorate_model::digest::digest_of;
 use quorate_model::permission::Privilege;
-use quorate_model::plan::digest_of;
 use quorate_model::text::counted;
 use serde::Deserialize;
 

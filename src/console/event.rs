@@ -96,7 +96,6 @@ pub enum Reading {
 
 /// The answer to the [`Reading`] of the same name.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "documented in `Reading`")]
 pub enum Found {
     Summary(History),
     Incident(Incident, Vec<ChainedRecord>),

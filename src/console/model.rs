@@ -7,7 +7,8 @@ use std::sync::Arc;
 use quorate_access::permissions::Permissions;
 use quorate_config::Identity;
 use quorate_config::identity::Context;
-use quorate_model::view::{ClusterView, Maker, RunView};
+use quorate_model::state::Maker;
+use quorate_model::view::{ClusterView, RunView};
 use quorate_model::wording::Part;
 use quorate_model::{ClusterId, Digest, NodeId, NotDone, Span, Timestamp, WallTime};
 use quorate_presentation::number;
@@ -25,7 +26,6 @@ use crate::view::Glyphs;
 
 /// A page of the console; one is shown at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "named like the commands that lead to them")]
 pub enum Screen {
     Fleet,
     Cluster,

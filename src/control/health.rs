@@ -9,7 +9,8 @@ use quorate_model::protection::Domain;
 use quorate_model::queried::QueriedServers;
 use quorate_model::record::{Record, RecordKind};
 use quorate_model::resilience::{DomainLoss, Places};
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::vitals::Vitals;
 use quorate_model::{NodeId, WallTime};
 

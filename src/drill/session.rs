@@ -9,7 +9,8 @@ use quorate_model::drill::{
 };
 use quorate_model::loss::LossAssessment;
 use quorate_model::runbook::{Awaits, Progress, RunState, RunbookRun};
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::{Epoch, Span, rules};
 use quorate_runbook::{Evaluator, Variables};
 

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use quorate_model::drill::{DrillInput, DrillReport, LoadResult, ObjectiveState};
 use quorate_model::runbook::{Progress, RunState, RunbookRun, RunbookStep};
-use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::state::{ClusterState, Verdict};
+use quorate_model::view::ClusterView;
 use quorate_model::{Span, WallTime};
 use quorate_runbook::Library;
 use quorate_sim::{Conditions, WarmCluster, scenario};

@@ -2,7 +2,7 @@
 //! durable.
 
 use quorate_model::command::Command;
-use quorate_model::plan::digest_of;
+use quorate_model::digest::digest_of;
 use quorate_model::record::{Durable, Record};
 use quorate_model::rules::RuleId;
 use quorate_model::{ClusterId, Digest, Epoch, NodeId, Timestamp, WallTime};

@@ -7,16 +7,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
+use quorate_model::digest::digest_of;
 use quorate_model::evacuation::EvacuationPart;
 pub use quorate_model::evacuation::Standing;
 pub use quorate_model::evacuation::Terms;
 pub use quorate_model::evacuation::{FleetKind, Move};
-use quorate_model::plan::{Plan, digest_of};
+use quorate_model::plan::Plan;
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterView, NodeView, RunView};
 use quorate_model::{ClusterId, Digest, NodeId, WallTime};
+use serde::{Deserialize, Serialize};
 
 /// A plan for many clusters. Immutable once made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::observation::NodeReport;
-use quorate_model::view::Phase;
+use quorate_model::state::Phase;
 use quorate_model::{ClusterId, Member, NodeId, Span, Timestamp, WallTime};
 
 use crate::evidence::detector::Silence;

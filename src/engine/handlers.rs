@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use quorate_model::reason::StateReason;
+use quorate_model::state::ClusterState;
 use quorate_model::topology::{Cluster, Policy};
-use quorate_model::view::ClusterState;
 use quorate_model::{NodeId, Timestamp, WallTime};
 
 use crate::evidence::node::NodeEvidence;

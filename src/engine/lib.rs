@@ -62,8 +62,9 @@ use quorate_model::plan::{Approval, Plan};
 use quorate_model::reason::StateReason;
 use quorate_model::rules::{self, RuleId};
 use quorate_model::share::Shares;
+use quorate_model::state::{ClusterState, Drained, Phase};
 use quorate_model::topology::{Cluster, Policy, Role};
-use quorate_model::view::{ClusterState, ClusterView, Drained, Phase, RunView, StepView, Verdict};
+use quorate_model::view::{ClusterView, RunView, StepView};
 use quorate_model::{Digest, Epoch, Member, NodeId, Span, Timestamp, WallTime};
 use serde::{Deserialize, Serialize};
 

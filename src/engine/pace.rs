@@ -1,6 +1,6 @@
 //! When the engine evaluates its cluster.
 
-use quorate_model::view::{Phase, Verdict};
+use quorate_model::state::{Phase, Verdict};
 use quorate_model::{Span, Timestamp, freshness};
 
 use crate::evidence::detector::Silence;

@@ -10,9 +10,10 @@ use quorate_model::plan::{PlanKind, Proposal};
 use quorate_model::probe::{ProbeState, ProbeStatus};
 use quorate_model::recovery::{Act, Ground, RecoveryOption};
 use quorate_model::region::{LossRisk, RegionDecision, RegionHealth, RegionPlan};
+use quorate_model::state::Verdict;
 use quorate_model::supervised::Tool;
 use quorate_model::text::counted;
-use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::{NodeId, Span};
 
 /// How many clusters an evacuation moves at a time, unless the operator chooses otherwise.

@@ -10,8 +10,8 @@ use quorate_model::plan::{Approval, Proposal};
 use quorate_model::record::Durable;
 use quorate_model::request::OperatorRequest;
 use quorate_model::rules::RuleId;
+use quorate_model::state::ClusterState;
 use quorate_model::topology::{Cluster, Detection, Policy, Strategy};
-use quorate_model::view::ClusterState;
 use quorate_model::{NodeId, Span, Timestamp, WallTime};
 
 use crate::{Decision, Effect, Engine, Input, decision};

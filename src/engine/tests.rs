@@ -11,8 +11,9 @@ use quorate_model::observation::{
 use quorate_model::plan::{PlanKind, Proposal, StepKind};
 use quorate_model::recovery::{Act, Ground, RecoveryOption};
 use quorate_model::request::OperatorRequest;
+use quorate_model::state::Verdict;
 use quorate_model::topology::Strategy;
-use quorate_model::view::{Outcome, Verdict};
+use quorate_model::view::Outcome;
 
 use super::execution::run::step_id;
 use super::planning::triggers::STARTUP_WAIT_MAX;
@@ -1074,5 +1075,5 @@ fn a_delayed_report_does_not_make_a_replaced_primary_healthy() {
     world.pass(300);
     world.receive(report("n1"));
     let former = &world.engine.view().nodes[0];
-    assert_eq!(former.verdict, quorate_model::view::Verdict::Degraded, "{}", former.why);
+    assert_eq!(former.verdict, quorate_model::state::Verdict::Degraded, "{}", former.why);
 }

@@ -5,7 +5,8 @@ use quorate_model::event::{AlertFacts, EventFacts};
 use quorate_model::finding::{Alert, Answer, Code, Finding, Part};
 use quorate_model::notification::{Condition, EventKind};
 use quorate_model::record::Record;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::writes::Writes;
 
 /// The subject of the `writes_failing` alert while no application can write.

@@ -7,7 +7,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use quorate_model::finding::{Action, Answer, Code, Finding, Part};
 use quorate_model::notification::Severity;
 use quorate_model::observation::ResourceState;
-use quorate_model::view::{ClusterView, NodeView, RunView, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{ClusterView, NodeView, RunView};
 use quorate_model::writes::Writes;
 use quorate_model::{Lsn, NodeId, Span, WallTime};
 

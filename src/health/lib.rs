@@ -32,7 +32,8 @@ use quorate_model::message::Message;
 use quorate_model::notification::Severity;
 use quorate_model::queried::QueriedServers;
 use quorate_model::reason::StateReason;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::writes::Writes;
 pub use trends::Trends;
 

@@ -1,7 +1,7 @@
 //! The table of data flows, for the report and the evidence pack.
 
-use quorate_model::flows::Flow;
 use quorate_model::history::Configuration;
+use quorate_model::residency::Flow;
 use quorate_model::wording::joined;
 
 use crate::postmortem::{escaped, table};

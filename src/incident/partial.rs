@@ -2,7 +2,8 @@
 
 use quorate_model::finding::{Finding, Part};
 use quorate_model::incident::Outage;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::writes::Writes;
 use quorate_model::{Span, WallTime};
 

@@ -9,9 +9,10 @@ use quorate_model::keys::KeyAge;
 use quorate_model::plan::PlanKind;
 use quorate_model::protection::Domain;
 use quorate_model::resilience::first_unsurvived;
+use quorate_model::state::ClusterState;
 use quorate_model::text::counted;
 use quorate_model::topology::{Policy, Strategy};
-use quorate_model::view::{ClusterState, ClusterView, Outcome};
+use quorate_model::view::{ClusterView, Outcome};
 use quorate_model::{ClusterId, Span, freshness};
 use quorate_presentation::number;
 use serde::Serialize;
@@ -100,7 +101,7 @@ pub struct Report {
     /// Who holds which role now.
     pub access: Vec<RoleHolder>,
     /// Where the data is now.
-    pub data_flows: Vec<quorate_model::flows::Flow>,
+    pub data_flows: Vec<quorate_model::residency::Flow>,
     /// The scheduled restore tests and role changes, newest first.
     pub recovery_tests: Vec<quorate_model::schedule::JobRun>,
     /// The ages of the keys and certificates.

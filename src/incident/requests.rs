@@ -1,8 +1,8 @@
 //! Operators' requests: declare, annotate, take and close an incident.
 
 use quorate_model::incident::{Incident, IncidentRequest, IncidentReview, IncidentStatus};
+use quorate_model::state::ClusterState;
 use quorate_model::text::visible;
-use quorate_model::view::ClusterState;
 use quorate_model::{NotDone, rules};
 
 use crate::tracker::{Event, Incidents, Observation, respond};

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate_config::Identity;
 use quorate_model::route::Login;
-use quorate_model::view::{ClusterView, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::ClusterView;
 use quorate_model::wording::joined;
 use quorate_pgdata::programs::Programs;
 use quorate_wire::Client;

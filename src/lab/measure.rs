@@ -12,7 +12,8 @@ use quorate_model::finding::{Code, Finding};
 use quorate_model::observation::ResourceState;
 use quorate_model::plan::Proposal;
 use quorate_model::request::OperatorRequest;
-use quorate_model::view::{ClusterState, ClusterView, NodeView, Phase, Verdict};
+use quorate_model::state::{ClusterState, Phase, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_wire::Client;
 use serde::Serialize;
 

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{Approval, Plan, digest_of};
+use crate::digest::digest_of;
+use crate::plan::{Approval, Plan};
 use crate::{ClusterId, Digest, Epoch, Member, VoterSet};
 
 /// A command to an agent. Commands are idempotent.

@@ -139,14 +139,3 @@ pub struct Warning {
     pub topic: String,
     pub text: String,
 }
-
-impl crate::view::ClusterView {
-    /// The assessment of this plan, if it is the pending one.
-    pub fn costs(&self, plan: &Digest) -> Option<&Costs> {
-        self.assessment.as_ref()?.costs.as_ref().filter(|costs| costs.plan == *plan)
-    }
-
-    pub fn warnings(&self, plan: &Digest) -> &[Warning] {
-        self.costs(plan).map_or(&[], |costs| &costs.warnings)
-    }
-}

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::view::{ClusterState, ClusterView, Phase, Verdict};
+use crate::state::{ClusterState, Phase, Verdict};
+use crate::view::ClusterView;
 use crate::{ClusterId, NodeId};
 
 /// One cluster in a list.

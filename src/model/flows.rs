@@ -3,54 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
+use crate::Span;
 use crate::constraints::{Country, Resides};
 use crate::link::{Link, LinkStatus};
 use crate::readiness::Sender;
-use crate::residency::Violation;
+use crate::residency::{Flow, Violation};
+use crate::state::Verdict;
 use crate::topology::{Cluster, Policy};
-use crate::view::{ClusterView, Verdict};
-use crate::{NodeId, Span};
-
-/// A place that has the data, or its key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Flow {
-    /// `primary`, `standby`, `repository`, `link`, `receiver`, `key` or `policy`.
-    pub kind: String,
-    pub name: String,
-    pub region: Option<String>,
-    /// Of a repository's files, or of the connection that feeds a copy; `None` if it is not measured.
-    pub is_encrypted: Option<bool>,
-    /// The exceptions that allow it.
-    pub basis: Vec<String>,
-    pub violations: Vec<Violation>,
-    /// What a rule asks about, and quorate cannot see.
-    pub not_measured: BTreeSet<String>,
-}
-
-impl Flow {
-    pub fn new(
-        kind: &str,
-        name: impl ToString,
-        region: Option<&String>,
-        is_encrypted: Option<bool>,
-    ) -> Self {
-        Self {
-            kind: kind.into(),
-            name: name.to_string(),
-            region: region.cloned(),
-            is_encrypted,
-            ..Self::default()
-        }
-    }
-
-    fn violates(&mut self, class: &str, allowed: Vec<String>, problem: Option<String>) {
-        let node = NodeId::new(&self.name);
-        let region = self.region.clone().unwrap_or_default();
-        self.violations.push(Violation { node, region, class: class.into(), allowed, problem });
-    }
-}
+use crate::view::ClusterView;
 
 fn flow_name(link: &Link) -> String {
     format!("link {} to {}", link.name, link.peer)

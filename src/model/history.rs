@@ -270,7 +270,7 @@ pub struct Configuration {
     pub break_glass_roles: Vec<String>,
     /// Where the data is now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub flows: Vec<crate::flows::Flow>,
+    pub flows: Vec<crate::residency::Flow>,
     /// The ages of the keys and certificates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<crate::keys::KeyAge>,

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::approval::Authority;
 use crate::loss::{FenceRung, LossAssessment};
 use crate::plan::PlanKind;
-use crate::view::{ClusterState, Outcome, Times};
+use crate::state::ClusterState;
+use crate::view::{Outcome, Times};
 use crate::{ClusterId, Digest, NodeId, Span, WallTime};
 
 /// What an operator asks about an incident. An `id` is `inc-N`.

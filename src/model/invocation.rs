@@ -18,7 +18,7 @@ pub struct Invocation {
 
 impl Invocation {
     pub fn digest(&self) -> Digest {
-        crate::plan::digest_of(&("runbook command", self))
+        crate::digest::digest_of(&("runbook command", self))
     }
 
     /// Quoted only to show where each argument ends.

@@ -887,3 +887,19 @@ pub enum ArmedStage {
     /// Gave up; nothing was promoted.
     Abandoned,
 }
+
+/// The `n`th highest LSN among the members of `sync`; zero if fewer than `n` are connected.
+pub fn nth(
+    sync: &SyncSet,
+    standbys: &[StandbyFacts],
+    n: usize,
+    of: fn(&StandbyFacts) -> Lsn,
+) -> Lsn {
+    let mut reached: Vec<Lsn> = sync
+        .members
+        .iter()
+        .filter_map(|m| standbys.iter().filter(|s| s.node == m.node).map(of).min())
+        .collect();
+    reached.sort_unstable_by(|a, b| b.cmp(a));
+    n.checked_sub(1).and_then(|at| reached.get(at)).copied().unwrap_or_default()
+}

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::loss::LossAssessment;
 use crate::plan::{Candidate, Check, StepKind};
 use crate::share::Pattern;
-use crate::view::{Phase, Verdict};
+use crate::state::{Phase, Verdict};
 use crate::{Digest, NodeId, Span, WallTime};
 
 /// The cluster's expected behaviour, now and after a failure.

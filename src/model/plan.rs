@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::avoidable_loss::LossKind;
+use crate::digest::digest_of;
 use crate::link::{Diversion, Divert};
 use crate::loss::{FenceRung, LossAssessment};
 use crate::maintenance::Maintenance;
@@ -497,14 +498,6 @@ impl Plan {
             (!self.shares.is_empty()).then_some("the node that loses traffic")
         }
     }
-}
-
-/// SHA-256 of a value's canonical JSON: keys in the order of the type's fields, no spaces.
-pub fn digest_of(value: &impl Serialize) -> Digest {
-    // Model types serialise without failing: their map keys are strings and they hold no foreign
-    // types.
-    let json = serde_json::to_vec(value).unwrap_or_default();
-    Digest::new(hex::encode(Sha256::digest(json)))
 }
 
 /// One step of a plan.

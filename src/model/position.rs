@@ -6,9 +6,6 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::SyncSet;
-use crate::observation::StandbyFacts;
-
 /// A byte position in the write-ahead log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -118,22 +115,6 @@ impl TimelineHistory {
         }
         Self { timeline, left }
     }
-}
-
-/// The `n`th highest LSN among the members of `sync`; zero if fewer than `n` are connected.
-pub fn nth(
-    sync: &SyncSet,
-    standbys: &[StandbyFacts],
-    n: usize,
-    of: fn(&StandbyFacts) -> Lsn,
-) -> Lsn {
-    let mut reached: Vec<Lsn> = sync
-        .members
-        .iter()
-        .filter_map(|m| standbys.iter().filter(|s| s.node == m.node).map(of).min())
-        .collect();
-    reached.sort_unstable_by(|a, b| b.cmp(a));
-    n.checked_sub(1).and_then(|at| reached.get(at)).copied().unwrap_or_default()
 }
 
 #[cfg(test)]

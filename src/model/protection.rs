@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::topology::{Cluster, Node};
-use crate::{NodeId, Span, SyncSet};
+use crate::Span;
+use crate::topology::Node;
 
 /// The version of the agents' protocol. A peer of 0.16.2 turns features off below this one.
 pub const PROTOCOL: u32 = 6;
@@ -92,21 +92,5 @@ impl Protection {
             Fallback::Local => self.across != Domain::Node && standbys > 0,
             Fallback::None => false,
         }
-    }
-}
-
-impl Cluster {
-    /// The other data nodes in the domain of `node` that `synchronous_across` names.
-    pub fn neighbours(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
-        let across = self.protection.across;
-        let own = self.node(node).map(|node| across.of(node));
-        let near = move |other: &&Node| other.node_id != *node && Some(across.of(other)) == own;
-        self.voting_data_nodes().filter(near).map(|other| &other.node_id)
-    }
-
-    /// Whether `set` could acknowledge a commit of `primary` without a standby outside its domain.
-    pub fn is_local(&self, primary: &NodeId, set: &SyncSet) -> bool {
-        let is_member = |node: &&NodeId| set.members.iter().any(|member| member.node == **node);
-        self.neighbours(primary).filter(is_member).count() >= set.k
     }
 }

@@ -1,5 +1,7 @@
 //! Where a cluster's data is copied to, and whether its data classes allow that.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::constraints::{Resides, TransferException};
@@ -106,5 +108,44 @@ impl std::fmt::Display for Transfer {
             write!(f, "; {class} under {}, until {}", basis.trim_end(), until.rfc3339())?;
         }
         self.allowed.iter().try_for_each(|class| write!(f, "; {class} is allowed there"))
+    }
+}
+
+/// A place that has the data, or its key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flow {
+    /// `primary`, `standby`, `repository`, `link`, `receiver`, `key` or `policy`.
+    pub kind: String,
+    pub name: String,
+    pub region: Option<String>,
+    /// Of a repository's files, or of the connection that feeds a copy; `None` if it is not measured.
+    pub is_encrypted: Option<bool>,
+    /// The exceptions that allow it.
+    pub basis: Vec<String>,
+    pub violations: Vec<Violation>,
+    /// What a rule asks about, and quorate cannot see.
+    pub not_measured: BTreeSet<String>,
+}
+
+impl Flow {
+    pub fn new(
+        kind: &str,
+        name: impl ToString,
+        region: Option<&String>,
+        is_encrypted: Option<bool>,
+    ) -> Self {
+        Self {
+            kind: kind.into(),
+            name: name.to_string(),
+            region: region.cloned(),
+            is_encrypted,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn violates(&mut self, class: &str, allowed: Vec<String>, problem: Option<String>) {
+        let node = NodeId::new(&self.name);
+        let region = self.region.clone().unwrap_or_default();
+        self.violations.push(Violation { node, region, class: class.into(), allowed, problem });
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::{Approval, digest_of};
-use crate::view::ClusterView;
+use crate::digest::digest_of;
+use crate::plan::Approval;
 use crate::{ClusterId, Digest, WallTime};
 
 /// The files of a revision. None of them holds a secret.
@@ -97,41 +97,4 @@ pub struct RevisionState {
     /// How many certificates it refuses as revoked; `None` before 0.14.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked: Option<usize>,
-}
-
-/// The newest revision, and the name and a line for each host that has opted in and was last seen with another.
-pub fn standing(
-    plane: Option<&RevisionState>,
-    view: &ClusterView,
-) -> Option<(u64, Vec<(String, String)>)> {
-    let agents = view
-        .nodes
-        .iter()
-        .filter_map(|node| Some((node.node.as_str(), node.report.as_ref()?.revision.as_ref()?)));
-    let all = Vec::from_iter(plane.map(|own| ("plane", own)).into_iter().chain(agents));
-    let newest = all
-        .iter()
-        .rev()
-        .map(|(_, state)| state)
-        .max_by_key(|state| state.number)
-        .filter(|state| state.number > 0)?;
-    let others = all
-        .iter()
-        .filter(|(_, own)| own.digest != newest.digest || own.problem.is_some())
-        .map(|(host, own)| {
-            let name = if *host == "plane" { "the plane" } else { host };
-            let (number, why) = (
-                own.number,
-                own.problem.as_ref().map(|why| format!(": {why}")).unwrap_or_default(),
-            );
-            let line = match (own.digest == newest.digest, number == newest.number) {
-                (true, _) => format!("{name} runs only a part of revision {number}{why}"),
-                (false, true) => format!("{name} runs a different revision {number}{why}"),
-                (false, false) => {
-                    format!("{name} runs revision {number}, not {}{why}", newest.number)
-                }
-            };
-            ((*host).to_owned(), line)
-        });
-    Some((newest.number, others.collect()))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::WallTime;
-use crate::plan::digest_of;
+use crate::digest::digest_of;
 use crate::text::counted;
 
 /// What the members of a group have in common.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::loss::LossAssessment;
-use crate::view::{ClusterView, Maker, Verdict};
+use crate::state::Verdict;
 use crate::{Digest, NodeId, Position, Span};
 
 /// The tool that runs a cluster.
@@ -71,23 +71,6 @@ impl Tool {
     /// Whether quorate can ask it for a switchover.
     pub fn switches_over(self) -> bool {
         !matches!(self, Self::RedisCluster | Self::Postgres)
-    }
-}
-
-impl ClusterView {
-    /// Whether all that is known comes from SQL.
-    pub fn is_only_queried(&self) -> bool {
-        self.supervisor.as_ref().is_some_and(|by| by.tool == Tool::Postgres)
-    }
-
-    /// Whether `quorate attach` made it.
-    pub fn is_attached(&self) -> bool {
-        self.supervisor.is_some() && matches!(self.source, Maker::Text(_))
-    }
-
-    /// Whether that command has a login to the servers, without which it would not know their slots.
-    pub fn has_own_login(&self) -> bool {
-        self.is_attached() && self.answer(crate::finding::Part::Slots).is_some()
     }
 }
 

@@ -8,7 +8,7 @@ use crate::avoidable_loss::UnloggedPolicy;
 use crate::logical::SlotPolicy;
 use crate::protection::Protection;
 use crate::share::{ConflictPolicy, Pattern, Shares};
-use crate::{ClusterId, DatabaseKind, Epoch, NodeId, Span};
+use crate::{ClusterId, DatabaseKind, Epoch, NodeId, Span, SyncSet};
 
 /// A node's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -528,4 +528,46 @@ pub struct Unsynchronised {
     /// Databases that may weaken `synchronous_commit` with `ALTER DATABASE`. Default: none.
     #[serde(default)]
     pub databases: Vec<String>,
+}
+
+impl Cluster {
+    /// Why some clients would stay behind, or reach a database that is not linked.
+    pub fn undivertible_route(&self) -> Option<String> {
+        let is_linked = |name: &str, settings: &str| {
+            let named = settings.split_whitespace().find_map(|pair| pair.strip_prefix("dbname="));
+            self.active_active()
+                .any(|link| link.database == named.unwrap_or(name).trim_matches('\''))
+        };
+        let unfit = self.routes.iter().find_map(|route| {
+            let Some(pooler) = route.pooler() else {
+                return Some(format!(
+                    "route {} is not a PgBouncer, so it cannot be diverted",
+                    route.name
+                ));
+            };
+            let (name, _) =
+                pooler.databases.iter().find(|(name, settings)| !is_linked(name, settings))?;
+            Some(format!(
+                "route {} serves the database {name}, which has no active-active link",
+                route.name
+            ))
+        });
+        unfit.or(self.routes.is_empty().then(|| "the cluster has no PgBouncer route".into()))
+    }
+}
+
+impl Cluster {
+    /// The other data nodes in the domain of `node` that `synchronous_across` names.
+    pub fn neighbours(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        let across = self.protection.across;
+        let own = self.node(node).map(|node| across.of(node));
+        let near = move |other: &&Node| other.node_id != *node && Some(across.of(other)) == own;
+        self.voting_data_nodes().filter(near).map(|other| &other.node_id)
+    }
+
+    /// Whether `set` could acknowledge a commit of `primary` without a standby outside its domain.
+    pub fn is_local(&self, primary: &NodeId, set: &SyncSet) -> bool {
+        let is_member = |node: &&NodeId| set.members.iter().any(|member| member.node == **node);
+        self.neighbours(primary).filter(is_member).count() >= set.k
+    }
 }

@@ -2,6 +2,7 @@
 //! speed once it is promoted. It never affects eligibility or health.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -183,3 +184,6 @@ impl Plan {
         if self.is_warming(kind, node) { "warm" } else { kind.word() }
     }
 }
+
+/// How long a primary may take for its list.
+pub const LISTING_MAX: Duration = Duration::from_secs(30);

@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Span;
-use crate::view::ClusterView;
 
 /// What became of a primary's test writes, which commit as a client's do. Its times are ages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,22 +78,5 @@ impl Writes {
             Self::No => "Applications cannot write",
             Self::Unknown => "Unknown whether applications can write",
         }
-    }
-}
-
-impl ClusterView {
-    /// Whether applications can write, through the routes if the cluster has any.
-    pub fn writes(&self) -> Writes {
-        self.assessment.as_ref().map_or(Writes::Unknown, |found| found.writes)
-    }
-
-    /// Whether a client that connects directly can write.
-    pub fn database_writes(&self) -> Writes {
-        self.assessment.as_ref().map_or(Writes::Unknown, |found| found.database_writes)
-    }
-
-    /// Whether the database accepts writes, but no application reaches it.
-    pub fn is_unrouted(&self) -> bool {
-        self.writes() == Writes::No && self.database_writes().is_possible()
     }
 }

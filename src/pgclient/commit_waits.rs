@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::observation::{Blocked, StandbyFacts};
-use quorate_model::position::nth;
+use quorate_model::observation::{Blocked, StandbyFacts, nth};
 use quorate_model::{Lsn, NodeId, Span, SyncSet, Timestamp};
 
 use crate::sql::PrimaryPoll;

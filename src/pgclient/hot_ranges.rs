@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use quorate_config::agent::PostgresConfig;
-use quorate_model::warming::{HotRange, HotRanges, RANGE_BYTES_MAX, RANGES_MAX};
-use quorate_wire::warming::LISTING_MAX;
+use quorate_model::warming::{HotRange, HotRanges, LISTING_MAX, RANGE_BYTES_MAX, RANGES_MAX};
 
 use crate::activity::failure;
 use crate::session::Session;

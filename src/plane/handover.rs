@@ -1,7 +1,8 @@
 //! When a leader on the primary's host lets another plane lead, so that one failure does not take both. No I/O.
 
+use quorate_model::state::Phase;
 use quorate_model::topology::Cluster;
-use quorate_model::view::{ClusterView, Phase};
+use quorate_model::view::ClusterView;
 use quorate_model::{Epoch, Span, Timestamp};
 
 /// The wait before each handover in one epoch. If the lead comes back, the other planes may be unable to work.

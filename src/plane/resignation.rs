@@ -3,7 +3,8 @@
 //! It cannot tell whether the fault is its own or the agents'. So each resignation that does not help
 //! doubles the wait for the next.
 
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::{Span, Timestamp};
 
 /// A node counts as reachable if it has reported within this time.

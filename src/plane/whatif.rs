@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_model::outlook::{ForecastView, Rehearsed};
-use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_os as os;
 use quorate_sim::forecast::{self, Sample};
 use quorate_sim::{WarmCluster, whatif};

@@ -5,7 +5,8 @@ use quorate_model::event::objects::{ObjectChange, ObjectKind};
 use quorate_model::event::{EventFacts, ServerChange};
 use quorate_model::finding::{Code, Finding, Part};
 use quorate_model::record::Record;
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::state::Maker;
+use quorate_model::view::ClusterView;
 use quorate_model::{NodeId, Span, WallTime};
 
 use crate::events;

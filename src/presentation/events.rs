@@ -6,8 +6,8 @@ use quorate_model::finding::Code;
 use quorate_model::observation::Found;
 use quorate_model::plan::Plan;
 use quorate_model::record::{Record, RecordKind};
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::text::counted;
-use quorate_model::view::{ClusterState, Verdict};
 use quorate_model::wording::joined;
 use quorate_model::{Span, WallTime, rules};
 use serde::Deserialize;
@@ -17,7 +17,7 @@ use crate::{Ink, number};
 
 /// Whether a record only repeats, leads up to or follows from what a notable one says.
 pub fn is_routine(record: &Record) -> bool {
-    use ClusterState::{Critical, Unknown};
+    use quorate_model::state::ClusterState::{Critical, Unknown};
     if matches!(record.kind(), RecordKind::Command | RecordKind::Step | RecordKind::Phase) {
         return true;
     }

@@ -7,7 +7,8 @@ use crate::next_step::{self, User};
 pub use crate::role_change::changed_without_plan;
 pub use crate::role_change::{cost, moved};
 use quorate_model::Span;
-use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::{ClusterView, NodeView};
 
 use crate::text::{Ink, Sentence};
 

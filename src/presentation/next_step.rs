@@ -12,7 +12,8 @@ use quorate_model::recovery::{Act, Ground, RecoveryOption};
 use quorate_model::remedy::{Intervention, Offered};
 use quorate_model::runbook::{Awaits, RunbookRun, RunbookStep, StepType};
 use quorate_model::sessions::{Doing, Owner};
-use quorate_model::view::{ClusterState, ClusterView, Maker, Phase, RunView};
+use quorate_model::state::{ClusterState, Maker, Phase};
+use quorate_model::view::{ClusterView, RunView};
 use quorate_model::{NodeId, Span};
 
 use crate::answers::sentence;

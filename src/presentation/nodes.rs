@@ -1,8 +1,9 @@
 //! The cells of the node table, shared by the console and `quorate status` so that they agree.
 
 use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Server, Tool};
-use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::{DatabaseKind, Lsn, Position, Span};
 
 use crate::votes::is_fresh;

@@ -1,7 +1,8 @@
 //! The progress of a role change as a row of phases: done, current, upcoming or skipped.
 
 use quorate_model::plan::StepKind;
-use quorate_model::view::{ClusterView, Phase, StepState};
+use quorate_model::state::Phase;
+use quorate_model::view::{ClusterView, StepState};
 
 /// How a phase is drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use quorate_model::readiness::{ArchiveFails, Held, Slot};
 use quorate_model::reason::{
     LastLease, LastWrites, NodeReason, NodeWarning, Problem, StateReason, Unaccounted,
 };
-use quorate_model::view::{Drained, Verdict};
+use quorate_model::state::{Drained, Verdict};
 use quorate_model::{DataFault, Epoch, NodeId, Span, WallTime};
 
 use crate::text::{Ink, Sentence, line_of};

@@ -7,8 +7,9 @@ use quorate_model::outlook::Next;
 use quorate_model::plan::{Plan, PlanKind, StepKind};
 use quorate_model::reason::StateReason;
 use quorate_model::record::RecordKind;
+use quorate_model::state::{ClusterState, Phase};
 use quorate_model::view::{
-    AtDeadline, ClusterState, ClusterView, NodeView, Outcome, Phase, RunView, StepState, StepView,
+    AtDeadline, ClusterView, NodeView, Outcome, RunView, StepState, StepView,
 };
 use quorate_model::{NodeId, Span, WallTime};
 
@@ -126,7 +127,7 @@ fn by_whom(run: &RunView) -> String {
 pub(crate) fn next(view: &ClusterView, since: Span) -> Sentence {
     if view.failover_unavailable.is_some() {
         return Sentence::text(match view.source {
-            quorate_model::view::Maker::Plane => {
+            quorate_model::state::Maker::Plane => {
                 "no failover until the control plane can write to etcd again"
             }
             _ => "no failover until a control plane leads again",

@@ -5,7 +5,8 @@ use quorate_health::Assessed as _;
 use quorate_model::incident::Incident;
 use quorate_model::plan::PlanKind;
 use quorate_model::size::Size;
-use quorate_model::view::{ClusterState, ClusterView, Owner, Phase};
+use quorate_model::state::{ClusterState, Phase};
+use quorate_model::view::{ClusterView, Owner};
 use quorate_model::writes::Writes;
 use quorate_model::{ClusterId, NodeId, Span};
 

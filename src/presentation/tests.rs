@@ -5,7 +5,8 @@ use quorate_model::outlook::{Answer, Count, Death, Gain, IfDied, Next, Outlook, 
 use quorate_model::plan::{Check, PlanKind, Proposal, StepKind};
 use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, RecoveryOption};
 use quorate_model::share::Pattern;
-use quorate_model::view::{AtDeadline, Phase, PhaseView, Verdict};
+use quorate_model::state::{Phase, Verdict};
+use quorate_model::view::{AtDeadline, PhaseView};
 use quorate_model::{Digest, Member, NodeId, Span, WallTime};
 
 use super::text::{Ink, Sentence, line_of, wrap_words};

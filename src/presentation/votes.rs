@@ -1,7 +1,8 @@
 //! Counts the voters that grant the primary's lease, have voted in the next epoch, or are
 //! reachable.
 
-use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::{Epoch, Span};
 
 /// A report older than this no longer counts as current.
@@ -59,10 +60,10 @@ pub(super) fn bound_for(view: &ClusterView, epoch: Epoch, since: Span) -> Option
 
 /// Whether the plane reaches too few voters for any node to be primary.
 pub(crate) fn lacks_quorum(view: &ClusterView) -> bool {
-    view.source == quorate_model::view::Maker::Plane
+    view.source == quorate_model::state::Maker::Plane
         && view.supervisor.is_none()
         && view.last_primary.is_some()
-        && view.engine_state() != quorate_model::view::ClusterState::Healthy
+        && view.engine_state() != quorate_model::state::ClusterState::Healthy
         // During a claim, the votes are still arriving.
 && matches!(votes(view, Span::ZERO), (count, word) if count < view.quorum && word != "voted")
 }

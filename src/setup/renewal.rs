@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_model::plan::digest_of;
+use quorate_model::digest::digest_of;
 use quorate_model::seal::Seal;
 use quorate_wire::certificates::{KeyRequest, Purpose};
 use quorate_wire::signing::Authorities;

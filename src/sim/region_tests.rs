@@ -11,7 +11,7 @@ use quorate_model::message::Message;
 use quorate_model::protection::Domain;
 use quorate_model::request::OperatorRequest;
 use quorate_model::resilience::{DomainLoss, Hint, Lost, Place, Places, Returns};
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 
 use crate::chaos::regions::{self, cluster};
 use crate::testing::{POLICY, warm_cluster};

@@ -5,8 +5,9 @@ use quorate_model::constraints::{Promotion, PromotionRule};
 use quorate_model::outlook::Rehearsed;
 use quorate_model::plan::{Plan, PlanKind, Proposal};
 use quorate_model::request::OperatorRequest;
+use quorate_model::state::Verdict;
 use quorate_model::topology::{Cluster, DeclaredStatus, Policy, Role, Strategy};
-use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::{NodeId, Span, WallTime};
 
 use crate::forecast::{self, Sample};

@@ -2,8 +2,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Attempt, Observation, Server};
-use quorate_model::view::Verdict;
 use quorate_model::{Lsn, NodeId, Position};
 use quorate_os as os;
 use secrecy::ExposeSecret as _;

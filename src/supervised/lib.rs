@@ -27,9 +27,9 @@ use quorate_config::secret::Secret;
 use quorate_model::NodeId;
 use quorate_model::plan::Plan;
 use quorate_model::queried::QueriedServers;
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Attempt, Observation, Server, Setting, Supervisor, Tool};
 use quorate_model::topology::Cluster;
-use quorate_model::view::Verdict;
 use secrecy::SecretString;
 
 /// How often a cluster is polled.

@@ -10,9 +10,10 @@ use quorate_health::{History, Sources, Trends};
 use quorate_model::plan::{Plan, Proposal};
 use quorate_model::record::{ChainedRecord, Record};
 use quorate_model::request::OperatorRequest;
+use quorate_model::state::Maker;
 use quorate_model::supervised::{Attempt, Event, Observation, Supervisor, Tool};
 use quorate_model::topology::{Cluster, Node};
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::view::ClusterView;
 use quorate_model::{ClusterId, DatabaseKind, Span, Timestamp, WallTime, rules};
 use quorate_os as os;
 

@@ -3,8 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Attempt, Observation, Server};
-use quorate_model::view::Verdict;
 use quorate_model::{Lsn, NodeId, Position};
 use quorate_os as os;
 use reqwest::StatusCode;

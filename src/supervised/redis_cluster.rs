@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Observation, Server, Slots, Supervisor};
-use quorate_model::view::Verdict;
 use quorate_model::wording::joined;
 use quorate_model::{Lsn, NodeId, Position};
 use quorate_wire::redis::{ClientTls, Connection, Error, Info, Login};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Observation, Server, Setting, Supervisor};
-use quorate_model::view::Verdict;
 use quorate_model::{Lsn, NodeId, Position};
 use quorate_wire::redis::{ClientTls, Connection, Error, Info, Login};
 

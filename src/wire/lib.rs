@@ -43,7 +43,6 @@ pub use heartbeats::ReportEncoder;
 pub use leader::NotLeading;
 
 /// The code that `build.rs` generates from `quorate.proto`.
-#[allow(missing_docs, reason = "generated")]
 #[allow(clippy::all, clippy::pedantic, reason = "generated")]
 pub mod proto {
     tonic::include_proto!("quorate.v1");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::warming::HotRanges;
+use quorate_model::warming::{HotRanges, LISTING_MAX};
 
 use crate::Client;
 
@@ -10,8 +10,6 @@ use crate::Client;
 pub const REQUEST: &str = "warming";
 /// A call to the primary's agent. The request is empty.
 pub const HOT_RANGES: &str = "hot-ranges";
-/// How long a primary may take for its list.
-pub const LISTING_MAX: Duration = Duration::from_secs(30);
 
 impl Client {
     pub async fn hot_ranges(&self) -> Result<HotRanges, String> {

@@ -1,11 +1,6 @@
 //! `cargo bench`: the cost of one decision.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    missing_docs,
-    reason = "a benchmark that fails has no result"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark that fails has no result")]
 
 use divan::{AllocProfiler, Bencher, black_box};
 use quorate_engine::evidence::detector::Detector;

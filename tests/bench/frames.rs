@@ -1,12 +1,7 @@
 //! `cargo bench --bench frames`: the cost of a console frame, and the latency from a key press to
 //! its frame. Reports percentiles, excluding the terminal's own rendering time.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    missing_docs,
-    reason = "a benchmark that fails has no result"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark that fails has no result")]
 
 #[path = "fixture.rs"]
 mod fixture;

@@ -11,7 +11,8 @@ use quorate_lab::{Lab, Options, What, measure};
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::rules;
 use quorate_model::runbook::{RunbookRequest, RunbookRun, StepInput};
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_os as os;
 use quorate_wire::Client;
 

@@ -1,12 +1,7 @@
 //! `cargo bench --bench simulator`: the cost of one simulation run. Allocations are not counted,
 //! because counting would take a third of the time.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    missing_docs,
-    reason = "a benchmark that fails has no result"
-)]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a benchmark that fails has no result")]
 
 use std::path::Path;
 

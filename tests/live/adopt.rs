@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_lab::{Options, What};
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 
 use crate::harness::{Cluster, NODES, comes_true, nothing_lost, quick};
 

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use quorate_lab::Options;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, Killed, Terminal, as_user, comes_true, free_port, programs, quick};

@@ -2,7 +2,7 @@
 
 use quorate_lab::What;
 use quorate_model::loss::LossAssessment;
-use quorate_model::view::Phase;
+use quorate_model::state::Phase;
 
 use crate::harness::{Cluster, comes_true, durability_warning, quick};
 

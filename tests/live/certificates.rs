@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use quorate_model::Span;
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use crate::harness::{Cluster, comes_true, quick};

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use quorate_lab::{Options, What};
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use serde_json::Value;
 
 use crate::harness::{Cluster, Killed, NODES, comes_true, quick};

@@ -5,7 +5,7 @@ use quorate_lab::measure::Event;
 use quorate_lab::{Engine, Options};
 use quorate_model::DatabaseKind;
 use quorate_model::loss::LossAssessment;
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_os as os;
 use rustix::process::Signal;
 

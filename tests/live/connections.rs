@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::state::{ClusterState, Verdict};
+use quorate_model::view::ClusterView;
 use quorate_os as os;
 use rustix::process::Signal;
 

@@ -89,7 +89,7 @@ fn another_clusters_data_is_neither_deleted_nor_promoted() {
     cluster.lab().kill("node-1", What::Host).unwrap();
     let view = cluster.until("the primary is known to have failed", 30, |v| {
         v.nodes.iter().any(|n| {
-            n.node.as_str() == "node-1" && n.verdict == quorate_model::view::Verdict::Failed
+            n.node.as_str() == "node-1" && n.verdict == quorate_model::state::Verdict::Failed
         })
     });
     assert_ne!(primary(&view), "node-3");
@@ -683,7 +683,7 @@ fn a_copy_that_accepts_writes_elsewhere_is_reported_and_left_running() {
     let line = format!("-p {port} -c unix_socket_directories={data}");
     cluster.postgres("pg_ctl", &["-D", &data, "-l", &log, "-o", &line, "-w", "start"]);
     let seen = cluster.until("the copy", 30, |v| {
-        v.state == quorate_model::view::ClusterState::Critical
+        v.state == quorate_model::state::ClusterState::Critical
             && cluster.why_of(v, node).contains("accepts writes on a copy")
     });
     assert!(cluster.why_of(&seen, node).contains(&format!("port {port}")));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_lab::{Options, What, measure};
 use quorate_model::recovery::Act;
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use quorate_os as os;
 use rustix::process::Signal;
 

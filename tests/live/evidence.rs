@@ -45,7 +45,7 @@ fn a_truncated_or_rechained_store_is_detected_until_the_loss_is_accepted() {
             cluster.lab().start_plane().unwrap();
             cluster.until("the alarm", 60, |view| {
                 view.chain.is_broken()
-                    && view.engine_state() == quorate_model::view::ClusterState::Healthy
+                    && view.engine_state() == quorate_model::state::ClusterState::Healthy
             });
             assert_eq!(cluster.quorate(&["audit", "verify"]).0, 5);
             assert_eq!(cluster.quorate(&["status", "--check"]).0, 6);

@@ -5,7 +5,8 @@ use std::process::{Child, Command, Stdio};
 
 use quorate_lab::{Options, What};
 use quorate_model::plan::StepKind;
-use quorate_model::view::{StepState, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::StepState;
 
 use crate::harness::{Cluster, Load, NODES, comes_true, edit, fetch_postgres, on_disk, quick};
 

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::process::Command;
 
 use quorate_lab::{Engine, Options};
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Terminal, comes_true, nothing_lost, quick};

@@ -7,7 +7,8 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use quorate_lab::measure::Event;
 use quorate_lab::{Engine, Options, What};
 use quorate_model::loss::{FenceRung, LossAssessment};
-use quorate_model::view::{ClusterState, ClusterView, Outcome, Phase};
+use quorate_model::state::{ClusterState, Phase};
+use quorate_model::view::{ClusterView, Outcome};
 use quorate_setup::authority::Usage;
 use quorate_setup::{Authority, FileSet};
 use quorate_wire::redis::{ClientTls, Connection, Error, Login};
@@ -298,7 +299,7 @@ fn postgresql_and_redis_change_roles_together_or_postgresql_serves_alone() {
     let other =
         NODES.into_iter().find(|node| ![lost.as_str(), primary.as_str()].contains(node)).unwrap();
     let is_ready = |view: &ClusterView| {
-        view.nodes.iter().all(|node| node.verdict == quorate_model::view::Verdict::Healthy)
+        view.nodes.iter().all(|node| node.verdict == quorate_model::state::Verdict::Healthy)
     };
     cluster.until("three healthy PostgreSQL servers", 90, is_ready);
     cluster.runs(&[

@@ -3,7 +3,8 @@
 use quorate_lab::{Engine, Options, What, measure};
 use quorate_model::loss::LossAssessment;
 use quorate_model::resilience::Hint;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use serde_json::Value;
 
 use crate::harness::{Cluster, comes_true, nothing_lost, quick, short_lease};

@@ -1,7 +1,7 @@
 //! Revisions of the shared files, on running planes and agents.
 
 use quorate_lab::{Options, What};
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use serde_json::Value;
 
 use crate::harness::{Cluster, comes_true, quick};

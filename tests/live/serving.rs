@@ -6,7 +6,8 @@ use quorate_lab::measure::{Event, is_steady};
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::plan::Proposal;
 use quorate_model::request::OperatorRequest;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
 

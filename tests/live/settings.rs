@@ -6,7 +6,8 @@ use quorate_lab::What;
 use quorate_lab::measure::Event;
 use quorate_model::loss::LossAssessment;
 use quorate_model::observation::NodeReport;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use tokio_postgres::NoTls;
 
 use crate::harness::{Cluster, durability_warning, nothing_lost, quick};
@@ -234,7 +235,7 @@ fn a_failover_under_a_durability_warning_never_claims_zero_loss() {
         .unwrap();
     cluster.lab().kill(&primary, What::Host).unwrap();
     let seen = cluster.until("a failover, or its refusal", 60, |v| {
-        v.state == quorate_model::view::ClusterState::Critical
+        v.state == quorate_model::state::ClusterState::Critical
             || v.primary.as_ref().is_some_and(|p| p.as_str() != primary)
     });
     // Once its last report is stale, no node is shown as primary.

@@ -2,7 +2,8 @@
 
 use quorate_lab::measure::{Event, is_steady};
 use quorate_lab::{Options, What};
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_os as os;
 
 use crate::harness::{Cluster, NODES, nothing_lost, quick};
@@ -87,7 +88,7 @@ fn unusual_names_encodings_and_slots_survive_a_clone_and_role_changes() {
     let is_back = |view: &quorate_model::view::ClusterView| {
         let mut view = view.clone();
         if view.why.starts_with("postgresql.wal_level differs") {
-            view.state = quorate_model::view::ClusterState::Healthy;
+            view.state = quorate_model::state::ClusterState::Healthy;
         }
         is_steady(&view) && eligible(&view).len() == 2
     };

@@ -5,7 +5,7 @@ use quorate_lab::What;
 use quorate_lab::measure::Event;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::loss::LossAssessment;
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use quorate_model::wording::PartName;
 use quorate_pgdata::settings::{Kind, READ_ONLY, Setting, Want};
 

@@ -4,7 +4,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use quorate_lab::{Options, What};
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use rustix::process::Signal;
 
 use crate::harness::{Cluster, as_user, comes_true, quick};

@@ -3,7 +3,8 @@
 use quorate_lab::What;
 use quorate_model::Span;
 use quorate_model::observation::NodeReport;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, FailingDisk, SmallDisk, comes_true, nothing_lost, quick};
 

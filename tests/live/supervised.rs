@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use quorate_lab::{Engine, Options, What};
 use quorate_model::runbook::{Awaits, RunState};
-use quorate_model::view::{ClusterState, ClusterView, Outcome};
+use quorate_model::state::ClusterState;
+use quorate_model::view::{ClusterView, Outcome};
 
 use crate::harness::{Cluster, Killed, NODES, Terminal, free_port, nothing_lost, quick};
 use crate::redis::Python;

@@ -8,7 +8,8 @@ use std::process::Command;
 use quorate_model::probe::ProbeState;
 use quorate_model::rollout::RolloutState;
 use quorate_model::route::RouteState;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 
 use crate::harness::{Cluster, Killed, NODES, edit, free_port, short_lease};
 

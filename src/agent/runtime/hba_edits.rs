@@ -11,7 +11,7 @@ use bstr::BString;
 use futures_util::future::join_all;
 use quorate_config::agent::PostgresConfig;
 use quorate_config::{AgentConfig, hba, hba_edits};
-use quorate_model::plan::digest_of;
+use quorate_model::digest::digest_of;
 use quorate_model::{Digest, NodeId, Span, Timestamp};
 use quorate_os as os;
 use quorate_pgclient::session::Session;

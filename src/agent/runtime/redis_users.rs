@@ -9,7 +9,7 @@ use quorate_config::redis::RedisConfig;
 use quorate_config::redis_user_edits::Edits;
 use quorate_fencing::managed_server::has_ever_run;
 use quorate_model::Digest;
-use quorate_model::plan::digest_of;
+use quorate_model::digest::digest_of;
 use quorate_os as os;
 use quorate_redis::login;
 use quorate_wire::access_rules::REDIS_KIND;

@@ -2,7 +2,8 @@
 //! it has only the cards, in full.
 
 use quorate_model::DatabaseKind;
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::state::Maker;
+use quorate_model::view::ClusterView;
 use quorate_presentation::next_step::{self, NextStep, Target};
 use quorate_presentation::write_path::Kind;
 use quorate_presentation::{Ink, SPARE, Sentence, number};

@@ -46,7 +46,7 @@ pub(super) fn of_plane<'a, T>(
     view: &ClusterView,
     entries: &'a [T],
 ) -> Result<&'a [T], &'static str> {
-    (view.source == quorate_model::view::Maker::Plane)
+    (view.source == quorate_model::state::Maker::Plane)
         .then_some(entries)
         .ok_or("Unknown: no control plane is reachable.")
 }

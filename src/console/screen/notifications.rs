@@ -1,8 +1,9 @@
 //! The Notifications screen: each channel's state, and the deliveries that failed.
 
 use quorate_model::notification::{ChannelState, ChannelStatus};
+use quorate_model::state::Maker;
 use quorate_model::text::counted;
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::view::ClusterView;
 use quorate_presentation::headline::{Line, Mark};
 use quorate_presentation::{Ink, Sentence, channels};
 

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use quorate_access::permissions::Permissions;
 use quorate_model::incident::Incident;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_model::writes::Writes;
 use quorate_model::{Span, WallTime};
 use quorate_presentation::next_step::{self, User};
@@ -319,7 +320,7 @@ fn caption(
     shown: Option<&Incident>,
     width: usize,
 ) -> String {
-    let has_plane = !matches!(view.source, quorate_model::view::Maker::Agent(_));
+    let has_plane = !matches!(view.source, quorate_model::state::Maker::Agent(_));
     let none = if has_plane { "no open incident" } else { "incidents are unknown without a plane" };
     // While it lasts, CAUSE says the same.
     let title = |i: &Incident| {

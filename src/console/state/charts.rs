@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use quorate_model::charts::{STEP_MS, Samples, Window};
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::state::Maker;
+use quorate_model::view::ClusterView;
 use quorate_model::{ClusterId, Span, WallTime};
 
 use crate::model::{Model, Screen};

@@ -2,7 +2,7 @@
 //! shown.
 
 use quorate_model::Member;
-use quorate_model::view::Maker;
+use quorate_model::state::Maker;
 
 use crate::event::Link;
 use crate::input::confirm::STALE;

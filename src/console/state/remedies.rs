@@ -1,7 +1,8 @@
 //! Follows a remedy from its form to the end of its problem, so that the card can say whether it worked.
 
 use quorate_model::finding::{Answer, Finding};
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::state::Maker;
+use quorate_model::view::ClusterView;
 use quorate_model::{ClusterId, Span, WallTime};
 
 use crate::event::Command;

@@ -2,7 +2,7 @@
 
 use quorate_messages::CallReply;
 use quorate_model::Span;
-use quorate_model::view::{ClusterState, Verdict};
+use quorate_model::state::{ClusterState, Verdict};
 use unicode_width::UnicodeWidthStr as _;
 
 use super::*;

@@ -5,7 +5,7 @@ use quorate_model::drill::{DrillInput, DrillProgress};
 use quorate_model::history::{History, Newest, Overview};
 use quorate_model::incident::{Incident, IncidentRecords, IncidentRequest, IncidentStatus, Outage};
 use quorate_model::record::ChainVerdict;
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 
 use super::*;
 use crate::event::{Found, Reading};

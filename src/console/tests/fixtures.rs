@@ -12,10 +12,11 @@ use quorate_model::plan::{Candidate, Check, Plan, PlanKind, Proposal, Step, Step
 use quorate_model::reason::{LastLease, NodeReason, Problem, StateReason};
 use quorate_model::record::{ChainVerdict, ChainedRecord, Record};
 use quorate_model::recovery::{Act, Brings, Ground, Keeps, RecoveryOption};
+use quorate_model::state::{ClusterState, Maker, Phase, Verdict};
 use quorate_model::topology::{Role, Strategy};
 use quorate_model::view::{
-    AtDeadline, ClusterState, ClusterView, HealthPart, HealthView, LayerView, Maker, NodeView,
-    Outcome, Owner, Phase, PhaseView, RunView, StepState, StepView, Verdict,
+    AtDeadline, ClusterView, HealthPart, HealthView, LayerView, NodeView, Outcome, Owner,
+    PhaseView, RunView, StepState, StepView,
 };
 use quorate_model::{
     Digest, Epoch, Lsn, Member, NodeId, Position, Span, SyncSet, Timestamp, WallTime,

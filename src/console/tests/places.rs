@@ -285,8 +285,8 @@ fn events_of_nodes_that_are_named_by_address_are_not_folded() {
 #[test]
 fn a_dead_member_keeps_the_state_that_its_tool_reports() {
     use quorate_model::Span;
+    use quorate_model::state::Verdict;
     use quorate_model::supervised::Server;
-    use quorate_model::view::Verdict;
     let mut node = fixtures::orders_eu().nodes.remove(0);
     node.heartbeat_age = Some(Span::secs(60));
     for (verdict, state, is_shown) in
@@ -322,8 +322,8 @@ fn outcomes_are_done_refused_or_unknown() {
 fn the_bell_rings_once_when_action_is_needed() {
     let mut m = model((80, 24), &[fixtures::pay_ledger()]);
     let mut yours = fixtures::pay_ledger();
-    yours.phase.phase = quorate_model::view::Phase::NeedsOperator;
-    yours.state = quorate_model::view::ClusterState::Critical;
+    yours.phase.phase = quorate_model::state::Phase::NeedsOperator;
+    yours.state = quorate_model::state::ClusterState::Critical;
     assert_eq!(feed(&mut m, 0, Event::View(0, Box::new(yours.clone()))), [Command::Bell]);
     assert_eq!(feed(&mut m, 10, Event::View(0, Box::new(yours))), []);
 }
@@ -467,7 +467,7 @@ fn an_unreported_run_is_shown_as_unknown() {
     let mut m = model((120, 40), &[fixtures::failing_over()]);
     m.screen = Screen::Run;
     let mut by_an_agent = fixtures::failing_over();
-    by_an_agent.source = quorate_model::view::Maker::Agent("pg-dub-2".into());
+    by_an_agent.source = quorate_model::state::Maker::Agent("pg-dub-2".into());
     (by_an_agent.run, by_an_agent.records) = (None, vec![]);
     feed(&mut m, 100, Event::View(0, Box::new(by_an_agent)));
     let drawn = text(&m);

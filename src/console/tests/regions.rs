@@ -63,7 +63,7 @@ fn a_regions_score_leads_to_one_of_four_decisions() {
 fn a_probe_does_not_make_a_region_of_unknown_nodes_healthy() {
     use quorate_model::probe::{ProbeState, ProbeStatus};
     let mut view = fleet(1_000, 1_000).remove(0);
-    view.nodes.iter_mut().for_each(|node| node.verdict = quorate_model::view::Verdict::Unknown);
+    view.nodes.iter_mut().for_each(|node| node.verdict = quorate_model::state::Verdict::Unknown);
     for (state, score) in [(ProbeState::Healthy, None), (ProbeState::Failed, Some(0.0))] {
         view.probes = vec![ProbeStatus {
             name: "shop".into(),

@@ -1,7 +1,7 @@
 //! Statements on the screens that must not be false or contradict each other.
 
 use quorate_model::observation::Certificate;
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_model::{Epoch, Lsn, Span};
 
 use super::*;

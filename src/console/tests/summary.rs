@@ -4,7 +4,7 @@ use quorate_model::approval::Remark;
 use quorate_model::loss::LossAssessment;
 use quorate_model::message::Message;
 use quorate_model::route::{RouteState, RouteStatus};
-use quorate_model::view::{ClusterState, Maker};
+use quorate_model::state::{ClusterState, Maker};
 use quorate_presentation::next_step::Target;
 
 use super::*;
@@ -60,7 +60,7 @@ fn a_pooler_that_stays_paused_is_named_as_the_cause() {
 #[test]
 fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
     let mut view = fixtures::failing_over();
-    view.nodes[1].verdict = quorate_model::view::Verdict::Degraded;
+    view.nodes[1].verdict = quorate_model::state::Verdict::Degraded;
     assert_shows(
         &Model { screen: Screen::WarRoom, ..model((160, 48), &[view]) },
         "━ next primary ━",
@@ -71,7 +71,7 @@ fn the_war_room_marks_the_next_primary_although_it_has_no_upstream() {
 fn a_silent_standby_that_still_streams_has_lost_only_its_agent() {
     use quorate_model::Span;
     use quorate_model::reason::*;
-    use quorate_model::view::Verdict;
+    use quorate_model::state::Verdict;
     for (seconds, words) in [(3, "pg-dub-2 is unreachable"), (11, "agent of pg-dub-2 is silent")] {
         let mut view = fixtures::pay_ledger();
         let (node, age) = (&mut view.nodes[1], Some(Span::secs(seconds)));
@@ -155,7 +155,7 @@ fn without_a_plane_the_last_step_stays_and_is_marked_stale() {
 
 #[test]
 fn only_a_healthy_idle_cluster_keeps_its_lsn_for_a_moment() {
-    use ClusterState::{Degraded, Healthy};
+    use quorate_model::state::ClusterState::{Degraded, Healthy};
     for (ms, bytes, state, is_kept) in [
         (1, 200, Healthy, true),
         (5_000, 200, Healthy, false),

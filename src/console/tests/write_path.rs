@@ -9,8 +9,8 @@ use quorate_model::observation::Blocked;
 use quorate_model::remedy::Intervened;
 use quorate_model::route::{RouteState, RouteStatus};
 use quorate_model::staged_incident::Incident;
+use quorate_model::state::Verdict;
 use quorate_model::topology::Role;
-use quorate_model::view::Verdict;
 use quorate_presentation::write_path::{State, WritePath};
 
 use super::*;

@@ -3,7 +3,8 @@
 use quorate_model::WallTime;
 use quorate_model::charts::STEP_MS;
 use quorate_model::record::{ChainVerdict, ChainedRecord};
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::state::Maker;
+use quorate_model::view::ClusterView;
 use quorate_presentation::events::{event, is_routine};
 use quorate_presentation::{Ink, Sentence, number};
 use ratatui::text::Line;

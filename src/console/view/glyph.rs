@@ -1,7 +1,8 @@
 //! The symbols of the console. Each is one cell wide, appears next to a word, and has an ASCII
 //! fallback chosen by its meaning rather than its shape.
 
-use quorate_model::view::{StepState, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::StepState;
 use quorate_presentation::Ink;
 use quorate_presentation::headline::Mark;
 

@@ -1,9 +1,10 @@
 //! The node table. A narrow terminal drops whole columns, least useful first.
 
 use quorate_model::Span;
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::supervised::Tool;
 use quorate_model::topology::Role;
-use quorate_model::view::{ClusterState, ClusterView, NodeView, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_presentation::votes::{SEEN_WITHIN, votes};
 use quorate_presentation::{Ink, nodes, number};
 use ratatui::text::Line;

@@ -3,7 +3,8 @@
 use quorate_model::Span;
 use quorate_model::finding::Code;
 use quorate_model::record::RecordKind;
-use quorate_model::view::{ClusterView, NodeView, Phase, Verdict};
+use quorate_model::state::{Phase, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_presentation::phases::{self, Stop};
 use quorate_presentation::{Ink, number};
 use ratatui::text::Line;
@@ -75,7 +76,7 @@ pub(crate) fn phases(model: &Model, view: &ClusterView) -> Line<'static> {
 
 /// The health states of a node, and its last transition.
 pub(crate) fn of_node(model: &Model, view: &ClusterView, node: &NodeView) -> Panel<'static> {
-    use Verdict::{Degraded, Failed, Healthy, Suspect, Unknown};
+    use quorate_model::state::Verdict::{Degraded, Failed, Healthy, Suspect, Unknown};
     let stop = |state: Verdict| {
         (state.word(), if state == node.verdict { Stop::Here } else { Stop::ToCome })
     };

@@ -4,7 +4,8 @@
 use std::ops::Range;
 
 use quorate_model::charts::Sample;
-use quorate_model::view::{ClusterView, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::ClusterView;
 use quorate_model::vitals::{Vitals, percent};
 use quorate_presentation::Ink;
 use quorate_presentation::write_path::{Kind, Part, State, WritePath};

@@ -2,7 +2,8 @@
 //! what happens next).
 
 use quorate_model::Span;
-use quorate_model::view::{ClusterState, ClusterView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::ClusterView;
 use quorate_presentation::headline::{self, Label, Mark};
 use quorate_presentation::next_step::Target;
 use quorate_presentation::{Gauge, Ink, Sentence, answers, number};

@@ -3,7 +3,7 @@
 use quorate_model::finding::{Code, Concern};
 use quorate_model::observation::{Certificate, DiskSpace, ResourceState};
 use quorate_model::reason::Problem;
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 
 use crate::Engine;
 

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::reason::NodeReason;
 use quorate_model::report_changes::may_change_decision;
+use quorate_model::state::Verdict;
 use quorate_model::topology::Detection;
-use quorate_model::view::Verdict;
 use quorate_model::{NodeId, Span, Timestamp, WallTime, freshness};
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,8 @@ use quorate_model::observation::{Blocked, NodeReport, ResourceState};
 use quorate_model::reason::{
     LastLease, LastWrites, NodeReason, NodeWarning, Problem, StateReason, Unaccounted,
 };
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::topology::Strategy;
-use quorate_model::view::{ClusterState, Verdict};
 use quorate_model::{DataFault, Epoch, Member, NodeId, Span, Timestamp, rules};
 
 use super::node::NodeEvidence;

@@ -166,8 +166,9 @@ mod tests {
     use quorate_model::observation::{NodeReport, ResourceState};
     use quorate_model::outlook::{IfDied, Then};
     use quorate_model::readiness::Serving;
+    use quorate_model::state::ClusterState;
     use quorate_model::topology::Strategy;
-    use quorate_model::view::{ClusterState, ClusterView};
+    use quorate_model::view::ClusterView;
 
     /// The view after `node` has reported with one change.
     fn view_with(node: &str, change: impl Fn(&mut NodeReport)) -> ClusterView {

@@ -6,7 +6,7 @@ use quorate_model::link::{Diversion, PeerPooler};
 use quorate_model::message::{Message, message};
 use quorate_model::plan::{PlanKind, Step, StepKind};
 use quorate_model::route::{Pause, Route, RouteReport, RouteState, RouteStatus};
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_model::wording::{Progress, joined};
 use quorate_model::{NodeId, Span, freshness, rules};
 
@@ -376,8 +376,9 @@ mod tests {
     use quorate_model::fixtures::report;
     use quorate_model::observation::{ArmedStage, Checkpoint};
     use quorate_model::route::Written;
+    use quorate_model::state::ClusterState;
     use quorate_model::topology::Strategy;
-    use quorate_model::view::{ClusterState, Outcome};
+    use quorate_model::view::Outcome;
 
     /// A steady cluster with a PgBouncer on n3.
     fn world() -> World {

@@ -6,7 +6,8 @@ use quorate_model::command::{Command, Instruction};
 use quorate_model::event::{EventFacts, Loss, PlanEnd};
 use quorate_model::observation::{ArmedFacts, ArmedStage, NodeReport};
 use quorate_model::plan::{Approval, Plan, PlanKind, StepKind};
-use quorate_model::view::{Outcome, Phase, RunView, StepState, StepView, Times};
+use quorate_model::state::Phase;
+use quorate_model::view::{Outcome, RunView, StepState, StepView, Times};
 use quorate_model::wording::{Proof, mark, troubled_slots};
 use quorate_model::{Digest, NodeId, Span, Timestamp, rules};
 

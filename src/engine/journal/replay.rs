@@ -4,8 +4,9 @@
 //! differently, so it is compared by time, rule and epoch.
 
 use quorate_model::record::Record;
+use quorate_model::state::Phase;
 use quorate_model::topology::Policy;
-use quorate_model::view::{ClusterView, Phase};
+use quorate_model::view::ClusterView;
 use quorate_model::{Digest, Timestamp, WallTime};
 use serde::Serialize;
 

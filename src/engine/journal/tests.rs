@@ -28,7 +28,7 @@ fn recording() -> (Vec<Entry>, Vec<Record>) {
 fn changed(change: impl FnOnce(&mut Option<Vec<Record>>)) -> Vec<Entry> {
     let mut entries = recording().0;
     let Some(Entry::Decided { digest, records, .. }) = entries.last_mut() else { panic!() };
-    *digest = quorate_model::plan::digest_of(&"other");
+    *digest = quorate_model::digest::digest_of(&"other");
     change(records);
     entries
 }

@@ -6,12 +6,12 @@ pub(crate) use diversion::peers;
 pub use diversion::{diversion_obstacle, news};
 
 use quorate_model::constraints::Resides;
-use quorate_model::flows::Flow;
 use quorate_model::incident::{Incident, IncidentStatus};
 use quorate_model::link::{Link, LinkReport, LinkState, LinkStatus};
 use quorate_model::loss::LossAssessment;
 use quorate_model::message::{Message, message};
 use quorate_model::observation::ResourceState;
+use quorate_model::residency::Flow;
 use quorate_model::text::counted;
 use quorate_model::topology::{Cluster, Policy, Role};
 use quorate_model::view::ClusterView;

@@ -8,8 +8,8 @@ use quorate_model::finding::{Code, FindingId};
 use quorate_model::message::{Kind, Message, message};
 use quorate_model::observation::{Blocked, NodeReport, ResourceState};
 use quorate_model::plan::Plan;
+use quorate_model::state::Verdict;
 use quorate_model::strain::VolumeState;
-use quorate_model::view::Verdict;
 
 use super::footprint::Footprint;
 use crate::evidence::disk_space;

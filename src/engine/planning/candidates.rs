@@ -5,8 +5,8 @@ use std::cmp::{Ordering, Reverse};
 
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{Candidate, Check};
+use quorate_model::state::Verdict;
 use quorate_model::topology::{Node, Role};
-use quorate_model::view::Verdict;
 use quorate_model::wording::Finding;
 use quorate_model::{NodeId, Position, Span};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use quorate_model::constraints::{Promotion, Resides};
 use quorate_model::plan::{Check, PlanKind};
+use quorate_model::state::Verdict;
 use quorate_model::topology::{Node, Strategy};
-use quorate_model::view::Verdict;
 use quorate_model::wording::Finding;
 use quorate_model::{Member, NodeId, Span, WallTime};
 

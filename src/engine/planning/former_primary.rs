@@ -1,8 +1,8 @@
 //! Delays a failover while the former primary could still supply commits that it may lose, or is about to
 //! resume with the unlogged tables that a switchover failed to move.
 
+use quorate_model::state::Phase;
 use quorate_model::topology::Strategy;
-use quorate_model::view::Phase;
 use quorate_model::{NodeId, Span, rules};
 
 use super::plans::PlanRequest;

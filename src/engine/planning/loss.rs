@@ -5,7 +5,7 @@ use quorate_lease::{EpochSync, LossCalculation, Testimony};
 use quorate_model::loss::LossAssessment;
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{Candidate, PlanKind};
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_model::wording::{Basis, Excluded};
 use quorate_model::{Member, NodeId, SyncStage, VoterSet};
 

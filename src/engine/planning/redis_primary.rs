@@ -63,8 +63,9 @@ mod tests {
     use quorate_model::loss::LossAssessment;
     use quorate_model::observation::ResourceFacts;
     use quorate_model::recovery::Act;
+    use quorate_model::state::ClusterState;
     use quorate_model::topology::Strategy;
-    use quorate_model::view::{ClusterState, ClusterView};
+    use quorate_model::view::ClusterView;
     use quorate_model::{DatabaseKind, WallTime};
 
     /// The view after the primary's Redis has been in this condition for more than a lease.

@@ -6,8 +6,8 @@ use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::{self, Plan, PlanKind, Proposal};
 use quorate_model::record::shape;
 use quorate_model::rules::{self, RuleId};
+use quorate_model::state::{ClusterState, Phase, Verdict};
 use quorate_model::topology::Strategy;
-use quorate_model::view::{ClusterState, Phase, Verdict};
 use quorate_model::wording::{self as words, joined};
 use quorate_model::{Digest, NodeId, Span};
 

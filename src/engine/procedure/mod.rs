@@ -16,8 +16,9 @@ pub(super) mod upgrade;
 use quorate_model::loss::LossAssessment;
 use quorate_model::plan::{Plan, Proposal, StepKind};
 use quorate_model::rules::RuleId;
+use quorate_model::state::Verdict;
 use quorate_model::supervised::Tool;
-use quorate_model::view::{Outcome, Verdict};
+use quorate_model::view::Outcome;
 use quorate_model::wording::{Begun, Moved, Part, Progress};
 use quorate_model::{Member, Span, Timestamp};
 

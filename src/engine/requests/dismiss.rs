@@ -1,7 +1,8 @@
 //! Dismissing a plan that is pending, or that is running but has not changed anything yet.
 
 use quorate_model::plan::StepKind;
-use quorate_model::view::{Outcome, Phase};
+use quorate_model::state::Phase;
+use quorate_model::view::Outcome;
 use quorate_model::wording::Refusal;
 use quorate_model::{Digest, NotDone, rules};
 

@@ -6,7 +6,7 @@ use quorate_model::event::EventFacts;
 use quorate_model::observation::StandbyFacts;
 use quorate_model::plan::{Candidate, Check};
 use quorate_model::reason::NodeReason;
-use quorate_model::view::{Drained, Verdict};
+use quorate_model::state::{Drained, Verdict};
 use quorate_model::wording::{Finding, Refusal};
 use quorate_model::{NodeId, NotDone, rules};
 

@@ -5,8 +5,9 @@
 use quorate_model::plan::{self, Plan};
 use quorate_model::rollout::{Declared, Rollout};
 use quorate_model::share::ShareChange;
+use quorate_model::state::{Phase, Verdict};
 use quorate_model::topology::{Node, Strategy};
-use quorate_model::view::{Outcome, Phase, Verdict};
+use quorate_model::view::Outcome;
 use quorate_model::wording::Refusal;
 use quorate_model::{NodeId, NotDone, Timestamp, rules};
 use serde::{Deserialize, Serialize};

@@ -22,11 +22,10 @@ use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::outlook::{Gain, Then};
 use quorate_model::reason::{Problem, StateReason};
 use quorate_model::share::{Pattern, Shares};
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::topology::Node;
-use quorate_model::view::ClusterState;
 use quorate_model::{NodeId, Span};
 
-use crate::Verdict;
 use crate::evidence::detector::Silence;
 use crate::evidence::health;
 use crate::evidence::node::NodeEvidence;

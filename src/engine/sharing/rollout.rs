@@ -4,14 +4,15 @@
 use quorate_model::plan::Plan;
 use quorate_model::rollout::{Declared, Gates, Rollout, RolloutState, Schedule};
 use quorate_model::rules::{self, RuleId};
+use quorate_model::state::Verdict;
 use quorate_model::topology::Strategy;
 use quorate_model::wording::joined;
 use quorate_model::{DatabaseKind, NotDone, Span};
 use serde_json::json;
 
+use crate::Engine;
 use crate::decision::DecisionBuilder;
 use crate::handlers::{Rollouts, Sharing};
-use crate::{Engine, Verdict};
 
 /// A longer gap between two evaluations does not count as observed.
 const COUNTED_MAX: Span = Span::secs(2);

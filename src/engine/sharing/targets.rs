@@ -3,12 +3,12 @@
 use quorate_model::NodeId;
 use quorate_model::plan::Candidate;
 use quorate_model::rollout::Schedule;
+use quorate_model::state::Verdict;
 use quorate_model::topology::{Node, Role};
 use quorate_model::wording::Refusal;
 
 use super::distribute::{Carrier, Distribution, distribute};
 use super::units_of;
-use crate::Verdict;
 use crate::handlers::{Planner, Sharing};
 use crate::planning::plans::NoPlan;
 

@@ -3,8 +3,9 @@
 use quorate_model::NodeId;
 use quorate_model::outlook::Answer;
 use quorate_model::plan::Candidate;
+use quorate_model::state::{ClusterState, Phase, Verdict};
 use quorate_model::topology::Strategy;
-use quorate_model::view::{ClusterState, Explanation, Phase, StepState, Verdict};
+use quorate_model::view::{Explanation, StepState};
 
 use crate::Engine;
 use crate::handlers::Status;

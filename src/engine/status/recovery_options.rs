@@ -7,8 +7,8 @@ use quorate_model::observation::{Blocked, NodeReport, ResourceState};
 use quorate_model::plan::{Plan, PlanKind, Proposal};
 use quorate_model::reason::{NodeReason, StateReason};
 use quorate_model::recovery::{Act, Brings, Ground, Keeps, Needs, RecoveryOption};
+use quorate_model::state::{ClusterState, Phase, Verdict};
 use quorate_model::topology::{Role, Strategy};
-use quorate_model::view::{ClusterState, Phase, Verdict};
 use quorate_model::wording::{Basis, CheckName, Refusal, joined};
 use quorate_model::{Member, NodeId, NotDone, VoterSet};
 

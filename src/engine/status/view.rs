@@ -7,10 +7,10 @@ use quorate_model::outlook::{Count, Death, IfDied, Next, Outlook, Then};
 use quorate_model::plan::{Candidate, PlanKind};
 use quorate_model::reason::StateReason;
 use quorate_model::record::ChainVerdict;
+use quorate_model::state::{ClusterState, Maker, Phase, Verdict};
 use quorate_model::topology::{Cluster, Detection, Policy, Role, Strategy};
 use quorate_model::view::{
-    AtDeadline, ClusterState, ClusterView, Maker, NodeView, Owner, Phase, PhaseView, RunView,
-    StepState, Verdict,
+    AtDeadline, ClusterView, NodeView, Owner, PhaseView, RunView, StepState,
 };
 use quorate_model::wording::{CheckName, Finding};
 use quorate_model::{Epoch, NodeId, Span, WallTime};

@@ -9,8 +9,9 @@ use quorate_model::reason::{NodeReason, NodeWarning, StateReason};
 use quorate_model::record::ChainVerdict;
 use quorate_model::recovery::{Act, Brings, Ground, Keeps, RecoveryOption};
 use quorate_model::route::{Route, RouteState, RouteStatus};
+use quorate_model::state::{ClusterState, Maker, Verdict};
 use quorate_model::topology::{Cluster, Policy, Role, Strategy};
-use quorate_model::view::{ClusterState, ClusterView, Maker, NodeView, Owner, PhaseView, Verdict};
+use quorate_model::view::{ClusterView, NodeView, Owner, PhaseView};
 use quorate_model::{Epoch, NodeId, Span, WallTime, residency};
 
 /// A report and how old it is.

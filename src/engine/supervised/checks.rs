@@ -2,8 +2,8 @@
 
 use quorate_model::NotDone;
 use quorate_model::plan::{Candidate, Check};
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::supervised::{Observation, Server, Tool};
-use quorate_model::view::{ClusterState, Verdict};
 use quorate_model::wording::{Finding, Part, PartName, Refusal};
 
 use crate::Engine;

@@ -4,9 +4,10 @@ use quorate_model::event::EventFacts;
 use quorate_model::message::{Message, message};
 use quorate_model::outlook::{Answer, IfDied, Next, Outlook};
 use quorate_model::reason::{NodeReason, StateReason};
+use quorate_model::state::{ClusterState, Phase, Verdict};
 use quorate_model::supervised::{Observation, Server, Slots, SupervisorView, Tool};
 use quorate_model::topology::{Node, Role};
-use quorate_model::view::{ClusterState, ClusterView, Phase, Verdict};
+use quorate_model::view::ClusterView;
 use quorate_model::{Epoch, Member, NodeId, rules};
 
 use crate::Engine;

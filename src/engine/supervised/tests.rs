@@ -3,8 +3,9 @@
 use quorate_model::outlook::Next;
 use quorate_model::plan::{Approval, Proposal};
 use quorate_model::request::OperatorRequest;
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::supervised::{Attempt, Event, Observation, Server, Setting};
-use quorate_model::view::{ClusterState, Outcome, Verdict};
+use quorate_model::view::Outcome;
 use quorate_model::{Digest, NodeId, Span, Timestamp, WallTime};
 
 use crate::{Effect, Engine, Input};

@@ -12,10 +12,11 @@ use quorate_model::observation::{
 use quorate_model::readiness::Serving;
 use quorate_model::reason::{NodeReason, NodeWarning, Problem};
 use quorate_model::remedy::Remedy;
+use quorate_model::state::Verdict;
 use quorate_model::text::shortened;
-use quorate_model::view::{NodeView, Verdict};
+use quorate_model::view::NodeView;
 use quorate_model::writes::Writes;
-use quorate_model::{DatabaseKind, NodeId, Span, WallTime, freshness, revision};
+use quorate_model::{DatabaseKind, NodeId, Span, WallTime, freshness, view_queries};
 
 use super::Case;
 use crate::answers::{Answers, Evidence, Fresh, Missing};
@@ -266,7 +267,7 @@ fn revocations(case: &Case<'_>, answers: &mut Answers) {
 
 pub(super) fn revisions(case: &Case<'_>, answers: &mut Answers) {
     revocations(case, answers);
-    let Some((_, others)) = revision::standing(case.view.revision.as_ref(), case.view) else {
+    let Some((_, others)) = view_queries::standing(case.view.revision.as_ref(), case.view) else {
         return;
     };
     let has_opted_in =
@@ -376,6 +377,7 @@ pub(super) fn disks(case: &Case<'_>, answers: &mut Answers) {
 mod tests {
     use super::*;
     use crate::Assessed as _;
+    use quorate_model::revision;
 
     #[test]
     fn a_host_with_a_shorter_revocation_list_is_a_finding() {

@@ -6,9 +6,10 @@ use quorate_model::message::{Kind, Message, message};
 use quorate_model::notification::Severity;
 use quorate_model::observation::{NodeReport, ResourceFacts, ResourceState, Setback, VoteFacts};
 use quorate_model::reason::NodeReason;
+use quorate_model::state::Verdict;
 use quorate_model::text::counted;
 use quorate_model::topology::Role;
-use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::{NodeId, Span, freshness};
 
 use super::{Case, own_reason, upstream};

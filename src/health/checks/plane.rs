@@ -5,7 +5,7 @@ use quorate_model::finding::{Action, Code, Finding, Part};
 use quorate_model::leader::PlaneRole;
 use quorate_model::message::message;
 use quorate_model::notification::ChannelState;
-use quorate_model::view::Maker;
+use quorate_model::state::Maker;
 
 use super::Case;
 use crate::Budget;

@@ -7,7 +7,8 @@ use quorate_model::finding::{Action, Code, Finding, Part};
 use quorate_model::link::sql::{identifier, literal};
 use quorate_model::queried::{Gap, Need, Unread};
 use quorate_model::remedy::{Offered, Remedy};
-use quorate_model::view::{ClusterState, NodeView, Verdict};
+use quorate_model::state::{ClusterState, Verdict};
+use quorate_model::view::NodeView;
 use quorate_model::writes::Writes;
 
 use super::Case;

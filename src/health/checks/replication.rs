@@ -8,8 +8,9 @@ use quorate_model::reason::{NodeReason, NodeWarning, Problem, Unaccounted};
 use quorate_model::remedy::Remedy;
 use quorate_model::resilience::Hint;
 use quorate_model::size::Size;
+use quorate_model::state::Verdict;
 use quorate_model::topology::Role;
-use quorate_model::view::{NodeView, Verdict};
+use quorate_model::view::NodeView;
 use quorate_model::{DatabaseKind, Span, freshness};
 
 use super::{Case, own_reason, upstream};

@@ -7,8 +7,9 @@ use quorate_model::message::Message;
 use quorate_model::observation::{Blocked, NodeReport, ResourceFacts, ResourceState};
 use quorate_model::readiness::Slot;
 use quorate_model::size::Size;
+use quorate_model::state::Verdict;
 use quorate_model::text::counted;
-use quorate_model::view::{NodeView, Verdict};
+use quorate_model::view::NodeView;
 use quorate_model::vitals::{INTERVAL, SLOW_REPLY_US, Vital, Vitals, can_evict, percent};
 use quorate_model::{NodeId, Span, freshness};
 

@@ -2,9 +2,10 @@
 
 use quorate_model::finding::{Code, Concern, Finding, Part};
 use quorate_model::notification::Severity;
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::supervised::{Server, Slots, Tool};
 use quorate_model::topology::Role;
-use quorate_model::view::{ClusterState, NodeView, Verdict};
+use quorate_model::view::NodeView;
 use quorate_model::writes::Writes;
 use quorate_model::{Span, freshness};
 

@@ -15,7 +15,7 @@ use crate::loss::LossAssessment;
 use crate::notification::EventKind;
 use crate::plan::PlanKind;
 use crate::record::Record;
-use crate::view::{ClusterState, Verdict};
+use crate::state::{ClusterState, Verdict};
 use crate::{NodeId, WallTime};
 
 /// The key of the facts in a record's `data`.

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Effect, Finding};
-use crate::view::ClusterView;
 
 /// Names one finding of the same view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +47,7 @@ impl<'a> Cause<'a> {
         Self { finding: finding.clone(), members: vec![finding] }
     }
 
-    fn of(root: &Finding, members: Vec<&'a Finding>) -> Self {
+    pub(crate) fn of(root: &Finding, members: Vec<&'a Finding>) -> Self {
         let mut finding = root.clone();
         finding.summary = finding.title.take().unwrap_or(finding.summary);
         for member in &members {
@@ -73,25 +72,5 @@ impl<'a> Cause<'a> {
     /// Whether the engine's recovery options are meant for it, or for one of its consequences.
     pub fn has_recovery_options(&self) -> bool {
         self.members.iter().any(|one| one.action == Action::Recover)
-    }
-}
-
-impl ClusterView {
-    /// The causes of its problems. That of the worst effect is the first.
-    pub fn causes(&self) -> Vec<Cause<'_>> {
-        let mut all: Vec<(&Finding, Vec<&Finding>)> = vec![];
-        for problem in self.problems() {
-            let root = problem.chain(&self.findings).last().unwrap_or(problem);
-            match all.iter_mut().find(|(known, _)| std::ptr::eq(*known, root)) {
-                Some((_, members)) => members.push(problem),
-                None => all.push((root, vec![problem])),
-            }
-        }
-        all.into_iter().map(|(root, members)| Cause::of(root, members)).collect()
-    }
-
-    /// The cause of its worst effect.
-    pub fn cause(&self) -> Option<Cause<'_>> {
-        self.causes().into_iter().next()
     }
 }

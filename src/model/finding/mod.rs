@@ -4,7 +4,7 @@
 //! A finding's `Code` names its `Rule`, which says whether it degrades the cluster, raises an alert or only
 //! shows. Codes and parts are stored as words, so that a client can show those of a later release.
 
-mod cause;
+pub(crate) mod cause;
 mod codes;
 mod draft;
 mod rule;
@@ -20,8 +20,7 @@ use crate::operation::Operation;
 use crate::reason::Problem;
 use crate::remedy::{Offered, Remedy};
 use crate::sessions::{Doing, Owner};
-use crate::view::{ClusterState, ClusterView};
-use crate::wording::joined;
+use crate::state::ClusterState;
 use crate::writes::Writes;
 use crate::{NodeId, WallTime};
 pub use cause::{Cause, FindingId};
@@ -30,7 +29,7 @@ pub use rule::Alert;
 pub(crate) use rule::Rule;
 
 /// The most findings in a one-line status.
-const CAUSES_MAX: usize = 3;
+pub(crate) const CAUSES_MAX: usize = 3;
 
 /// One problem of a cluster, or one piece of advice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -288,13 +287,6 @@ impl Finding {
         self.code == code.word()
     }
 
-    /// Whether its query id or its SQLSTATE is one of Redis, which are words.
-    pub fn is_of_redis(&self, view: &ClusterView) -> bool {
-        let is_word = |id: &String| id != "other" && !id.contains(|c: char| c.is_ascii_digit());
-        view.engine == crate::DatabaseKind::Redis
-            || self.query_id.iter().chain(&self.sqlstate).any(is_word)
-    }
-
     /// What the detail adds to the summary and the remedy; empty if nothing.
     pub fn evidence(&self) -> &str {
         let whole = if self.detail == self.summary { "" } else { &self.detail };
@@ -382,54 +374,5 @@ pub struct Concern {
 impl Code {
     pub fn concern(self, subject: impl ToString, problem: Problem) -> Concern {
         Concern { code: self, subject: subject.to_string(), problem }
-    }
-}
-
-impl ClusterView {
-    /// The state that decisions rest on. Unlike `state`, it ignores backups, links, the plane and whatever
-    /// else no role change depends on.
-    pub fn engine_state(&self) -> ClusterState {
-        self.assessment.as_ref().map_or(self.state, |found| found.engine_state)
-    }
-
-    /// The findings that are more than advice, and not silenced; worst first.
-    pub fn problems(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(|finding| finding.is_problem())
-    }
-
-    /// The messages of the worst findings that degrade the cluster, each after its cause, or else why it is healthy.
-    pub fn messages(&self) -> String {
-        let roots = self.causes().into_iter().filter(|cause| cause.finding.degrades());
-        let shown = roots.flat_map(|cause| {
-            let others = cause.members.into_iter().filter(|one| one.degrades());
-            let others = others.filter(|one| one.caused_by.is_some() || one.part_of.is_some());
-            [cause.finding.detail].into_iter().chain(others.map(|one| one.detail.clone()))
-        });
-        let mut causes = Vec::from_iter(shown);
-        causes.dedup();
-        match causes.split_at_checked(CAUSES_MAX) {
-            _ if causes.is_empty() => self.why.to_string(),
-            Some((first, more @ [_, ..])) => {
-                format!("{}; and {} more", joined(first, "; "), more.len())
-            }
-            _ => joined(causes, "; "),
-        }
-    }
-
-    pub fn finding(&self, code: Code) -> Option<&Finding> {
-        self.problems().find(|finding| finding.is(code))
-    }
-
-    pub fn vitals(&self) -> impl Iterator<Item = (&NodeId, &crate::vitals::Vitals)> {
-        self.assessment.iter().flat_map(|found| &found.vitals)
-    }
-
-    pub fn primary_vitals(&self) -> Option<&crate::vitals::Vitals> {
-        self.assessment.as_ref()?.vitals.get(self.primary.as_ref()?)
-    }
-
-    /// A part's worst answer; `None` if it is not configured.
-    pub fn answer(&self, part: Part) -> Option<Answer> {
-        self.assessment.as_ref()?.parts.get(part.word()).copied()
     }
 }

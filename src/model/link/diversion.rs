@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::route::Pause;
-use crate::topology::Cluster;
 use crate::{ClusterId, Digest, Span};
 
 /// A request for a diversion.
@@ -62,31 +61,5 @@ impl std::fmt::Display for Diversion {
             Some(peer) => write!(f, "diversion of clients to {peer}"),
             None => f.write_str("return of diverted clients"),
         }
-    }
-}
-
-impl Cluster {
-    /// Why some clients would stay behind, or reach a database that is not linked.
-    pub fn undivertible_route(&self) -> Option<String> {
-        let is_linked = |name: &str, settings: &str| {
-            let named = settings.split_whitespace().find_map(|pair| pair.strip_prefix("dbname="));
-            self.active_active()
-                .any(|link| link.database == named.unwrap_or(name).trim_matches('\''))
-        };
-        let unfit = self.routes.iter().find_map(|route| {
-            let Some(pooler) = route.pooler() else {
-                return Some(format!(
-                    "route {} is not a PgBouncer, so it cannot be diverted",
-                    route.name
-                ));
-            };
-            let (name, _) =
-                pooler.databases.iter().find(|(name, settings)| !is_linked(name, settings))?;
-            Some(format!(
-                "route {} serves the database {name}, which has no active-active link",
-                route.name
-            ))
-        });
-        unfit.or(self.routes.is_empty().then(|| "the cluster has no PgBouncer route".into()))
     }
 }

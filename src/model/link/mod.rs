@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::digest_of;
+use crate::digest::digest_of;
 use crate::{ClusterId, Digest, Span};
 
 pub use diversion::PeerPooler;

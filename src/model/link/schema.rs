@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Link, Versioning, sql};
 use crate::Digest;
+use crate::digest::digest_of;
 use crate::message::{Message, message};
-use crate::plan::digest_of;
 use crate::wording::joined;
 
 /// One cluster's declaration of a link, and what its database has.

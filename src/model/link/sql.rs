@@ -2,7 +2,7 @@
 
 use super::schema::{End, Table};
 use super::{Link, Versioning};
-use crate::plan::digest_of;
+use crate::digest::digest_of;
 use crate::wording::joined;
 
 /// The schema of the functions and the conflict counter.

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::flows::Flow;
 use crate::message::{Message, message};
 use crate::observation::NodeReport;
+use crate::residency::Flow;
 use crate::text::visible;
 use crate::{ClusterId, Digest, NodeId, Span, WallTime};
 

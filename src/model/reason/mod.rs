@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::message::Message;
 use crate::observation::{Blocked, ResourceState, StopEvidence};
 use crate::readiness::{ArchiveFails, Held, Slot};
-use crate::view::Drained;
+use crate::state::Drained;
 use crate::{DataFault, NodeId, Span};
 pub use problem::Problem;
 

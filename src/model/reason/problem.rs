@@ -8,14 +8,13 @@ use crate::message::{Message, display_message, message};
 use crate::observation::Certificate;
 use crate::plan::Check;
 use crate::route::RouteStatus;
-use crate::view::Verdict;
+use crate::state::Verdict;
 use crate::wording::joined;
 use crate::{Epoch, NodeId};
 
 /// One such problem. Clients of 0.16.2 reject the variants after `NotAsDeclared`, so a view has only their message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "each variant's message says what it means")]
 pub enum Problem {
     Node {
         node: NodeId,

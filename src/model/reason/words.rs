@@ -6,7 +6,7 @@ use super::{LastLease, LastWrites, NodeReason, NodeWarning, Problem, StateReason
 use crate::message::{Message, display_message, message};
 use crate::observation::{Blocked, ResourceState};
 use crate::readiness::Held;
-use crate::view::Drained;
+use crate::state::Drained;
 use crate::wording::joined;
 
 display_message!(NodeReason, NodeWarning, StateReason, Unaccounted);

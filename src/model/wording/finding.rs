@@ -8,8 +8,8 @@ use crate::loss::LossAssessment;
 use crate::observation::{Blocked, Certificate, ResourceState};
 use crate::plan::{Check, Word};
 use crate::readiness::Held;
+use crate::state::{Drained, Verdict};
 use crate::topology::Strategy;
-use crate::view::{Drained, Verdict};
 use crate::{DataFault, NodeId, Span, WallTime};
 
 names! {

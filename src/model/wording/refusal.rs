@@ -8,7 +8,7 @@ use crate::constraints::AutomationOff;
 use crate::loss::LossAssessment;
 use crate::plan::{Candidate, Check, PlanKind};
 use crate::share::ShareChange;
-use crate::view::Verdict;
+use crate::state::Verdict;
 use crate::{Digest, Epoch, NodeId, NotDone, Span};
 
 worded! {

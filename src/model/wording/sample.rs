@@ -8,8 +8,8 @@ use crate::observation::{Blocked, Certificate, ResourceState, StopEvidence};
 use crate::plan::{Candidate, Check, PlanKind};
 use crate::readiness::Held;
 use crate::share::{ConflictPolicy, ShareChange};
+use crate::state::{Drained, Verdict};
 use crate::topology::Strategy;
-use crate::view::{Drained, Verdict};
 use crate::{DataFault, Digest, Epoch, Lsn, NodeId, Position, Span, WallTime};
 
 /// Exceeds the number of rows in any table times the number of choices within a row.

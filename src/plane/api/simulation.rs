@@ -7,7 +7,7 @@ use std::time::Instant;
 use axum::{Extension, Json};
 use quorate_messages::CallRequest;
 use quorate_model::NotDone;
-use quorate_model::plan::digest_of;
+use quorate_model::digest::digest_of;
 use quorate_model::topology::{Cluster, Policy};
 use quorate_model::view::{Outcome as RunOutcome, RunView, StepState};
 use quorate_model::wording::PartName;

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use quorate_model::plan::{PlanKind, StepKind};
-use quorate_model::view::{ClusterView, Outcome, RunView, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{ClusterView, Outcome, RunView};
 use quorate_model::{Digest, NodeId, Span};
 use quorate_wire::metrics::{Metrics, millis, seconds};
 

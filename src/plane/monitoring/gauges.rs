@@ -5,7 +5,8 @@ use std::fmt::Display;
 use quorate_model::link::{LinkState, LinkStatus};
 use quorate_model::probe::{ProbeState, ProbeStatus};
 use quorate_model::route::RouteState;
-use quorate_model::view::{ClusterState, ClusterView, NodeView, Owner, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{ClusterView, NodeView, Owner};
 use quorate_model::vitals::Vital;
 use quorate_model::writes::Writes;
 use quorate_wire::metrics::{Metrics, millis, seconds};
@@ -44,7 +45,7 @@ fn vitals(view: &ClusterView, page: &mut Metrics) {
 }
 
 fn cluster(view: &ClusterView, page: &mut Metrics) {
-    use ClusterState::{Critical, Degraded, Healthy, Unknown};
+    use quorate_model::state::ClusterState::{Critical, Degraded, Healthy, Unknown};
     page.family("quorate_cluster_state", "gauge", "1 for the cluster's current state.");
     for state in [Healthy, Degraded, Critical, Unknown] {
         page.sample(&[("state", &state.word().to_lowercase())], u8::from(view.state == state));

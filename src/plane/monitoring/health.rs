@@ -3,7 +3,8 @@
 use hyper::StatusCode;
 use quorate_model::ClusterId;
 use quorate_model::finding::{Answer, Code, Finding, Part};
-use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::state::{ClusterState, Verdict};
+use quorate_model::view::ClusterView;
 use serde_json::{Value, json};
 
 pub(crate) fn has_quorum(view: &ClusterView) -> bool {

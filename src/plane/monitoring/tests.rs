@@ -5,7 +5,8 @@ use std::path::Path;
 use quorate_config as config;
 use quorate_model::plan::{Plan, PlanKind, Proposal};
 use quorate_model::request::OperatorRequest;
-use quorate_model::view::{Outcome, RunView, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{Outcome, RunView};
 use quorate_sim::{Conditions, whatif};
 
 use super::*;

@@ -5,7 +5,8 @@ use quorate_messages::{CallReply, HistoryRequest};
 use quorate_model::history::{Configuration, RoleHolder, WorkflowSummary};
 use quorate_model::incident::Incident;
 use quorate_model::permission::Privilege;
-use quorate_model::view::{ClusterView, Phase};
+use quorate_model::state::Phase;
+use quorate_model::view::ClusterView;
 use quorate_os as os;
 
 use super::{Caller, Plane};

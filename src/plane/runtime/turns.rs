@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use quorate_messages::FromAgent;
-use quorate_model::view::Phase;
+use quorate_model::state::Phase;
 use quorate_model::{NodeId, Span, Timestamp};
 use quorate_os as os;
 use quorate_wire as wire;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use quorate_model::digest::digest_of;
 use quorate_model::event::ServerChange;
-use quorate_model::plan::digest_of;
 use quorate_model::{Digest, WallTime};
 use quorate_pgclient::session::Session;
 use quorate_pgclient::sql::QueryError;

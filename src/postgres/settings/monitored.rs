@@ -2,8 +2,7 @@
 //! set has acknowledged. No I/O.
 
 use quorate_model::message::message;
-use quorate_model::observation::StandbyFacts;
-use quorate_model::position::nth;
+use quorate_model::observation::{StandbyFacts, nth};
 use quorate_model::topology::Unsynchronised;
 use quorate_model::{Lsn, SyncSet};
 use quorate_pgclient::overrides::OwnSetting;

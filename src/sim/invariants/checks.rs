@@ -6,7 +6,8 @@ use quorate_model::injected_bugs::{Bug, planted};
 use quorate_model::loss::{FenceRung, LossAssessment, Suspicion};
 use quorate_model::observation::ResourceState;
 use quorate_model::outlook::{IfDied, Then};
-use quorate_model::view::{ClusterState, ClusterView, Verdict};
+use quorate_model::state::{ClusterState, Verdict};
+use quorate_model::view::ClusterView;
 use quorate_model::wording::PartName;
 use quorate_model::{Lsn, NodeId, Span, SyncSet, Timestamp};
 

@@ -5,7 +5,8 @@
 use quorate_engine::{Engine, Input};
 use quorate_model::recovery::{Act, RecoveryOption};
 use quorate_model::request::OperatorRequest;
-use quorate_model::view::{ClusterState, ClusterView, Phase};
+use quorate_model::state::{ClusterState, Phase};
+use quorate_model::view::ClusterView;
 use quorate_model::{Span, WallTime};
 use quorate_presentation::recovery_reasons::{describe, sentence};
 use serde::{Deserialize, Serialize};

@@ -10,7 +10,7 @@ use quorate_model::incident::{Findings, Incident, IncidentRequest, IncidentStatu
 use quorate_model::loss::LossAssessment;
 use quorate_model::record::ChainedRecord;
 use quorate_model::resilience::{Hint, Returns};
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 
 use super::*;
 

@@ -8,7 +8,8 @@ use quorate_model::message::Message;
 use quorate_model::plan::{PlanKind, Proposal, StepKind};
 use quorate_model::request::OperatorRequest;
 use quorate_model::route::{RouteState, RouteStatus};
-use quorate_model::view::{ClusterState, ClusterView, RunView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::{ClusterView, RunView};
 use quorate_model::{Span, WallTime};
 
 use crate::{Conditions, WarmCluster, scenario};
@@ -45,8 +46,8 @@ fn observed(moments: &[(i64, ClusterState, RouteState)]) -> Option<Incident> {
 
 #[test]
 fn the_outage_of_applications_lasts_until_a_route_takes_a_write() {
-    use ClusterState::{Critical, Degraded, Healthy};
     use RouteState::{Failed, Routed, Unknown, Updating};
+    use quorate_model::state::ClusterState::{Critical, Degraded, Healthy};
     let lengths = |moments: &[_]| {
         let incident = observed(moments)?;
         let now = WallTime(100_000);

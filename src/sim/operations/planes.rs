@@ -3,7 +3,7 @@
 use quorate_engine::Input;
 use quorate_health::Facts;
 use quorate_model::finding::Code;
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 
 use super::{Fault, Library, RBAC, Site, Span, Whom, nodes};
 

@@ -200,7 +200,7 @@ fn an_automatic_failover_resolves_one_run_and_pauses_another() {
     let mut site = Site::new(scenario::POLICY, RBAC, Library::load(None).unwrap());
     site.start("ann", "planned-maintenance", &[]).unwrap();
     site.inject(Fault::PowerOff(vec![Whom::Primary]));
-    site.until(|view| view.state == quorate_model::view::ClusterState::Critical);
+    site.until(|view| view.state == quorate_model::state::ClusterState::Critical);
     site.start("bob", "primary-failure", &[]).unwrap();
     let runs = site.until(|view| view.runbooks.runs[0].state == RunState::Paused).runbooks.runs;
     assert!(runs[0].current.as_ref().unwrap().paused.as_ref().unwrap().contains("epoch changed"));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_model::observation::{ResourceState, STREAMING, StandbyFacts};
 use quorate_model::queried::{Gap, QueriedServers};
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Observation, Server};
-use quorate_model::view::Verdict;
 use quorate_model::vitals::Vital;
 use quorate_model::{Lsn, NodeId, Position, Span, Timestamp};
 use quorate_pgclient::remote::{Polled, Stream};

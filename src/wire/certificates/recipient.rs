@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use quorate_access::certificates::CertificateChange;
 use quorate_config::{AgentConfig, TlsFiles};
-use quorate_model::plan::digest_of;
+use quorate_model::digest::digest_of;
 use quorate_model::seal::Seal;
 use quorate_model::{NotDone, Span, WallTime};
 use quorate_os as os;

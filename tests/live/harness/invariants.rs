@@ -15,8 +15,9 @@ use quorate_lab::measure;
 use quorate_messages::{CallReply, CallRequest};
 use quorate_model::loss::FenceRung;
 use quorate_model::observation::{NodeReport, ResourceState};
+use quorate_model::state::{ClusterState, Verdict};
 use quorate_model::topology::Role;
-use quorate_model::view::{ClusterState, ClusterView, NodeView, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::{DataFault, Digest, NodeId};
 use quorate_wire::Client;
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_lab::{Target, What, load};
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 
 use crate::harness::Cluster;
 

@@ -79,7 +79,7 @@ impl Cluster {
     pub(crate) fn start_in(directory: fn() -> tempfile::TempDir, options: Options) -> Self {
         let is_up = |view: &quorate_model::view::ClusterView| {
             let is_healthy = |node: &quorate_model::view::NodeView| {
-                node.verdict == quorate_model::view::Verdict::Healthy
+                node.verdict == quorate_model::state::Verdict::Healthy
             };
             view.primary.is_some() && view.nodes.iter().all(is_healthy)
         };

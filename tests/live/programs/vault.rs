@@ -1,7 +1,8 @@
 //! Every kind of secret in a real Vault, which is then sealed, and hangs.
 
 use quorate_lab::{Engine, Options, What};
-use quorate_model::view::{ClusterState, ClusterView, Outcome};
+use quorate_model::state::ClusterState;
+use quorate_model::view::{ClusterView, Outcome};
 use rustix::process::Signal;
 
 use super::{bash, installed, serve, shell};

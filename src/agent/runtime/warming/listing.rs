@@ -39,7 +39,7 @@ fn list(config: &AgentConfig) -> Result<HotRanges, String> {
     let postgres = config.postgres.as_ref().ok_or("the primary has no PostgreSQL")?;
     let runtime = quorate_os::threads::local_runtime().map_err(|error| error.to_string())?;
     let listed = runtime.block_on(async {
-        tokio::time::timeout(warming::LISTING_MAX, hot_ranges::list(postgres)).await
+        tokio::time::timeout(quorate_model::warming::LISTING_MAX, hot_ranges::list(postgres)).await
     });
     listed.map_err(|_| "the primary did not list its buffers in time")?
 }

@@ -5,8 +5,9 @@ pub(crate) mod older_records;
 
 use quorate_audit::Verifier;
 use quorate_model::record::{ChainedRecord, RecordKind};
+use quorate_model::state::Maker;
 use quorate_model::text::counted;
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::view::ClusterView;
 use quorate_model::{WallTime, rules};
 use quorate_presentation::headline::{self, Mark};
 use quorate_presentation::{Ink, Sentence, number};

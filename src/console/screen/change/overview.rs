@@ -3,8 +3,9 @@
 
 use quorate_model::approval::RequestView;
 use quorate_model::plan::{Plan, PlanKind};
+use quorate_model::state::Verdict;
 use quorate_model::topology::Role;
-use quorate_model::view::{ClusterView, Outcome, Verdict};
+use quorate_model::view::{ClusterView, Outcome};
 use quorate_model::wording::joined;
 use quorate_model::{NodeId, Span};
 use quorate_presentation::phases::Stop;

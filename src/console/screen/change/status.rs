@@ -1,8 +1,9 @@
 //! The first line of the summary: where the change stands.
 
 use quorate_model::plan::PlanKind;
+use quorate_model::state::Maker;
 use quorate_model::text::counted;
-use quorate_model::view::{ClusterView, Maker, Outcome, RunView, StepState};
+use quorate_model::view::{ClusterView, Outcome, RunView, StepState};
 use quorate_presentation::headline::{Line, Mark};
 use quorate_presentation::{Ink, Sentence, approval, next_step};
 

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorate_model::ClusterId;
-use quorate_model::view::{ClusterState, ClusterView, NodeView};
+use quorate_model::state::ClusterState;
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_presentation::headline::{self, Mark};
 use quorate_presentation::summary::{Attention, Summary};
 use quorate_presentation::{Ink, Sentence, answers, events, number};

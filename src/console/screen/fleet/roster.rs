@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_model::view::ClusterState;
+use quorate_model::state::ClusterState;
 use quorate_model::{ClusterId, Span, Timestamp, WallTime};
 use quorate_presentation::summary::{Attention, Summary, order};
 use unicode_width::UnicodeWidthStr as _;

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use quorate_model::Span;
 use quorate_model::observation::{ResourceState, VoteFacts};
-use quorate_model::view::{ClusterView, Maker, NodeView, Verdict};
+use quorate_model::state::{Maker, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_presentation::headline::{self, Mark};
 use quorate_presentation::{Gauge, Ink, Sentence, nodes, number};
 use ratatui::text::Line;

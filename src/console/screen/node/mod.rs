@@ -14,8 +14,9 @@ use quorate_messages::CallRequest;
 use quorate_model::inspection::{Inquiry, Inspection, LogSource};
 use quorate_model::maintenance::{Repair, Task};
 use quorate_model::remedy::{Intervention, Remedy};
+use quorate_model::state::Verdict;
 use quorate_model::topology::Role;
-use quorate_model::view::{ClusterView, NodeView, Verdict};
+use quorate_model::view::{ClusterView, NodeView};
 use quorate_model::{DatabaseKind, NodeId};
 use quorate_presentation::{Ink, Sentence, headline, next_step};
 

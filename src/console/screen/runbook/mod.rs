@@ -3,8 +3,9 @@
 pub(crate) mod commands;
 
 use quorate_model::runbook::{Awaits, Progress, RunState, RunbookRun};
+use quorate_model::state::Maker;
 use quorate_model::text::visible;
-use quorate_model::view::{ClusterView, Maker};
+use quorate_model::view::ClusterView;
 use quorate_presentation::headline::{self, Label, Mark};
 use quorate_presentation::next_step::{self, NextStep};
 use quorate_presentation::runbook::{

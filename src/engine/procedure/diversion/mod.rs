@@ -8,7 +8,8 @@ mod tests;
 
 use quorate_model::command::{Command, Instruction};
 use quorate_model::plan::{Plan, StepKind};
-use quorate_model::view::{Outcome, StepState, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{Outcome, StepState};
 use quorate_model::wording::{Begun, Moved, PartName, Progress, Proof};
 use quorate_model::{Span, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{self, Candidate, Check, Plan, PlanKind, Proposal};
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_model::wording::{CheckName, Moved, Refusal};
 use quorate_model::{Member, NodeId};
 

@@ -2,7 +2,7 @@
 
 use quorate_model::observation::{ArmedStage, Checkpoint, NodeReport, ResourceState};
 use quorate_model::plan::{PlanKind, StepKind};
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_model::wording::{Moved, Progress};
 use quorate_model::{NodeId, Span};
 

@@ -4,7 +4,8 @@
 //! is late never stops a plan.
 
 use quorate_model::plan::{PlanKind, Step, StepKind, is_policy};
-use quorate_model::view::{StepState, StepView, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{StepState, StepView};
 use quorate_model::warming::{PassState, WarmingRequest};
 use quorate_model::wording::Progress;
 use quorate_model::{NodeId, Span};

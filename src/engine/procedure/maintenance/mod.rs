@@ -8,7 +8,8 @@ mod progress;
 mod tests;
 
 use quorate_model::plan::{Plan, PlanKind, StepKind};
-use quorate_model::view::{Outcome, StepState, Verdict};
+use quorate_model::state::Verdict;
+use quorate_model::view::{Outcome, StepState};
 use quorate_model::wording::{Begun, Moved, PartName, Progress};
 use quorate_model::{Span, Timestamp, rules};
 

@@ -5,7 +5,7 @@ use quorate_model::command::{Command, Instruction};
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::StepKind;
 use quorate_model::restore::{RestoreReport, RestoreStage, RestoreStep};
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_model::wording::{Part, PartName, Progress, joined};
 use quorate_model::{Digest, NodeId};
 

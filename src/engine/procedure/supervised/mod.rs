@@ -4,8 +4,9 @@
 mod plan;
 
 use quorate_model::plan::{Plan, StepKind};
+use quorate_model::state::Verdict;
 use quorate_model::supervised::{Attempt, Tool};
-use quorate_model::view::{Outcome, StepState, Verdict};
+use quorate_model::view::{Outcome, StepState};
 use quorate_model::wording::{Basis, Begun, Moved, PartName, Progress};
 use quorate_model::{Span, Timestamp, rules};
 

@@ -2,8 +2,8 @@
 
 use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{Plan, PlanKind, Step, StepKind};
+use quorate_model::state::Verdict;
 use quorate_model::supervised::Tool;
-use quorate_model::view::Verdict;
 use quorate_model::wording::{Basis, Refusal};
 use quorate_model::{NodeId, Span};
 

@@ -3,8 +3,8 @@
 use quorate_model::loss::{FenceRung, LossAssessment};
 use quorate_model::plan::{Candidate, Plan, PlanKind, Proposal, Step, StepKind};
 use quorate_model::share::{Conflicts, ShareChange};
+use quorate_model::state::Verdict;
 use quorate_model::topology::Node;
-use quorate_model::view::Verdict;
 use quorate_model::wording::{Basis, Excluded, Refusal, joined};
 use quorate_model::{Member, NodeId, Span};
 

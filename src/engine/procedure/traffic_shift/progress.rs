@@ -3,7 +3,7 @@
 use quorate_model::command::{Command, Instruction};
 use quorate_model::plan::StepKind;
 use quorate_model::share::ShareChange;
-use quorate_model::view::Verdict;
+use quorate_model::state::Verdict;
 use quorate_model::wording::{Part, PartName, Progress, Proof};
 use quorate_model::{NodeId, Span, rules};
 

@@ -4,8 +4,8 @@ use quorate_model::backup::{BackupTask, TaskReport};
 use quorate_model::command::{Command, Instruction};
 use quorate_model::observation::{NodeReport, ResourceState};
 use quorate_model::plan::StepKind;
+use quorate_model::state::Verdict;
 use quorate_model::upgrade::{Choice, Stage, UpgradeState, UpgradeStep};
-use quorate_model::view::Verdict;
 use quorate_model::wording::{Progress, joined};
 use quorate_model::{Digest, NodeId, Span};
 

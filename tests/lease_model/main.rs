@@ -82,6 +82,11 @@ fn crashes_and_restarts() {
 }
 
 #[test]
+fn a_crash_before_any_renewal() {
+    holds(Bounds { crashes: 1, writes: 0, renewals: 0, ..QUIET });
+}
+
+#[test]
 fn a_paused_host() {
     holds(Bounds { pauses: 1, writes: 2, renewals: 0, ..QUIET });
 }

@@ -159,7 +159,7 @@ pub(crate) enum Overlay {
         scroll: usize,
     },
     /// The confirmation of an evacuation, or of its approval.
-    Evacuation(Box<crate::input::evacuation::EvacuationDialog>),
+    Evacuation(Box<crate::state::dialogs::EvacuationDialog>),
     /// A request was refused.
     Refused(NotDone),
     /// The outcome of a request is unknown, for the given reason.
@@ -171,9 +171,9 @@ pub(crate) enum Overlay {
     /// The confirmation dialog for removing a voter.
     Sure(Box<Sure>),
     /// A list of actions or answers.
-    Menu(Box<crate::input::menu::Menu>),
+    Menu(Box<crate::state::dialogs::Menu>),
     /// The arguments of a command.
-    Form(Box<crate::input::form::Form>),
+    Form(Box<crate::state::dialogs::Form>),
     /// The result of an export, or of a check of the audit log.
     Proved(crate::event::Proved),
 }
@@ -341,7 +341,7 @@ pub struct Model {
     /// The action behind the call in progress, where the reply alone does not identify it.
     pub(super) asked: Option<Action>,
     /// Each screen's own state.
-    pub(super) screens: crate::screen::States,
+    pub(super) screens: crate::state::screens::States,
     /// What the open screen has read.
     pub(super) readings: crate::state::readings::Readings,
     /// The incident that `frozen` shows a moment of.
@@ -431,6 +431,20 @@ impl Model {
     pub(super) fn mark_stale_clusters(&mut self) {
         if self.doors.len() > 1 {
             self.screens.fleet.silence(self.moment.now);
+        }
+    }
+
+    /// Goes to a screen.
+    pub(crate) fn go_to(&mut self, screen: Screen) {
+        if self.screen != screen {
+            self.frozen.take_if(|_| !screen.component().stays_frozen());
+            self.screens.runbook.shown = None;
+            self.before = self.screen;
+            self.screen = screen;
+            // These screens open with the focus on their next step.
+            self.focus.retain(|of, _| {
+                !matches!(of, Screen::Runbook | Screen::Plan | Screen::Approvals | Screen::Run)
+            });
         }
     }
 

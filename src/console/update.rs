@@ -105,7 +105,7 @@ pub fn update(model: &mut Model, moment: Moment, event: Event) -> Vec<Command> {
         Event::Auditor => {
             // Only as the first screen: not after a reconnection, or once a key was pressed.
             if model.screen == Screen::Cluster && model.burst.1 == 0 && !model.settled {
-                navigation::to(model, Screen::Auditor);
+                model.go_to(Screen::Auditor);
             }
             vec![]
         }
@@ -431,7 +431,7 @@ fn on_confirm(model: &mut Model, key: &KeyEvent, mut confirm: Box<Confirm>) -> V
                 model.awaited = model.cluster.clone().zip(Some(confirm.digest().clone()));
                 // A runbook shows the execution in its own step.
                 if model.place() != Screen::Runbook {
-                    navigation::to(model, Screen::Run);
+                    model.go_to(Screen::Run);
                 }
                 return vec![Command::Change(Change::Execute(proof))];
             }

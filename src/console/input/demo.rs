@@ -4,19 +4,12 @@ use quorate_model::staged_incident::Incident;
 
 use super::command::Action;
 use super::intent::Subject;
-use super::menu::{Menu, item};
-use super::navigation;
 use crate::model::{Model, Overlay, Screen};
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Demo {
-    /// The incident that the runner is to pass to the lab.
-    pub(crate) chosen: Option<Incident>,
-}
+use crate::state::dialogs::{Menu, item};
 
 /// Stages the incident with this number, or else offers them.
 pub(super) fn stage(model: &mut Model, number: Option<usize>) {
-    navigation::to(model, Screen::Cluster);
+    model.go_to(Screen::Cluster);
     model.focus.remove(&Screen::Cluster);
     let is_simulated = model.view().is_some_and(|view| view.simulated);
     let mut all =

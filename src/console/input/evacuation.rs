@@ -4,32 +4,16 @@ use crossterm::event::{KeyCode, KeyEvent, KeyEventKind};
 use quorate_client::evacuation::Unapproved;
 use quorate_engine::evacuation::{self, FleetKind, FleetPlan, Standing, Terms};
 use quorate_engine::regions;
-use quorate_model::Timestamp;
 use quorate_model::view::ClusterView;
 
 use super::command::Action;
 use super::confirm::{READ_FIRST, READ_FOR};
+use super::line;
 use super::palette::TOGETHER;
-use super::{line, navigation};
 use crate::event::{Change, Command, EvacuationChange};
 use crate::model::{Model, Overlay, Screen};
 use crate::screen::Done;
-
-/// The state of the open dialog. What it shows is what is signed.
-#[derive(Clone, Debug)]
-pub(crate) struct EvacuationDialog {
-    /// The region, whose name has to be typed.
-    pub(crate) region: String,
-    /// What is sent.
-    pub(crate) change: EvacuationChange,
-    /// The text typed so far.
-    pub(crate) typed: String,
-    /// Why the last key was rejected; empty if it was not.
-    pub(crate) hint: String,
-    /// The first row of the list that is shown.
-    pub(crate) scroll: usize,
-    opened: Timestamp,
-}
+use crate::state::dialogs::EvacuationDialog;
 
 impl Model {
     /// The clusters of the current plane.
@@ -120,11 +104,11 @@ fn show(model: &mut Model, region: &str) -> Result<(), String> {
     }
     let region = if region.is_empty() { model.shown_region() } else { region.to_owned() };
     model.selected.insert((Screen::Region, "regions"), region);
-    navigation::to(model, Screen::Region);
+    model.go_to(Screen::Region);
     Ok(())
 }
 
-fn change(
+pub(crate) fn change(
     model: &mut Model,
     action: Action,
     region: &str,

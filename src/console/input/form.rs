@@ -3,64 +3,24 @@
 use crossterm::event::{KeyCode, KeyEvent};
 use quorate_model::runbook::RunbookSummary;
 use quorate_model::view::ClusterView;
-use quorate_model::{Span, Timestamp, WallTime};
+use quorate_model::{Span, WallTime};
 use quorate_presentation::next_step;
 use tui_input::Input;
 
 use super::command::Action;
-use super::intent::{Intent, Subject};
+use super::intent::{Intent, ONLY_PLANS, Subject};
 use super::palette::{TOGETHER, act, report};
 use super::request::{self, Values};
-use super::{line, menu, navigation, prompt};
+use super::{line, menu, prompt};
 use crate::event::{Change, Command};
 use crate::model::{Model, Overlay, Screen};
 use crate::screen;
+use crate::state::dialogs::{Field, Form, Kind};
 
 /// An Enter this soon after the last one is a held key, and sends nothing.
 const REPEAT_GAP: Span = Span::millis(150);
 /// The first repeat of a held key comes within this time.
 pub(crate) const FIRST_REPEAT: Span = Span::millis(700);
-
-pub(crate) const ONLY_PLANS: &str = "This requests a plan. Nothing changes until it is executed.";
-
-/// An open form.
-#[derive(Clone, Debug)]
-pub(crate) struct Form {
-    intent: Intent,
-    pub(crate) title: String,
-    /// What sending it does.
-    pub(crate) effect: String,
-    pub(crate) fields: Vec<Field>,
-    /// The selected field. The button comes after the last.
-    pub(crate) at: usize,
-    /// Why the last key was rejected; empty if it was not.
-    pub(crate) hint: String,
-    is_edited: bool,
-    last_enter: Timestamp,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Field {
-    pub(crate) label: String,
-    pub(crate) input: Input,
-    pub(crate) kind: Kind,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Kind {
-    Optional,
-    Required,
-    Count,
-    Duration,
-    Time,
-    Settings,
-    SettingName,
-    Choice(Vec<String>),
-    /// A runbook's parameter, with its choices unless it is text.
-    Parameter(Vec<String>),
-    /// `no` or `yes`, for a command without arguments.
-    Consent,
-}
 
 fn field(label: &str, kind: Kind, default: &str) -> Field {
     Field { label: label.into(), input: Input::new(default.into()), kind }
@@ -157,7 +117,7 @@ pub(crate) fn open(model: &mut Model, intent: &Intent) -> Vec<Command> {
         }
         _ => {
             if matches!(action, Action::Approve | Action::Reject | Action::CloseReview) {
-                navigation::to(model, Screen::Approvals);
+                model.go_to(Screen::Approvals);
                 model.focus.extend(
                     (action == Action::CloseReview).then_some((Screen::Approvals, "reviews")),
                 );

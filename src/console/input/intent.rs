@@ -4,13 +4,13 @@
 use quorate_messages::CallRequest;
 use quorate_model::NodeId;
 use quorate_model::incident::IncidentRequest;
+use quorate_model::maintenance::{Repair, Task};
 use quorate_model::remedy::{Intervention, Remedy};
 use quorate_model::request::OperatorRequest;
 use quorate_presentation::next_step::{Offer, Target};
 
 use super::command::Action;
-use crate::screen;
-use crate::screen::node::Tab;
+use crate::state::screens::Tab;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Intent {
@@ -130,10 +130,8 @@ impl From<Target> for Intent {
             Target::Statements(node, is_redis) => Action::Open
                 .on(Subject::Tab(node, if is_redis { Tab::Commands } else { Tab::Statements })),
             Target::Log(node) => Action::Open.on(Subject::Tab(node, Tab::Log)),
-            Target::Intervene(asked) => {
-                screen::node::intervene(Action::Remedy, &asked.node, asked.remedy)
-            }
-            Target::Repair(repair) => screen::node::repair(repair),
+            Target::Intervene(asked) => intervene(Action::Remedy, &asked.node, asked.remedy),
+            Target::Repair(task) => repair(task),
             Target::Region(name) => Action::Region.on(Subject::Text(name)),
             Target::Copy(text) => Action::Copy.on(Subject::Text(text)),
             Target::EndHold => Action::Hold.on(Subject::CurrentHold),
@@ -156,4 +154,30 @@ impl From<Target> for Intent {
             Target::Pick => Action::Pick.into(),
         }
     }
+}
+
+pub(crate) const ONLY_PLANS: &str = "This requests a plan. Nothing changes until it is executed.";
+
+pub(crate) fn intervention(node: &NodeId, remedy: Remedy) -> CallRequest {
+    CallRequest::Intervene(Intervention { node: node.clone(), remedy, reason: String::new() })
+}
+
+/// The form of a remedy, as it is declared. `action` is the command that opens it.
+pub(crate) fn intervene(action: Action, node: &NodeId, remedy: Remedy) -> Intent {
+    let wording = remedy.wording(node);
+    action.asking(wording.label, wording.confirmation, intervention(node, remedy))
+}
+
+pub(crate) fn repair(repair: Repair) -> Intent {
+    let title = match &repair.task {
+        Task::DropSlot(name) => format!("Drop slot {name} on {}", repair.node),
+        Task::Rebuild => format!("Rebuild {}", repair.node),
+        Task::Finish(it) => format!("{} {}", it.either("Commit", "Roll back"), it.gid),
+    };
+    let instruction = quorate_model::request::OperatorRequest::Propose(repair.proposal());
+    Action::Remedy.asking(
+        title,
+        crate::input::intent::ONLY_PLANS,
+        CallRequest::Operate(instruction),
+    )
 }

@@ -4,53 +4,13 @@
 use crossterm::event::{KeyCode, KeyEvent};
 
 use super::command::Action;
-use super::intent::{Intent, Subject};
+use super::intent::Subject;
 use super::keymap::Key;
 use super::{form, navigation};
 use crate::event::Command;
 use crate::model::{Model, Overlay};
 use crate::screen;
-
-/// An open menu.
-#[derive(Clone, Debug)]
-pub(crate) struct Menu {
-    pub(crate) title: String,
-    /// The question, if the items are answers.
-    pub(crate) question: String,
-    pub(crate) items: Vec<Item>,
-    /// The selected item. A question begins without one.
-    pub(crate) at: Option<usize>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Item {
-    pub(crate) label: String,
-    intent: Intent,
-    /// Why it does not apply to the menu's subject.
-    unfit: Option<String>,
-}
-
-pub(crate) fn item(label: impl Into<String>, intent: impl Into<Intent>) -> Item {
-    Item { label: label.into(), intent: intent.into(), unfit: None }
-}
-
-impl Item {
-    pub(crate) fn unless(self, unfit: bool, why: &str) -> Self {
-        Self { unfit: self.unfit.or(unfit.then(|| why.into())), ..self }
-    }
-
-    /// Why it cannot be chosen now.
-    pub(crate) fn unavailable(&self, model: &Model) -> Option<String> {
-        let action = self.intent.action;
-        action.forbidden(model).or(self.unfit.clone()).or_else(|| action.unavailable(model))
-    }
-}
-
-impl Menu {
-    pub(crate) fn new(title: impl Into<String>, items: Vec<Item>) -> Self {
-        Self { title: title.into(), question: String::new(), items, at: Some(0) }
-    }
-}
+use crate::state::dialogs::{Item, Menu, item};
 
 /// Opens the menu of the selection, or that of the cluster.
 pub(crate) fn open(model: &mut Model, is_of_cluster: bool) {

@@ -10,25 +10,11 @@ use crate::event::Command;
 use crate::model::{Model, Overlay, Screen};
 use crate::{screen, view};
 
-/// Goes to a screen.
-pub(crate) fn to(model: &mut Model, screen: Screen) {
-    if model.screen != screen {
-        model.frozen.take_if(|_| !screen.component().stays_frozen());
-        model.screens.runbook.shown = None;
-        model.before = model.screen;
-        model.screen = screen;
-        // These screens open with the focus on their next step.
-        model.focus.retain(|of, _| {
-            !matches!(of, Screen::Runbook | Screen::Plan | Screen::Approvals | Screen::Run)
-        });
-    }
-}
-
 pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Command> {
     match action {
         Action::LastPlace => {
             let before = model.before;
-            to(model, before);
+            model.go_to(before);
         }
         Action::Next
         | Action::Previous
@@ -100,7 +86,7 @@ fn back(model: &mut Model) {
         return;
     }
     let parent = place.component().back(model);
-    to(model, parent);
+    model.go_to(parent);
 }
 
 /// The focused panel's id, and the key of its selected row.
@@ -114,7 +100,7 @@ fn open_next_step(model: &mut Model) -> Vec<Command> {
         return form::open(model, &Action::Pick.into());
     }
     if model.next_step().is_none() {
-        to(model, Screen::Cluster);
+        model.go_to(Screen::Cluster);
     }
     let Some(next) = model.next_step() else { return vec![] };
     let Some(target) = next.command else {
@@ -145,7 +131,7 @@ fn open(model: &mut Model) -> Vec<Command> {
         "nodes" | "applications" => menu::open(model, false),
         "clusters" => {
             choose_cluster(model, quorate_model::ClusterId::new(&key));
-            to(model, Screen::Cluster);
+            model.go_to(Screen::Cluster);
         }
         "runbooks" | "runs" => {
             return form::open(model, &Action::Runbook.on(Subject::Runbook(key)));
@@ -168,7 +154,7 @@ fn open(model: &mut Model) -> Vec<Command> {
         view::cards::ID if model.place() != Screen::Why => {
             model.selected.insert((Screen::Why, view::cards::ID), key);
             model.focus.insert(Screen::Why, view::cards::ID);
-            to(model, Screen::Why);
+            model.go_to(Screen::Why);
         }
         _ => model.overlay = Some(Overlay::ReadAll { scroll: 0 }),
     }

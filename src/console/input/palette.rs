@@ -29,7 +29,7 @@ pub(crate) fn act(model: &mut Model, action: Action, argument: &str) -> Vec<Comm
     match action {
         Action::Execute | Action::BreakGlass => {
             if model.place() != Screen::Runbook {
-                navigation::to(model, Screen::Plan);
+                model.go_to(Screen::Plan);
             }
             match model.seen().map(|seen| Confirm::open(&seen.view, model.moment.now)) {
                 Some(Ok(mut confirm)) => {

@@ -10,8 +10,8 @@ use ratatui::text::Line;
 use super::listing::{Noun, facts, of_plane};
 use crate::event::{Found, Reading};
 use crate::input::command::Action;
-use crate::input::menu::{Item, item};
 use crate::model::Model;
+use crate::state::dialogs::{Item, item};
 
 pub(super) struct Backups;
 

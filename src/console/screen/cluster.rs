@@ -6,28 +6,20 @@ use quorate_model::state::Maker;
 use quorate_model::view::ClusterView;
 use quorate_presentation::next_step::{self, NextStep, Target};
 use quorate_presentation::write_path::Kind;
-use quorate_presentation::{Ink, SPARE, Sentence, number};
+use quorate_presentation::{Ink, SPARE, Sentence};
 
-use super::node::Tab;
 use super::{Component, Done, Selection};
 use crate::event::Command;
 use crate::input::command::Action;
 use crate::input::intent::Subject;
-use crate::input::menu::{self, Menu, item};
-use crate::input::{form, navigation};
+use crate::input::{form, menu, navigation};
 use crate::model::{Model, Screen};
+use crate::state::dialogs::{Menu, item};
 use crate::state::readings::Topic;
-use crate::state::remedies::Attempt;
+use crate::state::screens::Tab;
 use crate::view::page::Page;
+use crate::view::parts::view_age;
 use crate::view::{self, cards, chart, list, node_table, write_path};
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct State {
-    /// The tables of nodes and routes stand in place of the write path.
-    shows_table: bool,
-    /// The remedy that was opened last.
-    pub(crate) attempt: Option<Attempt>,
-}
 
 pub(super) struct ClusterScreen;
 
@@ -114,7 +106,7 @@ impl Component for ClusterScreen {
             && model.frozen.is_none();
         Some(match model.screens.drill.as_ref().and_then(|drill| drill.question.as_ref()) {
             Some(_) => NextStep::yours("answer the drill's question", Some(Target::Pick)),
-            None if super::drill::hides_cause(model) => {
+            None if crate::view::parts::hides_cause(model) => {
                 NextStep::yours("watch the cluster; a question is coming", None)
             }
             None if model.screens.demo.is_some() && is_idle => {
@@ -155,7 +147,7 @@ impl Component for ClusterScreen {
                 return Some(super::show(model, Screen::Cluster));
             }
             Action::Span | Action::CursorEarlier | Action::CursorLater => {
-                navigation::to(model, Screen::Cluster);
+                model.go_to(Screen::Cluster);
                 match action {
                     Action::Span => model.charts.next_span(),
                     _ => model.move_cursor(
@@ -218,20 +210,6 @@ fn add_nodes<'a>(model: &'a Model, view: &'a ClusterView, page: &mut Page<'a>, h
             page.side.extend(view::applications::panel(model, view, side));
         }
     }
-}
-
-/// The footer: the age of the view, and its source if that is not a plane.
-pub(crate) fn view_age(model: &Model, view: &ClusterView) -> Sentence {
-    let age = model.age().map_or("unknown".into(), number::age);
-    let sentence = Sentence::new().say(Ink::Muted, format!("updated {age} ago"));
-    let sentence = match view.outlook.plan_news.as_str() {
-        "" => sentence,
-        news => sentence.then(0, " · ").say(Ink::Warn, news),
-    };
-    if view.source == Maker::Plane {
-        return sentence;
-    }
-    sentence.then(1, " · ").say(Ink::Warn, format!("from {}", view.source))
 }
 
 /// The keys that the bar has no space for, then the epoch and the policy.

@@ -11,8 +11,8 @@ use super::listing::{Noun, of_plane};
 use crate::event::{Found, Reading};
 use crate::input::command::Action;
 use crate::input::intent::Subject;
-use crate::input::menu::{Item, item};
 use crate::model::Model;
+use crate::state::dialogs::{Item, item};
 use crate::view::{list, piece};
 
 type Revised = (Revision, Vec<FileChange>);

@@ -11,11 +11,12 @@ use ratatui::text::Line;
 use super::{Component, Done, Selection};
 use crate::event::Command;
 use crate::input::command::Action;
-use crate::input::menu::{self, Menu, item};
-use crate::input::navigation;
+use crate::input::menu;
 use crate::model::{Model, Screen};
+use crate::state::dialogs::{Menu, item};
 use crate::view::page::{Page, Panel, left, right};
-use crate::view::{self, parts, piece};
+use crate::view::parts::{self, hides_cause};
+use crate::view::{self, piece};
 
 pub(super) struct DrillScreen;
 
@@ -96,7 +97,7 @@ impl Component for DrillScreen {
     }
 
     fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
-        let cluster = super::runbook::cluster_line(view);
+        let cluster = crate::view::parts::cluster_line(view);
         let Some(progress) = &model.screens.drill else {
             let sentence = match &view.drill {
                 Some(active) => format!("{} is playing {}", active.by, active.title),
@@ -281,7 +282,7 @@ fn play(model: &mut Model, action: Action, argument: &str) -> Done {
     };
     // The evidence stays in view for the next question.
     if action != Action::Pick || !hides_cause(model) {
-        navigation::to(model, Screen::Drill);
+        model.go_to(Screen::Drill);
     }
     Ok(Some(Command::Drill(input)))
 }
@@ -299,28 +300,20 @@ pub(crate) fn on_drill(model: &mut Model, progress: DrillProgress) {
     match is_wrong {
         _ if model.overlay.is_some() => {}
         _ if ends || has_briefing => {
-            navigation::to(model, Screen::Drill);
+            model.go_to(Screen::Drill);
             model.focus.extend(ends.then_some((Screen::Drill, "debrief")));
         }
-        Some(true) => navigation::to(model, Screen::Drill),
+        Some(true) => model.go_to(Screen::Drill),
         Some(false) if hides_cause(model) => {
             model.tell("that is the cause", false);
             menu::open_question(model, Action::Pick);
         }
         Some(false) => {
-            navigation::to(model, Screen::Cluster);
+            model.go_to(Screen::Cluster);
             model.tell("that is the remedy; now apply it", false);
         }
         None => {}
     }
-}
-
-/// Whether the participant of a drill without a runbook has yet to choose the cause or the remedy.
-pub(crate) fn hides_cause(model: &Model) -> bool {
-    model.screens.drill.as_ref().is_some_and(|DrillProgress { report, .. }| {
-        report.runbook.is_empty()
-            && report.objectives.iter().take(2).any(|one| one.state == ObjectiveState::Open)
-    })
 }
 
 /// Takes quorate's diagnosis out of a view, for every screen at once. The symptoms stay.

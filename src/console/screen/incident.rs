@@ -10,11 +10,10 @@ use quorate_presentation::{Ink, Sentence, events};
 use super::{Component, Done, Selection};
 use crate::event::{Change, Command, Proof, Reading};
 use crate::input::command::Action;
-use crate::input::menu::{self, Menu, item};
-use crate::input::navigation;
+use crate::input::menu;
 use crate::model::{Access, Model, Screen};
+use crate::state::dialogs::{Menu, item};
 use crate::state::readings::Topic;
-use crate::state::replay::Replay;
 use crate::view::page::{Page, Panel};
 use crate::view::{self, chart, parts};
 
@@ -31,7 +30,7 @@ impl Component for IncidentScreen {
     fn page<'a>(&self, model: &'a Model, view: &'a ClusterView) -> Page<'a> {
         let (width, _) = view::widths_at(model.size.0, 0);
         let mut page = Page::new(vec![]);
-        page.foot = super::cluster::view_age(model, view);
+        page.foot = crate::view::parts::view_age(model, view);
         page.keys = vec![Action::NextPanel, Action::Replay, Action::WarRoom, Action::Back];
         let Some((incident, records)) = model.incident() else {
             let lines = parts::reported(model, &Sentence::text(model.unread()), 1, width);
@@ -69,7 +68,7 @@ impl Component for IncidentScreen {
     }
 
     fn summary(&self, model: &Model, view: &ClusterView) -> Vec<headline::Line> {
-        let cluster = super::runbook::cluster_line(view);
+        let cluster = crate::view::parts::cluster_line(view);
         let Some((incident, _)) = model.incident() else {
             return vec![
                 headline::Line::quiet("incident", Sentence::text(model.unread())),
@@ -185,23 +184,6 @@ fn selected_incident(model: &Model) -> Option<String> {
     }
 }
 
-/// The first line of the summary during a replay. It shows the present too, so that a replay never
-/// hides a real incident.
-pub(crate) fn replay_line(model: &Model, replay: &Replay) -> headline::Line {
-    let ((step, steps), at) = (replay.position(), model.clock(replay.record().record.wall));
-    let mut sentence =
-        Sentence::text(format!("{} at {at}, step {step} of {steps}", replay.incident));
-    if let Some(live) = model.seen() {
-        let state = if model.stale().is_some() { Default::default() } else { live.view.state };
-        sentence = sentence
-            .then(0, " · ")
-            .say(Ink::Text, "now: ")
-            .say(headline::state(state).1, state.word());
-    }
-    let badge = if replay.is_recomputed() { "RECOMPUTED" } else { "REPLAY" };
-    headline::Line::badge(Mark::Running, Ink::Unreal, badge, sentence)
-}
-
 /// Sends a request about the incident on the screen.
 fn change(
     model: &mut Model,
@@ -210,7 +192,7 @@ fn change(
 ) -> Done {
     let Some((incident, _)) = model.incident() else {
         model.screens.incident = None;
-        navigation::to(model, Screen::Incident);
+        model.go_to(Screen::Incident);
         return Err("nothing was sent; this command acts on the incident shown here".into());
     };
     let request = request(incident.id.clone())?;

@@ -11,8 +11,8 @@ use super::listing::{Noun, facts};
 use crate::event::Reading;
 use crate::input::command::Action;
 use crate::input::intent::Subject;
-use crate::input::menu::{Item, item};
 use crate::model::Model;
+use crate::state::dialogs::{Item, item};
 
 pub(super) fn close(incident: &Incident) -> Item {
     let findings =

@@ -11,9 +11,9 @@ use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
 use crate::input::command::Action;
-use crate::input::form;
-use crate::input::menu::{Item, item};
+use crate::input::intent;
 use crate::model::Model;
+use crate::state::dialogs::{Item, item};
 
 pub(super) struct Links;
 
@@ -79,7 +79,7 @@ impl Noun for Links {
         vec![
             item(
                 format!("{title}…"),
-                Action::Divert.asking(title, form::ONLY_PLANS, CallRequest::Operate(request)),
+                Action::Divert.asking(title, intent::ONLY_PLANS, CallRequest::Operate(request)),
             )
             .unless(!link.active_active, "the link is one-way"),
         ]

@@ -9,8 +9,9 @@ use super::{Component, Done, Selection};
 use crate::event::{Command, Reading};
 use crate::input::command::Action;
 use crate::input::intent::Subject;
-use crate::input::menu::{self, Item, Menu, item};
+use crate::input::menu;
 use crate::model::Model;
+use crate::state::dialogs::{Item, Menu, item};
 use crate::state::readings::Topic;
 use crate::view::list::{self, List};
 use crate::view::page::{Page, Panel};
@@ -103,14 +104,14 @@ impl<N: Noun> Component for N {
         });
         Page {
             keys: vec![Action::Open, Action::Filter, Action::NextPanel, Action::Back],
-            foot: super::cluster::view_age(model, view),
+            foot: crate::view::parts::view_age(model, view),
             ..Page::new([table].into_iter().chain(details).collect())
         }
     }
 
     fn summary(&self, _: &Model, view: &ClusterView) -> Vec<headline::Line> {
         let own = of_plane::<()>(view, &[]).map_or_else(Sentence::text, |_| N::headline(view));
-        vec![headline::Line::quiet(self.name(), own), super::runbook::cluster_line(view)]
+        vec![headline::Line::quiet(self.name(), own), crate::view::parts::cluster_line(view)]
     }
 
     fn menu(&self, model: &Model, view: &ClusterView, _: Selection<'_>) -> Option<Menu> {

@@ -29,11 +29,7 @@ pub(super) mod tabs;
 pub(super) mod war_room;
 pub(super) mod what_if;
 
-use std::collections::BTreeMap;
-
-use quorate_model::ClusterId;
-use quorate_model::drill::DrillProgress;
-use quorate_model::view::{ClusterView, RunView};
+use quorate_model::view::ClusterView;
 use quorate_presentation::headline;
 use quorate_presentation::next_step::NextStep;
 use ratatui::Frame;
@@ -41,33 +37,12 @@ use ratatui::layout::Rect;
 
 use crate::event::{Change, Command};
 use crate::input::command::Action;
+use crate::input::form;
 use crate::input::intent::Intent;
-use crate::input::menu::Menu;
-use crate::input::{form, navigation};
 use crate::model::{Model, Screen};
+use crate::state::dialogs::Menu;
 use crate::state::readings::Topic;
 use crate::view::{Page, zones};
-
-/// What each screen remembers, beside its selection, focus and filter.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct States {
-    pub(crate) fleet: fleet::roster::Roster,
-    pub(crate) cluster: cluster::State,
-    pub(crate) node: node::State,
-    /// The last run that a plane reported for each cluster. Agents do not report runs.
-    pub(crate) run: BTreeMap<ClusterId, RunView>,
-    pub(crate) audit: audit::older_records::Past,
-    pub(crate) runbook: runbook::commands::RunbookInput,
-    /// The drill that this console is playing.
-    pub(crate) drill: Option<DrillProgress>,
-    /// `None` unless this console has started the lab that it shows.
-    pub(crate) demo: Option<crate::input::demo::Demo>,
-    pub(crate) war_room: war_room::State,
-    pub(crate) simulation: Option<simulation::Playback>,
-    pub(crate) auditor: auditor::Period,
-    /// The incident to show; `None` for the newest.
-    pub(crate) incident: Option<String>,
-}
 
 /// The focused panel's id, and the key of its selected row.
 pub(crate) type Selection<'a> = (&'static str, Option<&'a str>);
@@ -159,7 +134,7 @@ fn in_cluster(view: &ClusterView, last: &str) -> Vec<String> {
 }
 
 fn show(model: &mut Model, screen: Screen) -> Done {
-    navigation::to(model, screen);
+    model.go_to(screen);
     Ok(None)
 }
 

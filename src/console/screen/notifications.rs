@@ -55,7 +55,7 @@ impl Component for NotificationsScreen {
             page.panels.push(Panel::lines("failures", "FAILED DELIVERIES", lines));
         }
         page.keys = vec![Action::NextPanel, Action::ReadAll, Action::Back];
-        page.foot = super::cluster::view_age(model, view);
+        page.foot = crate::view::parts::view_age(model, view);
         page
     }
 
@@ -76,7 +76,7 @@ impl Component for NotificationsScreen {
                 Line::badge(Mark::Yours, Ink::Bad, "FAILING", Sentence::text(text))
             }
         };
-        vec![first, super::runbook::cluster_line(view)]
+        vec![first, crate::view::parts::cluster_line(view)]
     }
 }
 

@@ -20,8 +20,8 @@ use ratatui::text::Line as Row;
 use super::{Component, Done, Selection};
 use crate::event::Command;
 use crate::input::command::Action;
-use crate::input::menu::{Menu, item};
 use crate::model::{Model, Screen};
+use crate::state::dialogs::{Menu, item};
 use crate::view::page::{Page, Panel, left, right};
 use crate::view::{self, parts, piece};
 
@@ -102,7 +102,7 @@ impl Component for RegionScreen {
         }
         page.keys =
             vec![Action::Next, Action::NextPanel, Action::Open, Action::ReadAll, Action::Back];
-        page.foot = super::cluster::view_age(model, view);
+        page.foot = crate::view::parts::view_age(model, view);
         page
     }
 

@@ -7,12 +7,11 @@ use quorate_presentation::{Ink, Sentence};
 use ratatui::text::Line;
 
 use super::Component;
-use super::runbook::cluster_line;
 use crate::input::command::Action;
-use crate::input::navigation;
 use crate::model::{Model, Screen};
 use crate::view::page::{Page, Panel, left};
-use crate::view::{self, parts, piece};
+use crate::view::parts::{self, cluster_line};
+use crate::view::{self, piece};
 
 pub(super) struct RunbooksScreen;
 
@@ -68,7 +67,7 @@ impl Component for RunbooksScreen {
             page.panels.push(Panel::marked("runs", "RUNS", lines, marks).least(3));
         }
         page.keys = vec![Action::Open, Action::Next, Action::NextPanel, Action::Back];
-        page.foot = super::cluster::view_age(model, view);
+        page.foot = crate::view::parts::view_age(model, view);
         page
     }
 
@@ -96,7 +95,7 @@ pub(crate) fn select_new(model: &mut Model, view: &ClusterView, id: &str) -> boo
     if is_new {
         model.screens.runbook.run = None;
         model.selected.insert((Screen::Runbooks, "runbooks"), id.into());
-        navigation::to(model, Screen::Runbooks);
+        model.go_to(Screen::Runbooks);
     }
     is_new
 }

@@ -9,8 +9,8 @@ use ratatui::text::Line;
 
 use super::listing::{Noun, facts, of_plane};
 use crate::input::command::Action;
-use crate::input::menu::{Item, item};
 use crate::model::Model;
+use crate::state::dialogs::{Item, item};
 
 pub(super) struct Jobs;
 

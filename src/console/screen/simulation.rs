@@ -13,7 +13,7 @@ use quorate_model::loss::LossAssessment;
 use quorate_model::resilience::{Lost, Returns};
 use quorate_model::text::counted;
 use quorate_model::view::ClusterView;
-use quorate_model::{ClusterId, Span, Timestamp};
+use quorate_model::{ClusterId, Span};
 use quorate_presentation::{Ink, Sentence, answers, events, number, summary};
 use quorate_sim::recording::{Failure, Recording, Step};
 use ratatui::Frame;
@@ -26,6 +26,7 @@ use crate::input::command::Action;
 use crate::input::navigation;
 use crate::model::{Model, Screen};
 use crate::state::readings::Topic;
+use crate::state::screens::Playback;
 use crate::theme::Role;
 use crate::view::glyph::Border;
 use crate::view::page::{self, Manner, Page, Panel, beginning, right};
@@ -33,16 +34,6 @@ use crate::view::{self, list, parts, piece};
 
 /// Each step is shown until the clock's next second, and at least this long.
 const STEP_MIN: Span = Span::millis(800);
-
-#[derive(Clone, Debug)]
-pub(crate) struct Playback {
-    failure: Failure,
-    step: usize,
-    /// When this step appeared; `None` while paused.
-    since: Option<Timestamp>,
-    /// What was wrong with the real clusters at the start.
-    known: BTreeSet<(ClusterId, String)>,
-}
 
 fn troubles(model: &Model) -> BTreeSet<(ClusterId, String)> {
     let mut all = BTreeSet::new();
@@ -62,7 +53,7 @@ fn troubles(model: &Model) -> BTreeSet<(ClusterId, String)> {
 pub(super) fn start(model: &mut Model, failure: Failure) {
     model.screens.simulation =
         Some(Playback { failure, step: 0, since: Some(model.moment.now), known: troubles(model) });
-    navigation::to(model, Screen::Simulation);
+    model.go_to(Screen::Simulation);
 }
 
 fn recording(model: &Model) -> Option<&Recording> {
@@ -301,7 +292,7 @@ impl Component for SimulationScreen {
             .map(|(id, _)| id.clone());
         if let Some(id) = new.or(model.stale().and(model.cluster.clone())) {
             navigation::choose_cluster(model, id);
-            navigation::to(model, Screen::Cluster);
+            model.go_to(Screen::Cluster);
             (model.before, model.overlay) = (Screen::WhatIf, None);
             model.tell("the simulation was stopped; this is the real cluster", true);
             let rings = model.settings.bell != crate::settings::Bell::Never;

@@ -26,13 +26,6 @@ use crate::view::chart::Chart;
 use crate::view::page::Page;
 use crate::view::{self, Glyphs, parts, piece};
 
-/// The screen's state.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct State {
-    /// Whether users' names are shown.
-    pub(crate) names_shown: bool,
-}
-
 /// The width of the column of labels.
 const LABEL: usize = 12;
 /// A resolved incident stays on the screen for this long.

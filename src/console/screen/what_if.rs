@@ -96,7 +96,7 @@ impl Component for WhatIfScreen {
         });
         Page {
             keys: vec![Action::Open, Action::NextPanel, Action::Filter, Action::Back],
-            foot: super::cluster::view_age(model, view),
+            foot: crate::view::parts::view_age(model, view),
             ..Page::new(now.into_iter().chain([losses, scenarios.least(4), about]).collect())
         }
     }
@@ -108,7 +108,7 @@ impl Component for WhatIfScreen {
             });
         vec![
             headline::Line::badge(Mark::None, Ink::Unreal, "WHAT IF", Sentence::text(how)),
-            super::runbook::cluster_line(view),
+            crate::view::parts::cluster_line(view),
         ]
     }
 

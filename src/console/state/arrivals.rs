@@ -17,10 +17,10 @@ use super::history::Trace;
 use super::planes;
 use crate::event::{CallFailed, Command};
 use crate::input::command::Action;
-use crate::input::navigation;
 use crate::model::{Model, Overlay, Screen, Seen, Verified};
 use crate::screen::drill;
 use crate::settings::Bell;
+use crate::view::parts;
 
 pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
     if planes::is_duplicate_view(model, &seen) {
@@ -29,7 +29,7 @@ pub(crate) fn on_view(model: &mut Model, mut seen: Seen) -> Vec<Command> {
     if seen.view.assessment.is_none() {
         seen.view = Arc::new(seen.view.assessed().into_owned());
     }
-    if drill::hides_cause(model) {
+    if parts::hides_cause(model) {
         drill::hide_cause(Arc::make_mut(&mut seen.view));
     }
     let before = model.clusters.get(&seen.view.cluster).is_some_and(|s| calls(&s.view));
@@ -149,7 +149,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
     match reply {
         Ok(CallReply::Plan { .. }) => {
             if here {
-                navigation::to(model, Screen::Plan);
+                model.go_to(Screen::Plan);
             }
             model.tell("the plan is pending, not started", false);
         }
@@ -160,7 +160,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
                 model.selected.remove(&(Screen::Runbook, "steps"));
                 model.scroll.remove(&(Screen::Runbook, "step"));
                 model.focus.remove(&Screen::Runbook);
-                navigation::to(model, Screen::Runbook);
+                model.go_to(Screen::Runbook);
             }
             let step =
                 run.at().map(|(_, step)| format!(" at step {}", step.id)).unwrap_or_default();
@@ -196,7 +196,7 @@ pub(crate) fn on_reply(model: &mut Model, reply: Result<CallReply, CallFailed>, 
             let attempt = model.screens.cluster.attempt.as_ref();
             if here && attempt.is_some_and(|one| matches!(one.stage, super::remedies::Stage::Sent))
             {
-                navigation::to(model, Screen::Cluster);
+                model.go_to(Screen::Cluster);
             }
             model.tell(what, false)
         }

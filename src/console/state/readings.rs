@@ -9,10 +9,10 @@ use quorate_model::record::ChainedRecord;
 use quorate_model::vitals::INTERVAL;
 use quorate_model::{ClusterId, Span, Timestamp};
 
+use super::period::Period;
 use super::replay::Replay;
 use crate::event::{Command, Found, Reading};
 use crate::model::Model;
-use crate::screen::auditor::Period;
 
 /// A screen is read again at most this often.
 const REFRESH: Span = Span::secs(2);

@@ -10,7 +10,6 @@ use quorate_model::record::ChainedRecord;
 use quorate_model::view::ClusterView;
 use quorate_model::{Span, Timestamp};
 
-use crate::input::navigation;
 use crate::model::{Model, Screen, Seen};
 
 /// Records in each step's view, as in a live one.
@@ -101,7 +100,7 @@ impl Model {
             None => self.tell("replay: the recording covers none of the incident's records", true),
             Some(replay) => {
                 (self.replay, self.told) = (Some(replay), None);
-                navigation::to(self, Screen::Cluster);
+                self.go_to(Screen::Cluster);
                 self.step_replay(0);
             }
         }

@@ -11,9 +11,8 @@ use super::glyph::Border;
 use super::overlay::window;
 use super::page::left;
 use super::{parts, piece};
-use crate::input::form::{Form, Kind};
-use crate::input::menu::Menu;
 use crate::model::Model;
+use crate::state::dialogs::{Form, Kind, Menu};
 use crate::theme::Role;
 
 const WIDTH_MAX: u16 = 76;

@@ -190,7 +190,7 @@ fn below_subject(model: &Model, page: &Page<'_>, area: Rect) -> u16 {
         // An approver has to see the whole plan.
         Screen::Plan | Screen::Approvals => return area.bottom(),
         // So has the player of a drill the evidence.
-        _ if crate::screen::drill::hides_cause(model) => return area.bottom(),
+        _ if crate::view::parts::hides_cause(model) => return area.bottom(),
         Screen::Runbook => (named(Some("step")), false),
         _ => (named(focus), true),
     };

@@ -15,10 +15,10 @@ use super::{confirmation, parts, piece};
 use crate::event::{EvacuationChange, Moment, Proved};
 use crate::input::command::Action;
 use crate::input::confirm_removal::Sure;
-use crate::input::evacuation::EvacuationDialog;
 use crate::model::{Model, Overlay, Screen, Verified};
 use crate::screen;
 use crate::screen::tabs::Tab;
+use crate::state::dialogs::EvacuationDialog;
 use crate::theme::Role;
 
 /// Delay before the hints for an incomplete key sequence appear.

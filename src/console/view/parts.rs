@@ -1,10 +1,14 @@
 //! Pieces that several screens draw: sentences, gauges, sparklines, node rows, checks.
 
 use quorate_model::WallTime;
+use quorate_model::drill::{DrillProgress, ObjectiveState};
 use quorate_model::plan::{Candidate, Check};
 use quorate_model::record::{ChainedRecord, RecordKind};
+use quorate_model::state::Maker;
+use quorate_model::view::ClusterView;
 use quorate_model::wording::Part;
-use quorate_presentation::{Gauge, Ink, Sentence};
+use quorate_presentation::headline::{self, Label};
+use quorate_presentation::{Gauge, Ink, Sentence, answers, number};
 use ratatui::text::Line;
 
 use super::page::{Panel, left};
@@ -297,4 +301,38 @@ pub(crate) fn candidate(model: &Model, candidate: &Candidate, width: usize) -> V
         first.spans.insert(1, piece(model, Ink::Strong, super::page::left(name, column + 1)));
     }
     lines
+}
+
+/// The footer: the age of the view, and its source if that is not a plane.
+pub(crate) fn view_age(model: &Model, view: &ClusterView) -> Sentence {
+    let age = model.age().map_or("unknown".into(), number::age);
+    let sentence = Sentence::new().say(Ink::Muted, format!("updated {age} ago"));
+    let sentence = match view.outlook.plan_news.as_str() {
+        "" => sentence,
+        news => sentence.then(0, " · ").say(Ink::Warn, news),
+    };
+    if view.source == Maker::Plane {
+        return sentence;
+    }
+    sentence.then(1, " · ").say(Ink::Warn, format!("from {}", view.source))
+}
+
+/// The cluster's state and whether applications can write, as one line of the summary.
+pub(crate) fn cluster_line(view: &ClusterView) -> headline::Line {
+    let (mark, ink) = headline::state(view.state);
+    let ink = if view.writes() == quorate_model::writes::Writes::No { Ink::Bad } else { ink };
+    let label = Label::Word(mark, ink, view.state.word().to_owned());
+    let sentence = answers::writes(view, quorate_model::Span::ZERO);
+    headline::Line {
+        label,
+        reported: sentence.and(quorate_presentation::SPARE, ". ", answers::cause(view)),
+    }
+}
+
+/// Whether the participant of a drill without a runbook has yet to choose the cause or the remedy.
+pub(crate) fn hides_cause(model: &Model) -> bool {
+    model.screens.drill.as_ref().is_some_and(|DrillProgress { report, .. }| {
+        report.runbook.is_empty()
+            && report.objectives.iter().take(2).any(|one| one.state == ObjectiveState::Open)
+    })
 }

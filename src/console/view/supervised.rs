@@ -7,7 +7,6 @@ use quorate_presentation::{Ink, Sentence, nodes};
 use super::page::{Page, Panel};
 use super::parts;
 use crate::model::Model;
-use crate::screen;
 
 fn facts<'a>(
     model: &Model,
@@ -84,6 +83,6 @@ pub(crate) fn node_page<'a>(
         );
     }
     let mut page = Page::new(panels);
-    page.foot = screen::cluster::view_age(model, view);
+    page.foot = super::parts::view_age(model, view);
     page
 }

@@ -50,7 +50,7 @@ impl<'a> Picture<'a> {
         if !is_current {
             path.forget();
         }
-        if crate::screen::drill::hides_cause(model) {
+        if crate::view::parts::hides_cause(model) {
             let all = path.trunk.iter_mut().chain(&mut path.branches);
             let is_marked =
                 |part: &&mut Part| matches!(part.state, State::Impaired | State::Broken);

@@ -19,7 +19,7 @@ use crate::input::command::Action;
 use crate::input::confirm::STALE;
 use crate::input::permissions::NEXT;
 use crate::model::{Access, Door, Model, Screen, Seen};
-use crate::screen;
+use crate::state::replay::Replay;
 use crate::theme::Role;
 
 /// Width of the summary's label column.
@@ -238,7 +238,7 @@ pub(crate) fn about(model: &Model) -> Vec<headline::Line> {
         lines = lines.into_iter().map(headline::Line::for_reader).collect();
     }
     if let Some(replay) = &model.replay {
-        lines.insert(0, screen::incident::replay_line(model, replay));
+        lines.insert(0, replay_line(model, replay));
     } else if let (Some((seen, missed)), Some(line)) =
         (&model.frozen, lines.iter_mut().find(|line| line.label.word() != "tabs"))
     {
@@ -442,4 +442,21 @@ pub(crate) fn draw_summary(model: &Model, frame: &mut Frame<'_>, lines: Vec<Row>
         frame.render_widget(Line::from(pieces), at);
         frame.buffer_mut().set_style(at, model.theme.style(Role::Surface));
     }
+}
+
+/// The first line of the summary during a replay. It shows the present too, so that a replay never
+/// hides a real incident.
+pub(crate) fn replay_line(model: &Model, replay: &Replay) -> headline::Line {
+    let ((step, steps), at) = (replay.position(), model.clock(replay.record().record.wall));
+    let mut sentence =
+        Sentence::text(format!("{} at {at}, step {step} of {steps}", replay.incident));
+    if let Some(live) = model.seen() {
+        let state = if model.stale().is_some() { Default::default() } else { live.view.state };
+        sentence = sentence
+            .then(0, " · ")
+            .say(Ink::Text, "now: ")
+            .say(headline::state(state).1, state.word());
+    }
+    let badge = if replay.is_recomputed() { "RECOMPUTED" } else { "REPLAY" };
+    headline::Line::badge(Mark::Running, Ink::Unreal, badge, sentence)
 }

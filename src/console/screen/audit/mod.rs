@@ -16,9 +16,8 @@ use ratatui::text::Line;
 use super::{Component, Done, Selection};
 use crate::event::Command;
 use crate::input::command::Action;
-use crate::input::menu::Menu;
-use crate::input::navigation;
 use crate::model::{Model, Screen};
+use crate::state::dialogs::Menu;
 use crate::view::page::{Page, Panel, beginning, left, right};
 use crate::view::{self, parts, piece};
 
@@ -194,14 +193,14 @@ impl Component for AuditScreen {
             Action::Audit if !argument.is_empty() => {
                 model.filters.insert(Screen::Audit, argument.into());
                 model.selected.remove(&(Screen::Audit, "records"));
-                navigation::to(model, Screen::Audit);
+                model.go_to(Screen::Audit);
             }
             // Only a plane has the answers. The key again leads to the log.
             Action::Audit => {
                 let has_plane = model.view().is_some_and(|view| view.source == Maker::Plane);
                 let has_answers =
                     has_plane && model.frozen.is_none() && model.place() != Screen::Auditor;
-                navigation::to(model, if has_answers { Screen::Auditor } else { Screen::Audit });
+                model.go_to(if has_answers { Screen::Auditor } else { Screen::Audit });
             }
             Action::Earlier if model.replay.is_none() => step(model, 1),
             Action::Later if model.replay.is_none() => step(model, -1),
@@ -335,12 +334,12 @@ fn proof(
 pub(crate) fn show_record(model: &mut Model, number: u64) {
     model.filters.remove(&Screen::Audit);
     model.selected.insert((Screen::Audit, "records"), number.to_string());
-    navigation::to(model, Screen::Audit);
+    model.go_to(Screen::Audit);
 }
 
 /// Selects the audit record `by` positions older than the current one (newer if negative).
 fn step(model: &mut Model, by: isize) {
-    navigation::to(model, Screen::Audit);
+    model.go_to(Screen::Audit);
     let next = {
         let records = model.records();
         let chosen = model.selected.get(&(Screen::Audit, "records"));

@@ -1,8 +1,6 @@
 //! Audit records older than those in each view. They are fetched when the user scrolls or searches
 //! past the loaded ones, and kept for one cluster at a time.
 
-use std::cell::OnceCell;
-
 use quorate_audit::Verifier;
 use quorate_model::ClusterId;
 use quorate_model::record::ChainedRecord;
@@ -10,25 +8,12 @@ use quorate_model::view::ClusterView;
 
 use crate::event::Command;
 use crate::model::{Model, Screen};
+use crate::state::screens::Past;
 
 /// Records fetched per request.
 const PAGE: u64 = 500;
 /// Maximum number of records to load.
 const KEPT_MAX: usize = 50_000;
-
-/// The older records fetched so far.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Past {
-    cluster: Option<ClusterId>,
-    records: Vec<ChainedRecord>,
-    /// The first break in their hash chain, checked as they arrive.
-    broken: Option<String>,
-    /// Whether a request is in progress.
-    asked: bool,
-    /// The cached result of verifying the chain, keyed by the hash of the view's last record, so
-    /// that it is not recomputed for every frame.
-    chain: OnceCell<(Option<String>, Result<(), String>)>,
-}
 
 impl Past {
     fn of(&self, cluster: &ClusterId) -> &[ChainedRecord] {

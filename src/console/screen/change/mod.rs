@@ -17,8 +17,9 @@ use quorate_presentation::{Ink, Sentence, approval, headline};
 use super::{Component, Done, Selection};
 use crate::event::Command;
 use crate::input::command::Action;
-use crate::input::menu::{self, Item, Menu, item};
+use crate::input::menu;
 use crate::model::{Model, Screen};
+use crate::state::dialogs::{Item, Menu, item};
 use crate::view::page::{Page, Panel};
 use crate::view::{self, chart, list, node_table, parts};
 
@@ -114,7 +115,7 @@ impl Component for ChangeScreen {
         page.side.extend(side.map(|side| node_table::panel(model, view, side)));
         page.is_side_on_top = true;
         page.keys = vec![Action::NextPanel, Action::ReadAll, Action::Why, Action::Back];
-        page.foot = super::cluster::view_age(model, view);
+        page.foot = crate::view::parts::view_age(model, view);
         page
     }
 
@@ -123,7 +124,7 @@ impl Component for ChangeScreen {
         [first]
             .into_iter()
             .chain(view::zones::next(model))
-            .chain([super::runbook::cluster_line(view)])
+            .chain([crate::view::parts::cluster_line(view)])
             .collect()
     }
 

@@ -1,7 +1,5 @@
 //! The Fleet screen: all clusters, those that need action first, and the healthy ones by region.
 
-pub(crate) mod roster;
-
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -264,15 +262,15 @@ impl Component for FleetScreen {
             navigation::choose_cluster(model, id);
         }
         match action {
-            Home => navigation::to(model, Screen::Fleet),
+            Home => model.go_to(Screen::Fleet),
             Menu if is_here => {
-                navigation::to(model, Screen::Cluster);
+                model.go_to(Screen::Cluster);
                 menu::open(model, true);
             }
             NextTrouble | PreviousTrouble => match next_trouble(model, action == PreviousTrouble) {
                 Some(id) => {
                     navigation::choose_cluster(model, id);
-                    navigation::to(model, Screen::Cluster);
+                    model.go_to(Screen::Cluster);
                 }
                 None => model.tell("all clusters are healthy", false),
             },

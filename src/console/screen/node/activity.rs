@@ -11,9 +11,10 @@ use quorate_model::sessions::Group;
 use quorate_presentation::activity::{self, Grouped};
 use quorate_presentation::{Ink, Sentence, headline};
 
-use super::groups::{self, Layout};
+use super::groups;
 use crate::input::command::Action;
 use crate::model::Model;
+use crate::state::screens::Layout;
 use crate::view;
 use crate::view::list::{self, List};
 use crate::view::page::{Page, Panel};

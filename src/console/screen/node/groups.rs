@@ -10,17 +10,11 @@ use quorate_presentation::Ink;
 use quorate_presentation::activity::{self, Grouped};
 
 use crate::model::{Model, Screen};
+use crate::state::screens::Layout;
 use crate::view::list::{self, List};
 use crate::view::page::Panel;
 
 pub(super) const ID: &str = "groups";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Layout {
-    Grouped(Grouping),
-    /// Each session, below the one that blocks it.
-    Single,
-}
 
 /// A lock queue opens as its tree.
 pub(super) fn layout(model: &Model) -> Layout {

@@ -2,7 +2,7 @@
 //! while they are open.
 
 mod activity;
-mod groups;
+pub(crate) mod groups;
 mod health;
 mod log;
 mod remedies;
@@ -10,10 +10,8 @@ mod replication;
 mod settings;
 mod statements;
 
-use quorate_messages::CallRequest;
 use quorate_model::inspection::{Inquiry, Inspection, LogSource};
-use quorate_model::maintenance::{Repair, Task};
-use quorate_model::remedy::{Intervention, Remedy};
+use quorate_model::remedy::Remedy;
 use quorate_model::state::Verdict;
 use quorate_model::topology::Role;
 use quorate_model::view::{ClusterView, NodeView};
@@ -23,38 +21,15 @@ use quorate_presentation::{Ink, Sentence, headline, next_step};
 use super::{Component, Done, Selection};
 use crate::event::{Command, Found, Reading};
 use crate::input::command::Action;
-use crate::input::intent::{Intent, Subject};
-use crate::input::menu::{self, Menu, item};
-use crate::input::navigation;
+use crate::input::intent::{Intent, Subject, intervene};
+use crate::input::menu;
 use crate::model::{Model, Overlay, Screen};
+use crate::state::dialogs::{Menu, item};
 use crate::state::readings::Topic;
+use crate::state::screens::{NodeState, Tab};
 use crate::view::page::Page;
 use crate::view::{self, list};
 pub(crate) use health::in_words;
-
-#[derive(Clone, Debug, Default)]
-pub(crate) struct State {
-    tab: Tab,
-    /// How the sessions are listed; `None` until the first have arrived.
-    layout: Option<groups::Layout>,
-    /// What is offered once the sessions have arrived.
-    pub(crate) offer: Option<next_step::Offer>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Tab {
-    #[default]
-    Health,
-    Statements,
-    Commands,
-    Activity,
-    Clients,
-    Log,
-    RedisLog,
-    AgentLog,
-    Replication,
-    Settings,
-}
 
 impl Tab {
     fn of(view: &ClusterView, node: &NodeView) -> &'static [Tab] {
@@ -108,7 +83,7 @@ fn tabs(model: &Model) -> &'static [Tab] {
         .map_or(&[Tab::Health], |(view, node)| Tab::of(view, node))
 }
 
-fn tab(model: &Model) -> Tab {
+pub(crate) fn tab(model: &Model) -> Tab {
     let wanted = match model.screens.node.tab {
         Tab::Statements => [Tab::Statements, Tab::Commands],
         Tab::Activity => [Tab::Activity, Tab::Clients],
@@ -120,36 +95,16 @@ fn tab(model: &Model) -> Tab {
 
 pub(crate) fn show(model: &mut Model, node: &NodeId, tab: Tab) {
     model.node = Some(node.clone());
-    model.screens.node = State { tab, ..State::default() };
+    model.screens.node = NodeState { tab, ..NodeState::default() };
     model.selected.retain(|(screen, _), _| *screen != Screen::Node);
     model.filters.remove(&Screen::Node);
     model.focus.remove(&Screen::Node);
-    navigation::to(model, Screen::Node);
+    model.go_to(Screen::Node);
 }
 
 pub(crate) fn show_offer(model: &mut Model, node: &NodeId, offer: next_step::Offer) {
     show(model, node, Tab::Activity);
     model.screens.node.offer = Some(offer);
-}
-
-fn intervention(node: &NodeId, remedy: Remedy) -> CallRequest {
-    CallRequest::Intervene(Intervention { node: node.clone(), remedy, reason: String::new() })
-}
-
-/// The form of a remedy, as it is declared. `action` is the command that opens it.
-pub(crate) fn intervene(action: Action, node: &NodeId, remedy: Remedy) -> Intent {
-    let wording = remedy.wording(node);
-    action.asking(wording.label, wording.confirmation, intervention(node, remedy))
-}
-
-pub(crate) fn repair(repair: Repair) -> Intent {
-    let title = match &repair.task {
-        Task::DropSlot(name) => format!("Drop slot {name} on {}", repair.node),
-        Task::Rebuild => format!("Rebuild {}", repair.node),
-        Task::Finish(it) => format!("{} {}", it.either("Commit", "Roll back"), it.gid),
-    };
-    let instruction = quorate_model::request::OperatorRequest::Propose(repair.proposal());
-    Action::Remedy.asking(title, crate::input::form::ONLY_PLANS, CallRequest::Operate(instruction))
 }
 
 /// The remedies of the node's findings that need no listing, worst first.
@@ -254,7 +209,7 @@ impl Component for NodeScreen {
         };
         if current != Tab::Health {
             let own = inspection(model).and_then(activity::summary);
-            lines.splice(1.., own.unwrap_or_else(|| vec![super::runbook::cluster_line(view)]));
+            lines.splice(1.., own.unwrap_or_else(|| vec![crate::view::parts::cluster_line(view)]));
         }
         let bar = tabs(model).iter().fold(Sentence::new(), |bar, tab| {
             match (*tab == current, tab.name().replace(' ', "\u{a0}")) {

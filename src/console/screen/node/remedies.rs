@@ -11,13 +11,13 @@ use quorate_presentation::activity::{self, Grouped};
 use quorate_presentation::next_step::Offer;
 
 use super::activity::{LIMITS, PREPARED, SESSIONS, key, origin, tables};
-use super::groups::{self, Layout};
-use super::{inspection, intervention};
+use super::{groups, inspection};
 use crate::input::command::Action;
-use crate::input::intent::Intent;
-use crate::input::menu::{Item, Menu, item};
+use crate::input::intent::{Intent, intervention};
 use crate::input::{form, navigation};
 use crate::model::{Model, Overlay, Screen};
+use crate::state::dialogs::{Item, Menu, item};
+use crate::state::screens::Layout;
 
 fn terminate(node: &NodeId, found: &Activity, session: &Backend) -> Intent {
     let effect = format!(
@@ -52,7 +52,7 @@ fn endings<M: Grouped>(
         }
         sizes.push(count);
         let label = format!("Terminate {}", selection.describe(count, M::NOUN));
-        let intent = super::intervene(Action::Terminate, node, remedy(selection));
+        let intent = crate::input::intent::intervene(Action::Terminate, node, remedy(selection));
         all.push(Ending { doing, label, intent });
     }
     all
@@ -115,7 +115,7 @@ fn of_role(model: &Model) -> Option<Vec<Item>> {
 fn of_prepared(node: &NodeId, one: &Prepared) -> Menu {
     let finish = |label, commits| {
         let task = Task::Finish(Finish { gid: one.gid.clone(), xid: one.xid, commits });
-        item(label, super::repair(Repair { node: node.clone(), task }))
+        item(label, crate::input::intent::repair(Repair { node: node.clone(), task }))
     };
     let blocks = match one.blocks {
         0 => String::new(),

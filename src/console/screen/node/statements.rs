@@ -70,7 +70,8 @@ pub(super) fn selected(model: &Model) -> Option<&Statement> {
 
 /// The line that the copy key puts on the clipboard; `None` unless a statement of PostgreSQL is selected.
 pub(super) fn explain(model: &Model) -> Option<Result<String, String>> {
-    let one = selected(model).filter(|_| super::tab(model) == super::Tab::Statements)?;
+    let one =
+        selected(model).filter(|_| super::tab(model) == crate::state::screens::Tab::Statements)?;
     Some(one.explain().map_err(|why| format!("there is no EXPLAIN line, because {why}")))
 }
 

@@ -7,30 +7,12 @@ use quorate_access::Verdict;
 use quorate_model::runbook::{
     CurrentStep, RunbookRequest, RunbookRun, StepInput, StepRef, StepType,
 };
-use quorate_model::{Digest, Timestamp, WallTime};
 
 use crate::event::Change;
 use crate::input::command::Action;
-use crate::input::{form, navigation};
+use crate::input::form;
 use crate::model::{Model, Screen};
 use crate::screen::{self, Done};
-
-/// The console's own state for runbooks and approvals.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RunbookInput {
-    /// The number of the run on the Runbook screen.
-    pub(crate) run: Option<u64>,
-    /// The step that was shown when the prompt, menu or form opened.
-    step: Option<StepRef>,
-    /// The step on the screen, and when it appeared or Enter was last pressed on it.
-    pub(crate) shown: Option<(StepRef, Timestamp)>,
-    /// The plan that was shown then, with its deadline.
-    plan: Option<(Digest, WallTime)>,
-    /// The same for that step's command.
-    command: Option<(Digest, WallTime)>,
-    /// The plan that was running or pending then.
-    pub(crate) dismissible: Option<Digest>,
-}
 
 impl Model {
     /// The command at which the run on the screen waits.
@@ -84,10 +66,11 @@ pub(crate) fn show_runbook(model: &mut Model, name: &str) {
             model.selected.insert((Screen::Runbooks, "runbooks"), name.to_owned());
         }
     }
-    navigation::to(
-        model,
-        if model.screens.runbook.run.is_some() { Screen::Runbook } else { Screen::Runbooks },
-    );
+    model.go_to(if model.screens.runbook.run.is_some() {
+        Screen::Runbook
+    } else {
+        Screen::Runbooks
+    });
 }
 
 pub(super) fn note_shown(model: &mut Model) {
@@ -139,7 +122,7 @@ pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Resul
     let input = match action {
         Action::Approve | Action::Reject => {
             let Some((plan, deadline)) = model.screens.runbook.plan.clone() else {
-                navigation::to(model, Screen::Approvals);
+                model.go_to(Screen::Approvals);
                 return Err("nothing was signed; decide here, after reading the plan".into());
             };
             let verdict =
@@ -164,14 +147,14 @@ pub(super) fn change(model: &mut Model, action: Action, argument: &str) -> Resul
             let plan = review.ok_or("no break-glass review is open")?.plan.clone();
             let (shown, all) = crate::view::lines_in_view(model, "reviews", 0);
             if shown < all.min(3) {
-                navigation::to(model, Screen::Approvals);
+                model.go_to(Screen::Approvals);
                 model.focus.insert(Screen::Approvals, "reviews");
                 return Err("nothing was closed; close it here, after reading it".into());
             }
             return Ok(Change::CloseReview { plan, reason: required("your conclusion")? });
         }
         Action::Start if first.is_empty() => {
-            navigation::to(model, Screen::Runbooks);
+            model.go_to(Screen::Runbooks);
             return Err("name the runbook, or select it here and press Enter".into());
         }
         Action::Start => {

@@ -6,22 +6,24 @@ use quorate_model::runbook::{Awaits, Progress, RunState, RunbookRun};
 use quorate_model::state::Maker;
 use quorate_model::text::visible;
 use quorate_model::view::ClusterView;
-use quorate_presentation::headline::{self, Label, Mark};
+use quorate_presentation::headline::{self, Mark};
 use quorate_presentation::next_step::{self, NextStep};
 use quorate_presentation::runbook::{
     check_in_words, details, instructions, mark, outcome, waiting_for,
 };
-use quorate_presentation::{Ink, Sentence, answers};
+use quorate_presentation::{Ink, Sentence};
 use ratatui::text::Line;
 
 use super::{Component, Done, Selection};
 use crate::event::Command;
 use crate::input::command::Action;
 use crate::input::intent::Subject;
-use crate::input::menu::{self, Item, Menu, item};
+use crate::input::menu;
 use crate::model::{Model, Screen};
+use crate::state::dialogs::{Item, Menu, item};
 use crate::view::page::{Page, Panel, left, right};
-use crate::view::{self, parts, piece};
+use crate::view::parts::{self, cluster_line};
+use crate::view::{self, piece};
 
 pub(super) struct RunbookScreen;
 
@@ -81,18 +83,6 @@ impl Component for RunbookScreen {
             let change = commands::change(model, action, argument)?;
             super::send(model, action, change)
         })
-    }
-}
-
-/// The cluster's state and whether applications can write, as one line of the summary.
-pub(crate) fn cluster_line(view: &ClusterView) -> headline::Line {
-    let (mark, ink) = headline::state(view.state);
-    let ink = if view.writes() == quorate_model::writes::Writes::No { Ink::Bad } else { ink };
-    let label = Label::Word(mark, ink, view.state.word().to_owned());
-    let sentence = answers::writes(view, quorate_model::Span::ZERO);
-    headline::Line {
-        label,
-        reported: sentence.and(quorate_presentation::SPARE, ". ", answers::cause(view)),
     }
 }
 
@@ -216,7 +206,7 @@ fn page<'a>(model: &'a Model, view: &'a ClusterView, run: &'a RunbookRun) -> Pag
     page.detail.extend(details(run, view.made).into_iter().map(|(_, sentence)| sentence));
 
     page.keys = vec![Action::Open, Action::ReadAll, Action::Back];
-    page.foot = super::cluster::view_age(model, view);
+    page.foot = crate::view::parts::view_age(model, view);
     page
 }
 

@@ -115,9 +115,9 @@ impl Feed {
     /// The event stream for one client. It ends when the feed is dropped.
     pub fn stream(&self, request: &WatchRequest) -> EventStream {
         let (sender, receiver) = tokio::sync::mpsc::channel(BEHIND_MAX);
-        let managed_server = self.shared.lock().unwrap_or_else(PoisonError::into_inner).stream_id
+        let is_same_stream = self.shared.lock().unwrap_or_else(PoisonError::into_inner).stream_id
             == request.stream_id;
-        let mut seen = if managed_server { request.sequence } else { 0 };
+        let mut seen = if is_same_stream { request.sequence } else { 0 };
         let shared = Arc::clone(&self.shared);
         let mut newest = self.newest.subscribe();
         quorate_os::tasks::spawn(async move {

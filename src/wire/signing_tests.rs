@@ -51,10 +51,10 @@ fn rechained(log: &[ChainedRecord], changed: usize) -> Vec<ChainedRecord> {
 
 #[test]
 fn every_kind_of_tampering_with_an_export_is_detected() {
-    let (managed_server, theirs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let [plane, user] = &issue(managed_server.path(), &["plane", "admin"])[..] else { panic!() };
+    let (ours, theirs) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let [plane, user] = &issue(ours.path(), &["plane", "admin"])[..] else { panic!() };
     let other_plane = &issue(theirs.path(), &["plane"])[0];
-    let authorities = Authorities::read(&managed_server.path().join("ca.pem")).unwrap();
+    let authorities = Authorities::read(&ours.path().join("ca.pem")).unwrap();
     let config = Config {
         cases: 64,
         rng_seed: RngSeed::Fixed(1),

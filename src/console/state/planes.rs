@@ -47,14 +47,10 @@ pub(crate) fn is_duplicate_view(model: &mut Model, seen: &Seen) -> bool {
     let members = |seen: &Seen| -> Vec<Member> {
         seen.view.nodes.iter().filter_map(|n| Some(n.report.as_ref()?.member.clone())).collect()
     };
-    let (managed_server, theirs) = (members(first), members(seen));
+    let (ours, theirs) = (members(first), members(seen));
     // A view saved by an earlier session may be of a cluster that no longer exists.
     let alive = first.older == quorate_model::Span::ZERO;
-    if alive
-        && !managed_server.is_empty()
-        && !theirs.is_empty()
-        && !managed_server.iter().any(|m| theirs.contains(m))
-    {
+    if alive && !ours.is_empty() && !theirs.is_empty() && !ours.iter().any(|m| theirs.contains(m)) {
         let words = format!(
             "{} and {} are different clusters with the same cluster_id: only the first is shown",
             model.whole_name(first),

@@ -56,7 +56,7 @@ fn saved_view_path(plane: &str) -> Option<PathBuf> {
 /// Loads the saved view of `plane`, with its real age. `endpoint` is the connection's index.
 pub(super) fn last_view(plane: &str, moment: Moment, endpoint: usize) -> Option<Seen> {
     let bytes = std::fs::read(saved_view_path(plane)?).ok()?;
-    let view: ClusterView = quorate_wire::from_json(&bytes).ok()?;
+    let view = quorate_wire::view_from_json(&bytes).ok()?;
     let old = Span::millis(u64::try_from(moment.wall.0 - view.made.0).unwrap_or(0));
     Some(Seen {
         view: view.assessed().into_owned().into(),
@@ -68,8 +68,8 @@ pub(super) fn last_view(plane: &str, moment: Moment, endpoint: usize) -> Option<
 
 /// Saves a view for the next start. Errors are ignored.
 pub(super) fn save_view(plane: &str, view: &ClusterView) {
-    if let (Some(path), Ok(bytes)) = (saved_view_path(plane), serde_json::to_vec(view)) {
-        let _ = write(&path, &bytes);
+    if let Some(path) = saved_view_path(plane) {
+        let _ = write(&path, &quorate_wire::view_to_json(view));
     }
 }
 

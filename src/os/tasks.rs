@@ -2,11 +2,11 @@
 
 use std::pin::Pin;
 
-use futures_util::future::BoxFuture;
+pub use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-/// Hides a future's type. A large `async fn` is compiled in each codegen unit that awaits it, but
+/// Hides a future's type. A large `async fn` is compiled in each crate and codegen unit that awaits it, but
 /// only once if a plain function returns it like this.
 pub fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, T> {
     Box::pin(future)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_config::agent::PostgresConfig;
+use quorate_os::tasks::{BoxFuture, boxed};
 use quorate_pgdata::{directory, passfile};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
@@ -265,23 +266,28 @@ impl Session {
     ///
     /// # Errors
     /// [`QueryError`].
-    pub async fn connect_to(config: &PostgresConfig, database: &str) -> Result<Self, QueryError> {
-        let major = directory::data_major(&config.data_dir).unwrap_or_default();
-        let idle = if major >= 14 { " -c idle_session_timeout=0" } else { "" };
-        let mut settings = tokio_postgres::Config::new();
-        settings
-            .host_path(&config.socket_dir)
-            .port(config.port)
-            .user(&config.user)
-            .dbname(database)
-            .application_name("quorate")
-            .options(format!("{OPTIONS}{idle}{}", newer_options(major)));
-        if let Some(password) = passfile::password(config, &config.user) {
-            settings.password(password);
-        }
-        let (client, connection) = bounded(Box::pin(settings.connect(NoTls))).await?;
-        let pid = backend_pid(&client).await;
-        Ok(Self { pid, may_be_pooled: false, ..Self::over(client, connection).await? })
+    pub fn connect_to<'a>(
+        config: &'a PostgresConfig,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Self, QueryError>> {
+        boxed(async move {
+            let major = directory::data_major(&config.data_dir).unwrap_or_default();
+            let idle = if major >= 14 { " -c idle_session_timeout=0" } else { "" };
+            let mut settings = tokio_postgres::Config::new();
+            settings
+                .host_path(&config.socket_dir)
+                .port(config.port)
+                .user(&config.user)
+                .dbname(database)
+                .application_name("quorate")
+                .options(format!("{OPTIONS}{idle}{}", newer_options(major)));
+            if let Some(password) = passfile::password(config, &config.user) {
+                settings.password(password);
+            }
+            let (client, connection) = bounded(Box::pin(settings.connect(NoTls))).await?;
+            let pid = backend_pid(&client).await;
+            Ok(Self { pid, may_be_pooled: false, ..Self::over(client, connection).await? })
+        })
     }
 
     /// Takes over a connection that has logged in.
@@ -351,18 +357,20 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error or does not answer in time.
-    pub async fn query(
-        &self,
+    pub fn query<'a>(
+        &'a self,
         sql: &'static str,
-        parameters: &[&(dyn ToSql + Sync)],
-    ) -> Result<Vec<Row>, QueryError> {
-        let asked = async {
-            match parameters {
-                [] if self.may_be_pooled => self.client.query_typed(sql, &[]).await,
-                _ => self.client.query(&self.statement(sql).await?, parameters).await,
-            }
-        };
-        Ok(bounded(asked).await?.into_iter().map(Row).collect())
+        parameters: &'a [&'a (dyn ToSql + Sync)],
+    ) -> BoxFuture<'a, Result<Vec<Row>, QueryError>> {
+        boxed(async move {
+            let asked = async {
+                match parameters {
+                    [] if self.may_be_pooled => self.client.query_typed(sql, &[]).await,
+                    _ => self.client.query(&self.statement(sql).await?, parameters).await,
+                }
+            };
+            Ok(bounded(asked).await?.into_iter().map(Row).collect())
+        })
     }
 
     /// Runs a query that is not worth preparing.
@@ -374,18 +382,20 @@ impl Session {
     ///
     /// # Errors
     /// If the server returns an error or does not answer in time.
-    pub async fn query_one(
-        &self,
+    pub fn query_one<'a>(
+        &'a self,
         sql: &'static str,
-        parameters: &[&(dyn ToSql + Sync)],
-    ) -> Result<Row, QueryError> {
-        let asked = async {
-            match parameters {
-                [] if self.may_be_pooled => self.client.query_typed_one(sql, &[]).await,
-                _ => self.client.query_one(&self.statement(sql).await?, parameters).await,
-            }
-        };
-        Ok(Row(bounded(asked).await?))
+        parameters: &'a [&'a (dyn ToSql + Sync)],
+    ) -> BoxFuture<'a, Result<Row, QueryError>> {
+        boxed(async move {
+            let asked = async {
+                match parameters {
+                    [] if self.may_be_pooled => self.client.query_typed_one(sql, &[]).await,
+                    _ => self.client.query_one(&self.statement(sql).await?, parameters).await,
+                }
+            };
+            Ok(Row(bounded(asked).await?))
+        })
     }
 
     /// Runs statements that return no rows.

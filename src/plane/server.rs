@@ -17,7 +17,7 @@ use quorate_wire::proto::attach_server::{Attach, AttachServer};
 use quorate_wire::proto::console_server::{Console, ConsoleServer};
 use quorate_wire::proto::{Envelope, WatchRequest};
 use quorate_wire::refusals::Refusals;
-use quorate_wire::{leader, tls, warming};
+use quorate_wire::{Document as _, leader, tls, warming};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
@@ -233,7 +233,7 @@ async fn receive(
             cluster.requests.send(request).await.ok()?;
             continue;
         }
-        let request = match wire::open("from-agent", &envelope) {
+        let request = match FromAgent::open(&envelope) {
             Ok(FromAgent::Report(report)) => {
                 let process = *process.insert(report.process);
                 if report.member.node == node {
@@ -329,7 +329,7 @@ impl Attach for Service {
         });
         // The stream ends with the commands, when the main loop has dropped their sender.
         let commands = ReceiverStream::new(down_stream)
-            .map(|command| Some(wire::seal("to-agent", &command)))
+            .map(|command| Some(command.seal()))
             .chain(tokio_stream::once(None));
         let all = commands.merge(others.map(Some)).map_while(|envelope| envelope.map(Ok));
         let stream = futures_util::StreamExt::take_until(all, has_ended);
@@ -393,7 +393,7 @@ impl Console for Service {
                 }
             };
         }
-        let reply = match wire::open("call", request.get_ref())? {
+        let reply = match CallRequest::open(request.get_ref())? {
             CallRequest::Clusters => CallReply::Clusters(self.list(&request).await?),
             CallRequest::Regions => {
                 CallReply::Regions(self.host.clusters.regions(&self.list(&request).await?))
@@ -409,6 +409,6 @@ impl Console for Service {
                 self.ask(&cluster, (&name, request.remote_addr()), call).await?
             }
         };
-        Ok(Response::new(wire::seal("call", &reply)))
+        Ok(Response::new(reply.seal()))
     }
 }

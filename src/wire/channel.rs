@@ -9,6 +9,7 @@ use quorate_config::{AgentConfig, Identity, TlsFiles};
 use quorate_messages::reply::Ask;
 use quorate_messages::{CallReply, CallRequest, PeerMessage, PeerReply};
 use quorate_model::{ClusterId, NotDone, Span};
+use quorate_os::tasks::{BoxFuture, boxed};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -252,37 +253,47 @@ impl Client {
     ///
     /// # Errors
     /// [`Refused`] when no answer came in [`PEER_TIMEOUT`].
-    pub async fn exchange(&self, message: &PeerMessage) -> Result<PeerReply, Refused> {
-        let mut client =
-            PeerClient::new(self.channel()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
-        let call = client.exchange(seal("peer", message));
-        let answer = self.bounded(PEER_TIMEOUT, call).await?;
-        open("peer", &answer).map_err(|s| self.refused(&s))
+    pub fn exchange<'a>(
+        &'a self,
+        message: &'a PeerMessage,
+    ) -> BoxFuture<'a, Result<PeerReply, Refused>> {
+        boxed(async move {
+            let mut client =
+                PeerClient::new(self.channel()).max_decoding_message_size(DOCUMENT_BYTES_MAX);
+            let call = client.exchange(seal("peer", message));
+            let answer = self.bounded(PEER_TIMEOUT, call).await?;
+            open("peer", &answer).map_err(|s| self.refused(&s))
+        })
     }
 
     /// Sends one request from a user.
     ///
     /// # Errors
     /// [`Refused`] when no answer came in [`CALL_TIMEOUT`], or the server refused the caller.
-    pub async fn call(&self, request: &CallRequest) -> Result<CallReply, Refused> {
-        let began = tokio::time::Instant::now();
-        loop {
-            match self.call_leader(request).await {
-                Err(error)
-                    if error.not_leading.is_some()
-                        && self.servers.len() > 1
-                        && began.elapsed() < HANDOVER_MAX =>
-                {
-                    tokio::time::sleep(HANDOVER_MAX / 10).await;
+    pub fn call<'a>(
+        &'a self,
+        request: &'a CallRequest,
+    ) -> BoxFuture<'a, Result<CallReply, Refused>> {
+        boxed(async move {
+            let began = tokio::time::Instant::now();
+            loop {
+                match self.call_leader(request).await {
+                    Err(error)
+                        if error.not_leading.is_some()
+                            && self.servers.len() > 1
+                            && began.elapsed() < HANDOVER_MAX =>
+                    {
+                        tokio::time::sleep(HANDOVER_MAX / 10).await;
+                    }
+                    // The server's host is up, and may only be busy. Nothing was sent.
+                    Err(error)
+                        if error.unreachable
+                            && error.why.ends_with(&NotConnected::Silent.to_string())
+                            && began.elapsed() < BUSY_MAX => {}
+                    result => return result,
                 }
-                // The server's host is up, and may only be busy. Nothing was sent.
-                Err(error)
-                    if error.unreachable
-                        && error.why.ends_with(&NotConnected::Silent.to_string())
-                        && began.elapsed() < BUSY_MAX => {}
-                result => return result,
             }
-        }
+        })
     }
 
     async fn call_leader(&self, request: &CallRequest) -> Result<CallReply, Refused> {

@@ -1,7 +1,7 @@
 //! Network communication: gRPC over mutual TLS between agents, the plane and clients.
 //!
 //! The types of `quorate_messages` travel as JSON inside a protobuf envelope: `seal` wraps one and `open`
-//! unwraps it. `Client` makes calls with timeouts, and reports a failure as `Refused`, which says
+//! unwraps it, and the large ones are a `Document`. `Client` makes calls with timeouts, and reports a failure as `Refused`, which says
 //! whether the server may have acted. `tls` accepts connections and identifies callers,
 //! `credentials` reloads renewed certificates, and `resolver` caches DNS lookups. `feed` streams
 //! the cluster view to consoles as a snapshot and patches. `signing` seals the audit log. `http`
@@ -15,6 +15,7 @@ pub mod certificates;
 pub mod channel;
 mod configuration;
 pub mod credentials;
+mod documents;
 mod expiry;
 pub mod feed;
 pub mod heartbeats;
@@ -39,6 +40,7 @@ pub mod unlogged;
 pub mod warming;
 
 pub use channel::{Client, Refused};
+pub use documents::{Document, view_from_json, view_to_json};
 pub use heartbeats::ReportEncoder;
 pub use leader::NotLeading;
 

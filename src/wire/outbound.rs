@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_model::route::Login;
+use quorate_os::tasks::{BoxFuture, boxed};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -98,29 +99,32 @@ impl Postgres {
     /// The same, with a password in place of the login's file.
     pub async fn connect_with(login: &Login, given: Option<SecretString>) -> Result<Self, String> {
         let Login { host, port, .. } = login;
-        Box::pin(Self::open(login, given))
+        Self::open(login, given)
             .await
             .map_err(|why| format!("cannot connect to {host}:{port}: {why}"))
     }
 
-    async fn open(login: &Login, given: Option<SecretString>) -> Result<Self, String> {
-        let mut config = tokio_postgres::Config::new();
-        config.user(login.user.as_deref().unwrap_or("postgres")).application_name("quorate");
-        config.dbname(login.database.as_deref().unwrap_or("postgres"));
-        if let Some(password) = if given.is_some() { given } else { password(login)? } {
-            config.password(password.expose_secret());
-        }
-        let mut tcp =
-            TcpStream::connect((login.host.as_str(), login.port)).await.map_err(|e| cause(&e))?;
-        tcp.set_nodelay(true).map_err(|e| cause(&e))?;
-        let Some(ca) = &login.ca else { return Self::log_in(&config, tcp).await };
-        tcp.write_all(&SSL_REQUEST).await.map_err(|e| cause(&e))?;
-        if tcp.read_u8().await.map_err(|e| cause(&e))? != b'S' {
-            return Err("the server does not offer TLS".into());
-        }
-        let name = ServerName::try_from(login.host.clone()).map_err(|e| cause(&e))?;
-        let connector = TlsConnector::from(Arc::new(tls(Some(ca), true)?));
-        Self::log_in(&config, connector.connect(name, tcp).await.map_err(|e| cause(&e))?).await
+    fn open(login: &Login, given: Option<SecretString>) -> BoxFuture<'_, Result<Self, String>> {
+        boxed(async move {
+            let mut config = tokio_postgres::Config::new();
+            config.user(login.user.as_deref().unwrap_or("postgres")).application_name("quorate");
+            config.dbname(login.database.as_deref().unwrap_or("postgres"));
+            if let Some(password) = if given.is_some() { given } else { password(login)? } {
+                config.password(password.expose_secret());
+            }
+            let mut tcp = TcpStream::connect((login.host.as_str(), login.port))
+                .await
+                .map_err(|e| cause(&e))?;
+            tcp.set_nodelay(true).map_err(|e| cause(&e))?;
+            let Some(ca) = &login.ca else { return Self::log_in(&config, tcp).await };
+            tcp.write_all(&SSL_REQUEST).await.map_err(|e| cause(&e))?;
+            if tcp.read_u8().await.map_err(|e| cause(&e))? != b'S' {
+                return Err("the server does not offer TLS".into());
+            }
+            let name = ServerName::try_from(login.host.clone()).map_err(|e| cause(&e))?;
+            let connector = TlsConnector::from(Arc::new(tls(Some(ca), true)?));
+            Self::log_in(&config, connector.connect(name, tcp).await.map_err(|e| cause(&e))?).await
+        })
     }
 
     async fn log_in(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::message::Message;
+use quorate_os::tasks::{BoxFuture, boxed};
 use redis::aio::MultiplexedConnection;
 use redis::{ConnectionAddr, FromRedisValue, IntoConnectionInfo as _};
 use secrecy::{ExposeSecret as _, SecretString};
@@ -122,26 +123,29 @@ impl Connection {
     }
 
     /// Connects with the caller's own TLS.
-    pub async fn with_tls(
-        (host, port): (&str, u16),
-        login: &Login,
+    pub fn with_tls<'a>(
+        (host, port): (&'a str, u16),
+        login: &'a Login,
         tls: ClientConfig,
-    ) -> Result<Self, String> {
-        let open = async {
-            let tcp = tokio::net::TcpStream::connect((host, port)).await?;
-            tcp.set_nodelay(true)?;
-            let name = ServerName::try_from(host.to_owned())?;
-            let stream = TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?;
-            let limits = redis::AsyncConnectionConfig::new().set_response_timeout(Some(REPLY_MAX));
-            let opened =
-                MultiplexedConnection::new_with_config(&login.settings(), stream, limits).await;
-            let (connection, driver) = opened.map_err(Error::from)?;
-            // It ends with the last clone of the connection.
-            quorate_os::tasks::spawn(driver);
-            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Self(connection))
-        };
-        let opened = tokio::time::timeout(REPLY_MAX, open).await.map_err(|_| "timed out")?;
-        opened.map_err(|error| error.to_string())
+    ) -> BoxFuture<'a, Result<Self, String>> {
+        boxed(async move {
+            let open = async {
+                let tcp = tokio::net::TcpStream::connect((host, port)).await?;
+                tcp.set_nodelay(true)?;
+                let name = ServerName::try_from(host.to_owned())?;
+                let stream = TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?;
+                let limits =
+                    redis::AsyncConnectionConfig::new().set_response_timeout(Some(REPLY_MAX));
+                let opened =
+                    MultiplexedConnection::new_with_config(&login.settings(), stream, limits).await;
+                let (connection, driver) = opened.map_err(Error::from)?;
+                // It ends with the last clone of the connection.
+                quorate_os::tasks::spawn(driver);
+                Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Self(connection))
+            };
+            let opened = tokio::time::timeout(REPLY_MAX, open).await.map_err(|_| "timed out")?;
+            opened.map_err(|error| error.to_string())
+        })
     }
 
     /// Connects to a Unix socket.
@@ -172,23 +176,26 @@ impl Connection {
         Self::open(ConnectionAddr::Unix(socket.to_owned()), login, None, limit).await
     }
 
-    async fn open(
+    fn open<'a>(
         to: ConnectionAddr,
-        login: &Login,
-        tls: Option<&ClientTls>,
+        login: &'a Login,
+        tls: Option<&'a ClientTls>,
         limit: Duration,
-    ) -> Result<Self, Error> {
-        let settings = login.settings();
-        let tcp = redis::io::tcp::TcpSettings::default().set_nodelay(true);
-        let info = to.into_connection_info()?.set_redis_settings(settings).set_tcp_settings(tcp);
-        let client = match tls {
-            Some(tls) => redis::Client::build_with_tls(info, certificates(tls)?)?,
-            None => redis::Client::open(info)?,
-        };
-        let limits = redis::AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(limit))
-            .set_response_timeout(Some(limit));
-        Ok(Self(client.get_multiplexed_async_connection_with_config(&limits).await?))
+    ) -> BoxFuture<'a, Result<Self, Error>> {
+        boxed(async move {
+            let settings = login.settings();
+            let tcp = redis::io::tcp::TcpSettings::default().set_nodelay(true);
+            let info =
+                to.into_connection_info()?.set_redis_settings(settings).set_tcp_settings(tcp);
+            let client = match tls {
+                Some(tls) => redis::Client::build_with_tls(info, certificates(tls)?)?,
+                None => redis::Client::open(info)?,
+            };
+            let limits = redis::AsyncConnectionConfig::new()
+                .set_connection_timeout(Some(limit))
+                .set_response_timeout(Some(limit));
+            Ok(Self(client.get_multiplexed_async_connection_with_config(&limits).await?))
+        })
     }
 
     /// Runs one command.

@@ -30,7 +30,7 @@ use quorate_setup::{Authority, FileSet};
 use quorate_store::{Sqlite, Store as _};
 use quorate_wire as wire;
 use quorate_wire::proto::attach_client::AttachClient;
-use quorate_wire::{Client, ReportEncoder, tls};
+use quorate_wire::{Client, Document as _, ReportEncoder, tls};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -145,7 +145,7 @@ async fn agent(
         let request = client.request(tokio_stream::wrappers::ReceiverStream::new(stream));
         if let Ok(mut down) = AttachClient::new(client.channel()).attach(request).await {
             // A cluster is not healthy until its settings have been compared.
-            let _ = up.send(wire::seal("from-agent", &FromAgent::Settings(Box::default()))).await;
+            let _ = up.send(FromAgent::Settings(Box::default()).seal()).await;
             let mut encoder = ReportEncoder::default();
             for (count, usual) in script.reports.iter().cycle().enumerate() {
                 tokio::select! {
@@ -153,7 +153,7 @@ async fn agent(
                     () = script.next_after(&failure) => {}
                     message = down.get_mut().message() => {
                         let Ok(Some(message)) = message else { break };
-                        if let Ok(ToAgent::Command(command)) = wire::open("to-agent", &message)
+                        if let Ok(ToAgent::Command(command)) = ToAgent::open(&message)
                             && matches!(command.instruction, Instruction::Arm { .. })
                         {
                             failure.decided.send_modify(|at| _ = at.get_or_insert(Instant::now()));

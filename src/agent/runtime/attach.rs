@@ -11,7 +11,7 @@ use quorate_wire as wire;
 use quorate_wire::channel::ping_after;
 use quorate_wire::proto::attach_client::AttachClient;
 use quorate_wire::refusals::Refusals;
-use quorate_wire::{NotLeading, leader, tls};
+use quorate_wire::{Document as _, NotLeading, leader, tls};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -150,7 +150,7 @@ async fn session(
                 // The plane ignores those that it has recorded.
                 let changes = applied.borrow_and_update().clone();
                 for change in changes {
-                    let message = wire::seal("from-agent", &FromAgent::Reloaded(Box::new(change)));
+                    let message = FromAgent::Reloaded(Box::new(change)).seal();
                     if up.send(message).await.is_err() { return Ok(()); }
                 }
             }
@@ -166,7 +166,7 @@ async fn session(
                     warmer.request(wire::open(wire::warming::REQUEST, &envelope).unwrap_or_default());
                     continue;
                 }
-                let command = match wire::open("to-agent", &envelope) {
+                let command = match ToAgent::open(&envelope) {
                     Ok(ToAgent::Command(command)) => command,
                     Ok(ToAgent::Revision(number)) => {
                         reloader.offer(number, "plane");
@@ -180,7 +180,7 @@ async fn session(
                         quorate_os::tasks::spawn(async move {
                             let outcome = super::inspection::intervene(config, asked.remedy).await;
                             let reply = FromAgent::Intervened(number, outcome);
-                            let _ = up.send(wire::seal("from-agent", &reply)).await;
+                            let _ = up.send(reply.seal()).await;
                         });
                         continue;
                     }
@@ -190,13 +190,13 @@ async fn session(
                         tokio::task::spawn_blocking(move || {
                             let newest = FromAgent::AuditHead(heads.witness(seal.map(|seal| *seal)));
                             // If the stream has broken, the plane asks again on the next one.
-                            let _ = up.blocking_send(wire::seal("from-agent", &newest));
+                            let _ = up.blocking_send(newest.seal());
                         });
                         continue;
                     }
                     Err(status) => {
                         let refusal = wire::refuse_unreadable(&envelope, status.message());
-                        let refusal = wire::seal("from-agent", &refusal.ok_or(status)?);
+                        let refusal = refusal.ok_or(status)?.seal();
                         if up.send(refusal).await.is_err() { return Ok(()); }
                         continue;
                     }
@@ -208,7 +208,7 @@ async fn session(
                     if let Ok(reply) = wait.await {
                         // The stream may have broken; the plane sees the outcome in the next
                         // report.
-                        let _ = up.send(wire::seal("from-agent", &FromAgent::Reply(reply))).await;
+                        let _ = up.send(FromAgent::Reply(reply).seal()).await;
                     }
                 });
             }

@@ -19,7 +19,7 @@ use quorate_wire::proto::console_server::{Console, ConsoleServer};
 use quorate_wire::proto::peer_server::{Peer, PeerServer};
 use quorate_wire::proto::{Envelope, WatchRequest};
 use quorate_wire::refusals::Refusals;
-use quorate_wire::{access_rules, tls};
+use quorate_wire::{Document as _, access_rules, tls};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status};
@@ -256,7 +256,7 @@ impl Console for Service {
         if let Some(response) = self.answer_by_kind(&request).await? {
             return Ok(response);
         }
-        let call = wire::open("call", request.get_ref());
+        let call = CallRequest::open(request.get_ref());
         self.admit(&request, call.as_ref().ok())?;
         let call = call?;
         let operation = call.operation();
@@ -346,7 +346,7 @@ impl Console for Service {
             }
             _ => CallReply::Refused(self.needs_plane()),
         };
-        Ok(Response::new(wire::seal("call", &reply)))
+        Ok(Response::new(reply.seal()))
     }
 }
 

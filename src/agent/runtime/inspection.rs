@@ -22,7 +22,7 @@ use quorate_pgclient::secrets::without_secrets;
 use quorate_postgres::monitor::server_log;
 use quorate_redis::clients;
 use quorate_routing::pgbouncer;
-use quorate_wire as wire;
+use quorate_wire::Document as _;
 use quorate_wire::proto::Envelope;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -78,7 +78,7 @@ pub(super) async fn answer(
     who: &str,
     inquiry: Inquiry,
 ) -> Envelope {
-    let refusal = |check, why| wire::seal("call", &CallReply::Refused(NotDone::new(check, why)));
+    let refusal = |check, why| CallReply::Refused(NotDone::new(check, why)).seal();
     if inquiry != Inquiry::Replication && !config.allowlist.may(who, Privilege::ViewActivity) {
         return refusal(
             "role",
@@ -96,7 +96,7 @@ pub(super) async fn answer(
     };
     let application = application.clone();
     let work = async move || match inspect(&config, &application, inquiry).await {
-        Ok(found) => wire::seal("call", &CallReply::Inspection(found)),
+        Ok(found) => CallReply::Inspection(found).seal(),
         Err(why) => refusal("node", why),
     };
     apart(turns, work).await.unwrap_or_else(|| refusal("node", too_slow()))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_config::{AgentConfig, drift};
 use quorate_messages::FromAgent;
 use quorate_model::drift::Settings;
-use quorate_wire as wire;
+use quorate_wire::Document as _;
 use quorate_wire::proto::Envelope;
 use tokio::sync::{mpsc, watch};
 
@@ -30,7 +30,7 @@ pub(super) async fn report(
         let config = Arc::clone(&running.borrow_and_update());
         let found = read(&config).await;
         if sent.replace(found.clone()).as_ref() != Some(&found) {
-            let _ = plane.send(wire::seal("from-agent", &FromAgent::Settings(found.into()))).await;
+            let _ = plane.send(FromAgent::Settings(found.into()).seal()).await;
         }
         if let Ok(Err(_)) = tokio::time::timeout(REPORT_INTERVAL, running.changed()).await {
             return;

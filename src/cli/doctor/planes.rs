@@ -5,11 +5,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_config::AgentConfig;
 use quorate_messages::CallRequest;
-use quorate_wire as wire;
-use quorate_wire::Client;
 use quorate_wire::leader::NotLeading;
 use quorate_wire::proto::console_client::ConsoleClient;
 use quorate_wire::renewed::Renewable as _;
+use quorate_wire::{Client, Document as _};
 use tonic::Code;
 
 use super::{Finding, Verdict};
@@ -20,7 +19,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// before it looks for the cluster, so asking for one that cannot exist needs no permission.
 async fn leads(plane: &Client) -> Result<bool, String> {
     let mut stub = ConsoleClient::new(plane.channel());
-    let call = stub.call(plane.request(wire::seal("call", &CallRequest::View)));
+    let call = stub.call(plane.request(CallRequest::View.seal()));
     let Ok(answer) = tokio::time::timeout(ANSWER_MAX, call).await else {
         return Err(format!("{} does not answer", plane.address()));
     };

@@ -11,6 +11,7 @@ use quorate_model::state::Phase;
 use quorate_model::{NodeId, Span, Timestamp};
 use quorate_os as os;
 use quorate_wire as wire;
+use quorate_wire::Document as _;
 use tokio::sync::{mpsc, watch};
 
 use super::inbox::{Arrival, Inbox, Priority, Report};
@@ -285,7 +286,7 @@ impl Plane {
                 self.idle.note_news();
                 (report, None)
             }
-            Report::Heartbeat(envelope) => match wire::open("from-agent", &envelope) {
+            Report::Heartbeat(envelope) => match FromAgent::open(&envelope) {
                 Ok(FromAgent::Report(report)) if report.member.node == node => {
                     // A later release's fields would count in a replay, although they did not here.
                     let is_own = envelope.program.split('+').next() == Some(wire::PROGRAM);

@@ -18,7 +18,6 @@ mod approvals;
 mod attach;
 mod audit;
 mod backup;
-pub mod bytes;
 #[cfg(test)]
 mod cause_tests;
 mod clusters;

@@ -1,8 +1,11 @@
 //! policy.yaml, and its residency, windows and promotion rules.
 #![no_main]
 
+#[allow(dead_code, reason = "each target uses one")]
+mod parsers;
+
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let Ok(text) = std::str::from_utf8(data) {
-        quorate_cli::bytes::policy(text);
+        parsers::policy(text);
     }
 });

@@ -1,8 +1,11 @@
 //! Scenario files.
 #![no_main]
 
+#[allow(dead_code, reason = "each target uses one")]
+mod parsers;
+
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let Ok(text) = std::str::from_utf8(data) {
-        quorate_cli::bytes::scenario(text);
+        parsers::scenario(text);
     }
 });

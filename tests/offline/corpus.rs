@@ -1,5 +1,8 @@
 //! Runs the saved fuzzing corpus (`tests/fuzz/corpus`) through the fuzz targets' entry points.
 
+#[path = "../fuzz/parsers.rs"]
+mod parsers;
+
 fn each(target: &str, parser: impl Fn(&[u8]) -> bool) -> (usize, usize) {
     let directory = std::path::Path::new("tests/fuzz/corpus").join(target);
     let mut files: Vec<_> =
@@ -17,11 +20,11 @@ fn text(parser: impl Fn(&str) -> bool) -> impl Fn(&[u8]) -> bool {
 #[test]
 fn the_corpus_is_parsed_or_rejected() {
     for (target, (understood, files)) in [
-        ("cluster", each("cluster", text(quorate_cli::bytes::cluster))),
-        ("policy", each("policy", text(quorate_cli::bytes::policy))),
-        ("scenario", each("scenario", text(quorate_cli::bytes::scenario))),
-        ("journal", each("journal", text(quorate_cli::bytes::journal))),
-        ("wire", each("wire", quorate_cli::bytes::wire)),
+        ("cluster", each("cluster", text(parsers::cluster))),
+        ("policy", each("policy", text(parsers::policy))),
+        ("scenario", each("scenario", text(parsers::scenario))),
+        ("journal", each("journal", text(parsers::journal))),
+        ("wire", each("wire", parsers::wire)),
     ] {
         assert!(understood > 0, "{target}: none of {files} files parses: the corpus is stale");
     }

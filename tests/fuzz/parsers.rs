@@ -10,6 +10,7 @@ use quorate_engine::journal;
 use quorate_messages::{CallReply, CallRequest, FromAgent, PeerMessage, PeerReply, ToAgent};
 use quorate_sim::scenario;
 use quorate_wire as wire;
+use quorate_wire::Document as _;
 use quorate_wire::proto::Envelope;
 
 const HERE: &str = "input";
@@ -60,11 +61,12 @@ pub fn journal(text: &str) -> bool {
 /// Decodes an envelope, and tries its body as every message type.
 pub fn wire(data: &[u8]) -> bool {
     let Ok(envelope) = Envelope::decode(data) else { return false };
-    let peer = wire::open::<PeerMessage>("peer", &envelope).is_ok()
-        | wire::open::<PeerReply>("peer", &envelope).is_ok();
-    let plane = wire::open::<FromAgent>("agent", &envelope).is_ok()
-        | wire::open::<ToAgent>("agent", &envelope).is_ok();
-    let operator = wire::open::<CallRequest>("call", &envelope).is_ok()
-        | wire::open::<CallReply>("call", &envelope).is_ok();
+    let envelope = |kind: &str| Envelope { kind: kind.into(), ..envelope.clone() };
+    let peer = wire::open::<PeerMessage>("peer", &envelope("peer")).is_ok()
+        | wire::open::<PeerReply>("peer", &envelope("peer")).is_ok();
+    let plane = FromAgent::open(&envelope("from-agent")).is_ok()
+        | ToAgent::open(&envelope("to-agent")).is_ok();
+    let operator =
+        CallRequest::open(&envelope("call")).is_ok() | CallReply::open(&envelope("call")).is_ok();
     peer | plane | operator
 }

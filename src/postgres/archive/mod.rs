@@ -214,6 +214,8 @@ pub fn fetch(state_dir: &Path, name: &str, path: &str, restart: &str) -> bool {
     } else if let Some(file) = fetching.as_mut().filter(|_| !name.ends_with(".history")) {
         let _ = Fetching::came(file, name);
     }
+    // Closing the file is not enough while a child that another thread is starting has a copy of it.
+    let _ = fetching.map(|file| file.unlock());
     good
 }
 

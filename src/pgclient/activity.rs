@@ -1,6 +1,5 @@
-//! The queries behind a node's Activity and Replication tabs, and the interventions.
+//! The queries behind a node's Activity and Replication tabs, and those that end the sessions shown there.
 
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_config::agent::PostgresConfig;
@@ -9,11 +8,10 @@ use quorate_model::inspection::{
     Activity, Backend, CHARS_MAX, Progress, ROWS_MAX, Replication, SessionId, Slot, Sought,
     lock_tree,
 };
-use quorate_model::remedy::{Intervened, Remedy};
+use quorate_model::remedy::Intervened;
 use quorate_model::sessions::{Member as _, Selection};
 use quorate_model::text::shortened;
 
-use crate::remedies::{allow_writes, clear_corruption, reload, resume_replay};
 use crate::session::{Row, Session};
 use crate::sql::QueryError;
 use crate::{prepared, role_limits};
@@ -93,7 +91,7 @@ const TERMINATE_ALL: &str = with_sessions!(
 pub(super) const UNCONVERTED: &str =
     "SELECT set_config('client_encoding', current_setting('server_encoding'), $1)";
 
-async fn connect(config: &PostgresConfig) -> Result<Session, QueryError> {
+pub(super) async fn connect(config: &PostgresConfig) -> Result<Session, QueryError> {
     let session = Session::connect_on_request(config, None).await?;
     session.execute("SET statement_timeout = '2s'; SET jit = off").await?;
     session.query(UNCONVERTED, &[&false]).await?;
@@ -224,41 +222,7 @@ pub(super) async fn replication_of(session: &Session) -> Result<Replication, Que
     })
 }
 
-pub async fn intervene(
-    config: &PostgresConfig,
-    state_dir: &Path,
-    own_roles: &[&str],
-    remedy: Remedy,
-) -> Intervened {
-    let outcome = match (connect(config).await, remedy) {
-        (_, Remedy::ClearCorruption) => return clear_corruption(state_dir),
-        (Err(error), _) => return Intervened::Refused(failure(error)),
-        (Ok(session), Remedy::Terminate(id)) => terminate(&session, id).await,
-        (Ok(session), Remedy::ResumeReplay) => resume_replay(&session).await,
-        (Ok(session), Remedy::AllowWrites(database)) => {
-            allow_writes(&session, database.as_deref()).await
-        }
-        (Ok(session), Remedy::Reload) => reload(&session).await,
-        (Ok(session), Remedy::TerminateSessions(shown)) => {
-            terminate_all(&session, &shown, own_roles).await
-        }
-        (Ok(_), Remedy::LimitRole { role, .. }) if own_roles.contains(&role.as_str()) => {
-            return Intervened::Refused(format!("quorate itself logs in as {role}"));
-        }
-        (Ok(session), Remedy::LimitRole { role, limit, shown }) => {
-            role_limits::set(&session, &role, Some(limit), shown).await
-        }
-        (Ok(session), Remedy::UndoLimit { role, shown }) => {
-            role_limits::set(&session, &role, None, shown).await
-        }
-        (Ok(_), Remedy::KillClients(_) | Remedy::KillScript | Remedy::ResumePooler(_)) => {
-            return Intervened::Refused("that is no remedy for PostgreSQL".into());
-        }
-    };
-    outcome.unwrap_or_else(|error| Intervened::Unknown(failure(error)))
-}
-
-async fn terminate(
+pub(super) async fn terminate(
     session: &Session,
     SessionId { pid, started_us }: SessionId,
 ) -> Result<Intervened, QueryError> {
@@ -281,7 +245,7 @@ async fn terminate(
     Ok(Intervened::Unknown(format!("session {pid} was signalled, but has not ended yet")))
 }
 
-async fn terminate_all(
+pub(super) async fn terminate_all(
     session: &Session,
     shown: &Selection,
     own_roles: &[&str],

@@ -1,4 +1,4 @@
-//! The changes inside a server that an operator can ask for, besides ending a session. Each checks its
+//! The changes inside a server that an operator can ask for. Each checks its
 //! condition again, because the finding may be old by now.
 
 use std::path::Path;
@@ -7,9 +7,10 @@ use std::time::Duration;
 use quorate_config::agent::PostgresConfig;
 use quorate_model::link::sql::identifier;
 use quorate_model::maintenance::RepairError;
-use quorate_model::remedy::Intervened;
+use quorate_model::remedy::{Intervened, Remedy};
 
-use crate::corruption;
+use crate::activity::{connect, failure, terminate, terminate_all};
+use crate::{corruption, role_limits};
 use crate::session::Session;
 use crate::sql::{self, QueryError};
 
@@ -18,7 +19,42 @@ const SETTING: &str = "default_transaction_read_only";
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) async fn resume_replay(session: &Session) -> Result<Intervened, QueryError> {
+/// Carries out a remedy in PostgreSQL. `own_roles` are the roles that quorate logs in as.
+pub async fn intervene(
+    config: &PostgresConfig,
+    state_dir: &Path,
+    own_roles: &[&str],
+    remedy: Remedy,
+) -> Intervened {
+    let outcome = match (connect(config).await, remedy) {
+        (_, Remedy::ClearCorruption) => return clear_corruption(state_dir),
+        (Err(error), _) => return Intervened::Refused(failure(error)),
+        (Ok(session), Remedy::Terminate(id)) => terminate(&session, id).await,
+        (Ok(session), Remedy::ResumeReplay) => resume_replay(&session).await,
+        (Ok(session), Remedy::AllowWrites(database)) => {
+            allow_writes(&session, database.as_deref()).await
+        }
+        (Ok(session), Remedy::Reload) => reload(&session).await,
+        (Ok(session), Remedy::TerminateSessions(shown)) => {
+            terminate_all(&session, &shown, own_roles).await
+        }
+        (Ok(_), Remedy::LimitRole { role, .. }) if own_roles.contains(&role.as_str()) => {
+            return Intervened::Refused(format!("quorate itself logs in as {role}"));
+        }
+        (Ok(session), Remedy::LimitRole { role, limit, shown }) => {
+            role_limits::set(&session, &role, Some(limit), shown).await
+        }
+        (Ok(session), Remedy::UndoLimit { role, shown }) => {
+            role_limits::set(&session, &role, None, shown).await
+        }
+        (Ok(_), Remedy::KillClients(_) | Remedy::KillScript | Remedy::ResumePooler(_)) => {
+            return Intervened::Refused("that is no remedy for PostgreSQL".into());
+        }
+    };
+    outcome.unwrap_or_else(|error| Intervened::Unknown(failure(error)))
+}
+
+async fn resume_replay(session: &Session) -> Result<Intervened, QueryError> {
     // At a recovery target, resuming would promote the server.
     const OBSTACLE: &str = "SELECT CASE WHEN NOT pg_is_in_recovery() THEN 'it is not a standby' \
         WHEN NOT pg_is_wal_replay_paused() THEN 'replay is not paused' \
@@ -51,7 +87,7 @@ pub async fn reload(session: &Session) -> Result<Intervened, QueryError> {
 }
 
 /// Removes a read-only default of one database, or else those of all roles and of `ALTER SYSTEM`.
-pub(super) async fn allow_writes(
+async fn allow_writes(
     session: &Session,
     database: Option<&str>,
 ) -> Result<Intervened, QueryError> {
@@ -80,7 +116,7 @@ pub(super) async fn allow_writes(
     Ok(Intervened::Done(format!("reset {SETTING}{note}")))
 }
 
-pub(super) fn clear_corruption(state_dir: &Path) -> Intervened {
+fn clear_corruption(state_dir: &Path) -> Intervened {
     match corruption::known(state_dir, None).map(|what| (what, corruption::clear(state_dir))) {
         None => Intervened::Refused("it has no known damage".into()),
         Some((what, Ok(()))) => Intervened::Done(format!("cleared: {what}")),

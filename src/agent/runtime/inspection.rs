@@ -17,7 +17,7 @@ use quorate_model::permission::Privilege;
 use quorate_model::remedy::{Intervened, Remedy};
 use quorate_model::text::{TEXT_MAX, has_words, shortened, visible};
 use quorate_os as os;
-use quorate_pgclient::activity;
+use quorate_pgclient::{activity, remedies};
 use quorate_pgclient::secrets::without_secrets;
 use quorate_postgres::monitor::server_log;
 use quorate_redis::clients;
@@ -196,7 +196,7 @@ async fn apply(config: &AgentConfig, remedy: Remedy) -> Result<Intervened, &'sta
         remedy => {
             let own_roles =
                 Vec::from_iter(routes.iter().filter_map(|one| one.client.user.as_deref()));
-            activity::intervene(postgres(config)?, &config.state_dir, &own_roles, remedy).await
+            remedies::intervene(postgres(config)?, &config.state_dir, &own_roles, remedy).await
         }
     })
 }

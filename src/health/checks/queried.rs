@@ -140,6 +140,7 @@ pub(crate) fn by_hand(finding: Finding) -> Finding {
         Action::Apply(Offered { remedy: Remedy::AllowWrites(Some(name)), .. }) => {
             format!("run ALTER DATABASE {} RESET {SETTING}", identifier(name))
         }
+        Action::Apply(_) => return finding.by(Action::Manual),
         Action::RestartServer { node } => format!("read the server's log on {node}"),
         _ if finding.is(Code::LagUnknown) => {
             format!("check that {} follows the primary's timeline", finding.subject)

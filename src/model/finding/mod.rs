@@ -223,6 +223,7 @@ impl<'de> Deserialize<'de> for Action {
 impl Action {
     /// Offers a remedy on a node.
     pub fn apply(remedy: Remedy, node: &NodeId) -> Self {
+        debug_assert!(remedy.command().is_some(), "{remedy:?} needs a row in remedy::COMMANDS");
         Self::Apply(Offered { node: node.clone(), remedy })
     }
 

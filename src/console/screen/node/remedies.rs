@@ -79,10 +79,11 @@ fn limit(primary: &NodeId, found: &Activity, role: &str) -> Item {
     let quarter = u32::try_from(found.max_connections / 4).unwrap_or(u32::MAX);
     let limit = current.map_or(quarter, |current| current.min(quarter));
     let remedy = Remedy::LimitRole { role: role.into(), limit, shown };
-    let title = remedy.wording(primary).label;
+    let wording = remedy.wording(primary);
+    let title = wording.label;
     let now = current.map_or(String::new(), |current| format!("The limit is {current} now. "));
     let effect =
-        format!("{now}Every application of {role} is then refused above it. Open sessions stay.");
+        format!("{now}{}", wording.confirmation);
     item(format!("{title}…"), Action::Remedy.asking(title, effect, intervention(primary, remedy)))
 }
 

@@ -10,9 +10,9 @@ use quorate_model::maintenance::RepairError;
 use quorate_model::remedy::{Intervened, Remedy};
 
 use crate::activity::{connect, failure, terminate, terminate_all};
-use crate::{corruption, role_limits};
 use crate::session::Session;
 use crate::sql::{self, QueryError};
+use crate::{corruption, role_limits};
 
 const SETTING: &str = "default_transaction_read_only";
 /// A reload takes effect asynchronously.
@@ -87,10 +87,7 @@ pub async fn reload(session: &Session) -> Result<Intervened, QueryError> {
 }
 
 /// Removes a read-only default of one database, or else those of all roles and of `ALTER SYSTEM`.
-async fn allow_writes(
-    session: &Session,
-    database: Option<&str>,
-) -> Result<Intervened, QueryError> {
+async fn allow_writes(session: &Session, database: Option<&str>) -> Result<Intervened, QueryError> {
     const BY_SYSTEM: &str = "SELECT FROM pg_file_settings WHERE lower(name) = \
         'default_transaction_read_only' AND sourcefile LIKE '%/postgresql.auto.conf'";
     // An empty name stands for all databases.

@@ -51,6 +51,7 @@ pub mod proto {
 }
 
 use quorate_messages::FromAgent;
+use quorate_model::remedy::Intervened;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -154,9 +155,12 @@ fn unreadable(kind: &str, sender: &str, error: &dyn std::fmt::Display) -> String
     )
 }
 
-/// The refusal of a command that cannot be read, so that the plane stops waiting for it.
+/// The refusal of a command or a remedy that cannot be read, so that the plane stops waiting for it.
 pub fn refuse_unreadable(envelope: &proto::Envelope, why: &str) -> Option<FromAgent> {
     let message: serde_json::Value = from_json(&envelope.body).ok()?;
+    if let Some(number) = message["intervene"][0].as_u64() {
+        return Some(FromAgent::Intervened(number, Intervened::Refused(why.to_owned())));
+    }
     let id = message["command"]["id"].as_str()?.to_owned();
     Some(FromAgent::Reply(quorate_model::command::CommandReply {
         id,
@@ -186,6 +190,18 @@ mod tests {
             "{message}"
         );
         assert!(message.contains(PROGRAM), "{message}");
+    }
+
+    #[test]
+    fn a_remedy_of_a_later_release_is_refused_by_its_number() {
+        use quorate_model::remedy::{Intervention, Remedy};
+        let asked =
+            Intervention { node: "a".into(), remedy: Remedy::Reload, reason: String::new() };
+        let mut envelope = seal("to-agent", &ToAgent::Intervene(7, asked));
+        envelope.body = String::from_utf8(envelope.body).unwrap().replace("reload", "new").into();
+        assert!(open::<ToAgent>("to-agent", &envelope).is_err());
+        let refused = FromAgent::Intervened(7, Intervened::Refused("why".into()));
+        assert_eq!(refuse_unreadable(&envelope, "why"), Some(refused));
     }
 
     #[test]

@@ -82,8 +82,7 @@ fn limit(primary: &NodeId, found: &Activity, role: &str) -> Item {
     let wording = remedy.wording(primary);
     let title = wording.label;
     let now = current.map_or(String::new(), |current| format!("The limit is {current} now. "));
-    let effect =
-        format!("{now}{}", wording.confirmation);
+    let effect = format!("{now}{}", wording.confirmation);
     item(format!("{title}…"), Action::Remedy.asking(title, effect, intervention(primary, remedy)))
 }
 

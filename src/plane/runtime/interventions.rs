@@ -50,6 +50,9 @@ impl Plane {
                 self.interventions.pending.insert(number, pending);
                 return;
             }
+            None if self.controller.engine().cluster().node(node).is_none() => {
+                format!("{node} is not a node of this cluster")
+            }
             _ => format!("no agent of {node} is connected"),
         };
         self.conclude_intervention(pending, Intervened::Refused(why));

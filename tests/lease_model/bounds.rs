@@ -41,6 +41,12 @@ pub enum Mutant {
     GuardIsLate,
     /// After a failed write to its store, a voter trusts what it reads back.
     TrustsTheCache,
+    /// A paused server continues as soon as its own voter has granted the lease.
+    ResumesWithoutLease,
+    /// A paused primary bumps its epoch although another node may have won one.
+    BumpsPastWinner,
+    /// One of a paused server's processes keeps running.
+    ChildEscapes,
 }
 
 /// The initial cluster, and how often each event may happen.
@@ -61,6 +67,10 @@ pub struct Bounds {
     pub resumed: bool,
     /// How many voters after the first are initially synchronous standbys; 0 means all.
     pub confirming: usize,
+    /// A server whose lease lapses is paused instead of killed. A release stands for the kill at the pause's limit.
+    pub rides_out: bool,
+    /// The first tick and the last. The first grants end at tick 2.
+    pub start: u64,
     pub time: u64,
     pub claims: u8,
     pub renewals: u8,
@@ -102,6 +112,8 @@ pub const QUIET: Bounds = Bounds {
     parted: false,
     resumed: false,
     confirming: 0,
+    rides_out: false,
+    start: 0,
     time: 3,
     claims: 1,
     renewals: 1,

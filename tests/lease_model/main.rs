@@ -1,7 +1,7 @@
 //! Bounded model checking of every interleaving of three voters, and of five with tighter bounds.
 //! It covers crashes, restarts, paused hosts, a reinstalled node, lost, late, duplicated and
 //! reordered messages, a release, an epoch bump, an added or removed voter, a changed synchronous
-//! set, an agent restart while its server runs, a dead guard and a failing store. The modules under
+//! set, an agent restart while its server runs, a dead guard, a failing store and a paused server. The modules under
 //! test are the production ones; only time, the network and the database are modelled.
 //!
 //! Invariants: at most one node holds the lease; at most one database accepts writes (except on
@@ -125,6 +125,38 @@ fn a_write_to_a_store_fails() {
     holds(Bounds { store_failures: 1, writes: 0, time: 1, ..QUIET });
 }
 
+/// The primary's lease has just lapsed.
+const LAPSED: Bounds = Bounds { rides_out: true, start: 2, time: 2, writes: 0, ..QUIET };
+/// The same, and a node that wins may write and give up its lease.
+const OVERTAKEN: Bounds = Bounds { writes: 1, releases: 1, renewals: 2, ..LAPSED };
+
+#[test]
+fn a_lease_lapses_and_is_regained_or_lost() {
+    holds(LAPSED);
+}
+
+#[test]
+fn a_paused_primary_meets_a_winner_or_late_grants() {
+    holds(OVERTAKEN);
+    holds(Bounds { start: 1, time: 3, ..LAPSED });
+    holds(Bounds { agent_crashes: 1, ..LAPSED });
+}
+
+#[test]
+fn mutant_resumes_without_a_lease_is_caught() {
+    fails(Bounds { mutant: Mutant::ResumesWithoutLease, ..LAPSED }, ONE_WRITER);
+}
+
+#[test]
+fn mutant_bumps_past_a_winner_is_caught() {
+    fails(Bounds { mutant: Mutant::BumpsPastWinner, ..OVERTAKEN }, NO_LOSS);
+}
+
+#[test]
+fn mutant_child_escapes_is_caught() {
+    fails(Bounds { mutant: Mutant::ChildEscapes, ..LAPSED }, ONE_WRITER);
+}
+
 #[test]
 fn mutant_unguarded_for_ever_is_caught() {
     let mutant = Mutant::UnguardedForEver;
@@ -205,6 +237,8 @@ fn manual() {
             "resumed" => bounds.resumed = number > 0,
             "parted" => bounds.parted = number > 0,
             "confirming" => bounds.confirming = number.into(),
+            "rides_out" => bounds.rides_out = number > 0,
+            "start" => bounds.start = number.into(),
             "time" => bounds.time = number.into(),
             "claims" => bounds.claims = number,
             "renewals" => bounds.renewals = number,

@@ -57,7 +57,7 @@ impl Bounds {
     /// A paused host resumes with its server writable. Only missing acknowledgements stop its
     /// commits.
     fn write_actions(&self, world: &World, n: usize, actions: &mut Vec<Action>) {
-        if world.left[2] > 0 && world.nodes[n].writable {
+        if world.left[2] > 0 && world.nodes[n].takes_writes(self.mutant) {
             for m in world.receivers(n) {
                 actions.push(Action::Write(n, m, true));
                 actions.push(Action::Write(n, m, false));
@@ -229,6 +229,7 @@ impl Model for Bounds {
                     writable: n == 0,
                     clean: n == 0,
                     paused: false,
+                    lapsed: false,
                     stopped: false,
                     confirms: sync.clone(),
                     target: None,
@@ -260,8 +261,8 @@ impl Model for Bounds {
         ];
         let apart = if self.parted { vec![1, self.voters - 1] } else { vec![] };
         let (net, acknowledged) = (BTreeMap::new(), BTreeSet::new());
-        vec![World {
-            time: 0,
+        let mut world = World {
+            time: self.start,
             nodes,
             net,
             acknowledged,
@@ -271,7 +272,11 @@ impl Model for Bounds {
             lost: false,
             apart,
             resynced: false,
-        }]
+        };
+        if self.start > 0 {
+            world.fence(self);
+        }
+        vec![world]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
@@ -328,7 +333,9 @@ impl Model for Bounds {
                 actions.push(Action::Claim(n));
             }
             let guarded = node.bare.is_none() || self.mutant == Mutant::UnguardedForEver;
-            let renews = node.resuming || node.holder.as_ref().is_some_and(|h| h.holds(now));
+            let renews = node.resuming
+                || node.lapsed && node.holder.is_some()
+                || node.holder.as_ref().is_some_and(|h| h.holds(now));
             if world.left[1] > 0 && renews && guarded {
                 actions.push(Action::Renew(n));
             }
@@ -519,7 +526,7 @@ impl Model for Bounds {
         // A resumed node may write once before its agent acts, so every action except waking
         // fences.
         if !last.nodes.iter().zip(&world.nodes).any(|(a, b)| a.paused && !b.paused) {
-            world.fence(self.mutant);
+            world.fence(self);
         }
         let reinstalled = |n: usize| {
             last.nodes[n].member != world.nodes[n].member || (last.left[6] != world.left[6])
@@ -549,16 +556,19 @@ impl Model for Bounds {
                     let newest = world
                         .nodes
                         .iter()
-                        .filter(|n| n.writable && n.clean)
+                        .filter(|n| n.writable && !n.lapsed && n.clean)
                         .max_by_key(|n| n.holder.as_ref().map(Holder::epoch));
                     newest.is_none_or(|n| world.acknowledged.iter().all(|id| n.log.contains(id)))
                 },
             ),
             // Paused hosts are excluded: only synchronous replication protects against them.
-            Property::always("at most one database accepts writes", |_, world: &World| {
-                let writes = |n: &&Node| n.writable && !n.paused && !n.woken;
-                world.nodes.iter().filter(writes).count() <= 1
-            }),
+            Property::always(
+                "at most one database accepts writes",
+                |bounds: &Bounds, world: &World| {
+                    let writes = |n: &&Node| n.takes_writes(bounds.mutant) && !n.paused && !n.woken;
+                    world.nodes.iter().filter(writes).count() <= 1
+                },
+            ),
             Property::always("the guard kills before the lease ends", |_, world: &World| {
                 world.nodes.iter().filter(|n| n.acts() && n.writable && !n.woken).all(|n| {
                     let held = n.holder.as_ref().and_then(Holder::held_until);
@@ -612,6 +622,11 @@ impl Model for Bounds {
                         || world.nodes.iter().any(again)
                 },
             ),
+            Property::sometimes("a paused server continues", |bounds: &Bounds, world: &World| {
+                let first = &world.nodes[0];
+                let is_same = first.writable && first.timeline == 1 && !first.lapsed;
+                !bounds.rides_out || is_same && world.time >= TERMS.duration.0
+            }),
             Property::sometimes("remaining voters serve", |bounds: &Bounds, world: &World| {
                 let serves = |n: &Node| {
                     n.writable && n.holder.as_ref().is_some_and(|h| h.epoch() > Epoch(100))

@@ -49,6 +49,8 @@ pub struct Node {
     /// The last won claim reported no data loss.
     pub clean: bool,
     pub paused: bool,
+    /// The guard has paused the server, which is still `writable` because it may continue.
+    pub lapsed: bool,
     /// A former primary whose server is down, so the end of its WAL is unknown.
     pub stopped: bool,
     /// The synchronous set that its server uses as primary.
@@ -129,6 +131,9 @@ impl Node {
         };
         Local { not_writable: !self.writable, cut, unproved_timeline: false }
     }
+    pub fn takes_writes(&self, mutant: Mutant) -> bool {
+        self.writable && (!self.lapsed || mutant == Mutant::ChildEscapes)
+    }
     pub fn acts(&self) -> bool {
         self.voter.is_some() && !self.paused
     }
@@ -149,8 +154,9 @@ impl World {
     }
 
     /// A running agent stops its server before the lease expires and sends that deadline to its
-    /// guard. The guard kills the server at the deadline, whatever happened to the agent.
-    pub fn fence(&mut self, mutant: Mutant) {
+    /// guard. The guard kills or pauses the server at the deadline, whatever happened to the agent.
+    pub fn fence(&mut self, bounds: &Bounds) {
+        let mutant = bounds.mutant;
         let now = Timestamp(self.time);
         for i in 0..self.nodes.len() {
             let node = &mut self.nodes[i];
@@ -170,10 +176,18 @@ impl World {
             }
             let holds = node.holder.as_ref().is_some_and(|h| h.holds(now));
             node.resuming &= !holds;
-            if node.writable && node.guard.is_some_and(|until| until <= self.time) {
+            let is_due = node.writable && node.guard.is_some_and(|until| until <= self.time);
+            let rides_out = bounds.rides_out && node.guard.is_some();
+            if rides_out {
+                let own_grant = |h: &Holder| h.is_promised_by(&node.member, now);
+                let is_hasty = mutant == Mutant::ResumesWithoutLease
+                    && node.holder.as_ref().is_some_and(own_grant);
+                node.lapsed = is_due && !is_hasty;
+            } else if is_due {
                 (node.writable, node.stopped, node.guard) = (false, true, None);
             }
-            let ends = node.writable && !holds && !node.resuming;
+            node.lapsed &= node.writable;
+            let ends = node.writable && !holds && !node.resuming && !rides_out;
             let found_dead = !node.writable && node.holder.is_some();
             if node.acts() && (ends || found_dead) {
                 node.stopped |= node.writable;
@@ -347,13 +361,20 @@ impl World {
         if !clean && attested.is_empty() {
             return;
         }
-        // An epoch bump counts only while the old lease is valid.
-        if self.nodes[at].climbing && !self.nodes[at].holder.as_ref().is_some_and(|h| h.holds(now))
-        {
+        // An epoch bump counts only while the old lease is valid, or if no other node can have written since.
+        let node = &self.nodes[at];
+        let may_bump = |holder: &Holder| {
+            let is_last = claim.overtakes(holder.epoch()).is_none();
+            holder.holds(now)
+                || node.lapsed && (is_last || bounds.mutant == Mutant::BumpsPastWinner)
+        };
+        if node.climbing && !node.holder.as_ref().is_some_and(may_bump) {
             self.nodes[at].claim = None;
             return;
         }
-        if let Some((from, target)) = fetch {
+        if !node.climbing
+            && let Some((from, target)) = fetch
+        {
             let from = &self.nodes[from.as_str()[1..].parse::<usize>().unwrap()];
             // The voter that has the missing WAL was lost meanwhile, so the claim is abandoned.
             if from.position() < target {
@@ -381,7 +402,7 @@ impl World {
         node.clean = clean;
         // A server becomes writable only if it has a guard.
         node.writable = node.bare.is_none();
-        self.fence(bounds.mutant);
+        self.fence(bounds);
     }
 
     pub fn deliver(&mut self, message: Message, bounds: &Bounds) {
@@ -423,8 +444,8 @@ impl World {
             }
             Body::NotAcked(epoch) => {
                 let node = &self.nodes[at];
-                let holds =
-                    node.holder.as_ref().is_some_and(|h| h.holds(now) && epoch >= h.epoch());
+                let may_bump = |h: &Holder| (h.holds(now) || node.lapsed) && epoch >= h.epoch();
+                let holds = node.holder.as_ref().is_some_and(may_bump);
                 if holds && node.claim.is_none() && bounds.mutant != Mutant::NoEpochBump {
                     self.claim(at, epoch.next(), true, bounds);
                 }

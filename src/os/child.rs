@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
+use process_wrap::std::{CommandWrap, ProcessSession};
 use quorate_config::secret::Secret;
 
 /// The variables of Vault's and OpenBao's clients, which hold the login of a secret's command.
@@ -39,6 +40,15 @@ pub fn without_secrets(program: impl AsRef<OsStr>) -> Command {
         }
     }
     command
+}
+
+/// Starts a server in a session of its own, and returns its PID. No signal from this process's terminal reaches
+/// it, and this process's exit does not end its [pause](crate::pausing).
+pub fn spawn_in_session(command: Command) -> std::io::Result<u32> {
+    let mut child = CommandWrap::from(command).wrap(ProcessSession).spawn()?;
+    let pid = child.id();
+    std::thread::spawn(move || child.wait());
+    Ok(pid)
 }
 
 /// A command that runs at normal CPU priority, even if this process has a higher one.

@@ -1,6 +1,6 @@
 //! Access to the Linux host: clocks, files, processes, mounts and listening sockets.
 //!
-//! Nothing here knows about clusters. Fencing uses this crate to find and kill a server, so most
+//! Nothing here knows about clusters. Fencing uses this crate to find, pause and kill a server, so most
 //! of it reads `/proc` and avoids calls that could block on a hung disk or process.
 //!
 //! - `now` is the suspend-aware clock that leases use. `Alarm` and `Timer` wait on it.
@@ -19,6 +19,7 @@ pub mod load;
 pub mod managers;
 pub mod memory;
 pub mod mounts;
+pub mod pausing;
 pub mod processes;
 pub mod program;
 pub mod recent_log;

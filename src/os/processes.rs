@@ -71,6 +71,7 @@ pub(super) struct Stat {
     state: char,
     parent: u32,
     group: u32,
+    session: u32,
     started: u64,
 }
 
@@ -93,6 +94,7 @@ pub(super) fn stat(raw: u32) -> Option<Stat> {
         state: fields.first()?.chars().next()?,
         parent: fields.get(1)?.parse().ok()?,
         group: fields.get(2)?.parse().ok()?,
+        session: fields.get(3)?.parse().ok()?,
         started: fields.get(19)?.parse().ok()?,
     })
 }
@@ -252,6 +254,11 @@ pub fn works_in(raw: u32, directories: &Folders) -> bool {
 /// The current parent's PID; `None` if the process does not exist.
 pub fn parent(raw: u32) -> Option<u32> {
     stat(raw).map(|s| s.parent)
+}
+
+/// The process's session, which is 0 if it began outside this PID namespace; `None` if the process does not exist.
+pub(crate) fn session(raw: u32) -> Option<u32> {
+    stat(raw).map(|s| s.session)
 }
 
 /// Every process named `program` whose working directory's path is at or below `directory`, even if

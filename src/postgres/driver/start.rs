@@ -148,12 +148,7 @@ impl Driver {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
-        // Use a separate process group, so signals from the agent's terminal do not stop the
-        // server.
-        std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        let mut child = command.spawn()?;
-        let pid = child.id();
-        std::thread::spawn(move || child.wait());
+        let pid = os::child::spawn_in_session(command)?;
         if !self.watch(pid) {
             return not_started(self.server.last_words(&self.setup).await);
         }

@@ -19,6 +19,8 @@ use crate::{Allowlist, Problem, TlsFiles, real, relative_to};
 
 /// The default of `postgres.busy_grace_s`.
 pub const BUSY_GRACE: Span = Span::secs(60);
+/// The default of `max_pause_s`.
+pub const MAX_PAUSE: Span = Span::secs(10);
 /// The default of `postgres.frozen_volume_s`.
 const FROZEN_VOLUME: Span = Span::secs(30);
 
@@ -125,6 +127,9 @@ pub(super) struct File {
     /// between 10 and 60000. Default: derived from `lease_ms`, between 100 and 500 (500 for a 5 s
     /// lease).
     heartbeat_ms: Option<Millis>,
+    /// How long PostgreSQL stays [paused](../internals/protocol.md#pausing-the-server) after the primary's lease has
+    /// lapsed, in seconds. It is then killed. 0 kills it at once. Default: 10.
+    max_pause_s: Option<Seconds>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -420,6 +425,15 @@ impl AgentConfig {
     pub fn busy_grace(&self) -> Result<Span, Problem> {
         let postgres = crate::read::<File>(self.sources.path("agent.yaml"))?.postgres;
         Ok(postgres.and_then(|own| own.busy_grace_s).map_or(BUSY_GRACE, |grace| grace.span()))
+    }
+
+    /// `max_pause_s` as the file has it now; zero for a resource that is not paused.
+    pub fn max_pause(&self) -> Result<Span, Problem> {
+        if self.resource != ResourceKind::Postgres {
+            return Ok(Span::ZERO);
+        }
+        let set = crate::read::<File>(self.sources.path("agent.yaml"))?.max_pause_s;
+        Ok(set.map_or(MAX_PAUSE, |limit| limit.span()))
     }
 
     /// `postgres.frozen_volume_s` as the file has it now.

@@ -13,9 +13,15 @@ const IDLE: Span = Span::secs(2);
 /// A deadline with an associated value.
 #[derive(Debug)]
 pub(crate) struct Deadline<T> {
-    armed: Mutex<Option<(Timestamp, T)>>,
-    /// Set only while `armed` is locked, and always to match it.
+    state: Mutex<State<T>>,
+    /// Set only while `state` is locked, and always to match it.
     alarm: Alarm,
+}
+
+#[derive(Debug)]
+struct State<T> {
+    armed: Option<(Timestamp, T)>,
+    is_interrupted: bool,
 }
 
 impl<T: Clone> Deadline<T> {
@@ -24,44 +30,64 @@ impl<T: Clone> Deadline<T> {
     /// # Errors
     /// If no file descriptor is available.
     pub(crate) fn new() -> std::io::Result<Self> {
-        Ok(Self { armed: Mutex::new(None), alarm: Alarm::new()? })
+        let state = Mutex::new(State { armed: None, is_interrupted: false });
+        Ok(Self { state, alarm: Alarm::new()? })
     }
 
     /// Sets the deadline, or clears it with `None`.
     pub(crate) fn set(&self, armed: Option<(Timestamp, T)>) {
-        let mut known = self.locked();
-        *known = armed;
-        self.ring_for(known.as_ref());
+        let mut state = self.locked();
+        state.armed = armed;
+        self.ring_for(&state);
+    }
+
+    /// Makes `wait` return early, once.
+    pub(crate) fn interrupt(&self) {
+        let mut state = self.locked();
+        state.is_interrupted = true;
+        self.ring_for(&state);
     }
 
     /// The current deadline and its value; `None` if not set.
     pub(crate) fn armed(&self) -> Option<(Timestamp, T)> {
-        self.locked().clone()
+        self.locked().armed.clone()
     }
 
-    /// Blocks until a deadline passes, then clears and returns it. Calls `idle` every two seconds
-    /// while none is set.
-    pub(crate) fn passed(&self, idle: impl Fn()) -> (Timestamp, T) {
+    /// Blocks until a deadline passes, and returns it; `None` if it was interrupted before. Calls `idle` every two
+    /// seconds while none is set.
+    pub(crate) fn wait(&self, idle: impl Fn()) -> Option<(Timestamp, T)> {
         loop {
             if self.armed().is_none() {
                 idle();
             }
-            let mut armed = self.locked();
-            if let Some(passed) = armed.take_if(|(at, _)| os::now() >= *at) {
-                return passed;
+            let mut state = self.locked();
+            if state.armed.as_ref().is_some_and(|(at, _)| os::now() >= *at) {
+                return state.armed.clone();
             }
-            self.ring_for(armed.as_ref());
-            drop(armed);
+            if std::mem::take(&mut state.is_interrupted) {
+                return None;
+            }
+            self.ring_for(&state);
+            drop(state);
             self.alarm.wait();
         }
     }
 
-    fn ring_for(&self, armed: Option<&(Timestamp, T)>) {
-        self.alarm.set(armed.map_or_else(|| os::now() + IDLE, |(at, _)| *at));
+    /// Clears the deadline, unless it has been changed from `served`.
+    pub(crate) fn clear(&self, served: Timestamp) {
+        self.locked().armed.take_if(|(at, _)| *at == served);
     }
 
-    fn locked(&self) -> MutexGuard<'_, Option<(Timestamp, T)>> {
-        self.armed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn ring_for(&self, state: &State<T>) {
+        self.alarm.set(match &state.armed {
+            _ if state.is_interrupted => os::now(),
+            Some((at, _)) => *at,
+            None => os::now() + IDLE,
+        });
+    }
+
+    fn locked(&self) -> MutexGuard<'_, State<T>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -81,7 +107,7 @@ mod tests {
         let (named, name) = mpsc::channel();
         std::thread::spawn(move || {
             named.send(rustix::thread::gettid().as_raw_nonzero().get()).unwrap();
-            told.send(waits.passed(|| ())).unwrap();
+            told.send(waits.wait(|| ()).unwrap()).unwrap();
         });
         let thread = u32::try_from(name.recv().unwrap()).unwrap();
         while os::state_of(thread) != Some('S') {
@@ -90,6 +116,6 @@ mod tests {
         let sooner = os::now() + Span::millis(30);
         deadline.set(Some((sooner, "sooner")));
         assert_eq!(passed.recv_timeout(Duration::from_secs(30)), Ok((sooner, "sooner")));
-        assert!(os::now() >= sooner && deadline.armed().is_none());
+        assert!(os::now() >= sooner);
     }
 }

@@ -62,7 +62,8 @@ impl Demoter {
         let demoter = Self(Arc::clone(&shared));
         os::on_own_thread("demoter", move || async move {
             loop {
-                let (_, kill) = shared.due.passed(|| ());
+                let Some((begins, kill)) = shared.due.wait(|| ()) else { continue };
+                shared.due.clear(begins);
                 let Some(target) = locked(&shared.target).clone() else { continue };
                 let left = os::now().until(kill).std();
                 if let Ok(directory) = tokio::time::timeout(left, target.insist()).await {

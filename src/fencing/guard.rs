@@ -1,10 +1,12 @@
-//! The guard: a small watchdog process that kills the server unless its deadline is extended in
+//! The guard: a small watchdog process that pauses or kills the server unless its deadline is extended in
 //! time. It outlives a crashed or frozen agent, and a restarted agent adopts it.
 //!
-//! It accepts four commands on a Unix socket, one per line:
+//! It accepts these commands on a Unix socket, one per line:
 //!
 //! - `until NANOSECONDS FOLDER[,FOLDER…]`, on the agent's clock; a folder is `DEVICE:INODE:BORN`
 //! - `demote JSON`: how to make the node's Redis read-only before each later deadline
+//! - `pause JSON`: which server to pause at a deadline, and for how long; with `null`, it is killed at once
+//! - `resume`: the agent has paused that server, and it may continue if the deadline lies ahead
 //! - `stand-down`
 //! - `status`
 //!
@@ -16,7 +18,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use quorate_config::agent::RELEASED;
 use quorate_model::{Span, Timestamp};
@@ -25,6 +27,7 @@ use quorate_os::{Folders, processes};
 
 use crate::deadline::Deadline;
 use crate::demotion::{Demoter, Target};
+use crate::lapse::{Pausing, Watcher, until_kill};
 
 /// The timeout for one reply from the guard.
 const ANSWERS_WITHIN: std::time::Duration = std::time::Duration::from_millis(200);
@@ -34,7 +37,7 @@ const STARTS_WITHIN: Span = Span::secs(5);
 /// The guard's deadline and target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Armed {
-    /// When the guard kills.
+    /// When the guard pauses or kills the server.
     pub until: Timestamp,
     /// The guard kills every process whose working directory is one of these.
     pub folders: Folders,
@@ -63,28 +66,61 @@ pub fn run(state_dir: &Path) -> std::io::Result<()> {
     let listener = UnixListener::bind(&path)?;
     // For operators and tools. The agent gets the PID from the socket.
     let _ = std::fs::write(state_dir.join("guard.pid"), std::process::id().to_string());
-    let deadline = Arc::new(Deadline::<Folders>::new()?);
-    let demoter = Demoter::start()?;
-    {
-        let deadline = Arc::clone(&deadline);
-        let demoter = demoter.clone();
-        let state_dir = state_dir.to_owned();
-        std::thread::spawn(move || watch(&deadline, &demoter, &state_dir));
-    }
-    let (armed, marker) = (Arc::downgrade(&deadline), state_dir.join(RELEASED));
+    let orders = Arc::new(Orders {
+        deadline: Deadline::new()?,
+        demoter: Demoter::start()?,
+        pausing: Mutex::default(),
+        state_dir: state_dir.to_owned(),
+    });
+    let watched = Arc::clone(&orders);
+    std::thread::spawn(move || watch(&watched));
+    let (armed, marker) = (Arc::downgrade(&orders), state_dir.join(RELEASED));
     std::thread::spawn(move || exit_once_released(&armed, &marker));
     for stream in listener.incoming().flatten() {
-        let deadline = Arc::clone(&deadline);
-        let demoter = demoter.clone();
-        std::thread::spawn(move || serve(stream, &deadline, &demoter));
+        let orders = Arc::clone(&orders);
+        std::thread::spawn(move || serve(stream, &orders));
     }
     Ok(())
 }
 
+/// What the agent has told the guard.
+struct Orders {
+    deadline: Deadline<Folders>,
+    demoter: Demoter,
+    pausing: Mutex<Option<Pausing>>,
+    state_dir: PathBuf,
+}
+
+impl Watcher for Arc<Orders> {
+    const NAME: &'static str = "the guard";
+
+    fn pausing(&self) -> Option<Pausing> {
+        *self.pausing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn resume(&self) {
+        let has_lease = || self.deadline.armed().is_some_and(|(until, _)| os::now() < until);
+        if let Some(pausing) = self.pausing() {
+            os::pausing::resume(pausing.server, has_lease);
+        }
+    }
+
+    fn idle(&self) {
+        // This thread and the listener each have a reference, and so has each connection.
+        let is_uninstalled = Self::strong_count(self) == 2
+            && std::env::current_exe()
+                .is_ok_and(|program| program.try_exists().is_ok_and(|is| !is));
+        if !self.state_dir.exists() || is_uninstalled {
+            // The node was removed, so no agent will connect again.
+            std::process::exit(0);
+        }
+    }
+}
+
 /// A release freezes the agent and then kills the guard. If it is interrupted in between, the guard must not
 /// kill the released server. This has a thread of its own, because reading a disk must never delay a kill.
-fn exit_once_released(deadline: &Weak<Deadline<Folders>>, marker: &Path) {
-    let until = || Some(deadline.upgrade()?.armed()?.0);
+fn exit_once_released(orders: &Weak<Orders>, marker: &Path) {
+    let until = || Some(orders.upgrade()?.deadline.armed()?.0);
     loop {
         let before = until();
         let left = before.map_or(Span::secs(2), |at| os::now().until(at));
@@ -95,7 +131,8 @@ fn exit_once_released(deadline: &Weak<Deadline<Folders>>, marker: &Path) {
     }
 }
 
-fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>, demoter: &Demoter) {
+fn serve(mut stream: UnixStream, orders: &Orders) {
+    let Orders { deadline, demoter, .. } = orders;
     let Ok(read) = stream.try_clone() else { return };
     for line in BufReader::new(read).lines().map_while(Result::ok) {
         match line.trim().split_once(' ').unwrap_or((line.trim(), "")) {
@@ -111,6 +148,10 @@ fn serve(mut stream: UnixStream, deadline: &Deadline<Folders>, demoter: &Demoter
             ("demote", text) if let Ok(target) = serde_json::from_str(text) => {
                 demoter.set_target(target);
             }
+            ("pause", text) if let Ok(pausing) = serde_json::from_str(text) => {
+                *orders.pausing.lock().unwrap_or_else(PoisonError::into_inner) = pausing;
+            }
+            ("resume", "") => deadline.interrupt(),
             // An unknown command closes the connection, and the agent replaces this guard.
             _ => return,
         }
@@ -137,18 +178,10 @@ fn parse(text: &str) -> Option<Armed> {
     Some(Armed { until: Timestamp(until.parse().ok()?), folders: directories.ok()? })
 }
 
-fn watch(deadline: &Arc<Deadline<Folders>>, demoter: &Demoter, state_dir: &Path) {
+fn watch(orders: &Arc<Orders>) {
+    let Orders { deadline, demoter, state_dir, .. } = &**orders;
     loop {
-        let (until, mut directories) = deadline.passed(|| {
-            // This thread and the listener each have a reference, and so has each connection.
-            let is_uninstalled = Arc::strong_count(deadline) == 2
-                && std::env::current_exe()
-                    .is_ok_and(|program| program.try_exists().is_ok_and(|is| !is));
-            if !state_dir.exists() || is_uninstalled {
-                // The node was removed, so no agent will connect again.
-                std::process::exit(0);
-            }
-        });
+        let (until, mut directories) = until_kill(deadline, orders);
         let now = os::now();
         let demoted = demoter.spared(until).is_some_and(|spared| directories.remove(&spared));
         let (killed, remaining) = os::kill_all_in(&directories, None, now + Span::secs(30));
@@ -285,7 +318,7 @@ impl Guard {
         }
     }
 
-    /// Tells the guard to kill the processes in `armed.folders` at `armed.until`, unless the
+    /// Tells the guard to fence the processes in `armed.folders` at `armed.until`, unless the
     /// deadline is changed first.
     ///
     /// # Errors
@@ -306,6 +339,16 @@ impl Guard {
     /// Tells the guard how to make Redis read-only, from the next call of `arm` on.
     pub(crate) fn set_target(&mut self, target: &Target) -> std::io::Result<()> {
         self.exchange(&format!("demote {}", serde_json::to_string(target)?)).map(drop)
+    }
+
+    /// Tells the guard which server to pause at a deadline; `None` to kill it at once.
+    pub(crate) fn set_pausing(&mut self, pausing: Option<Pausing>) -> std::io::Result<()> {
+        self.exchange(&format!("pause {}", serde_json::to_string(&pausing)?)).map(drop)
+    }
+
+    /// Asks the guard to let the server continue. It does so only while its deadline lies ahead.
+    pub(crate) fn resume(&mut self) -> std::io::Result<()> {
+        self.exchange("resume").map(drop)
     }
 
     /// Disarms the guard. Call only when no writable server is running.

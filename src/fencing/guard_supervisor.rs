@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_model::Timestamp;
+use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 use tokio::sync::mpsc;
 
 use crate::demotion::Demoter;
 use crate::guard::{Armed, Guard};
+use crate::lapse::Pausing;
 use crate::managed_server::ManagedServer;
 
 /// How often to check that the guard is alive, in case its exit is not signalled.
@@ -24,6 +25,8 @@ const RETRY: Duration = Duration::from_millis(200);
 struct Instruction {
     number: u64,
     until: Option<Timestamp>,
+    /// How many of the self-fence's pauses are over.
+    resumes: u64,
 }
 
 /// The supervisor's status, sent to the agent's loop.
@@ -63,14 +66,15 @@ impl Keeper {
         state_dir: &Path,
         server: ManagedServer,
         demoter: Option<Demoter>,
+        max_pause: Span,
         adopted: Option<Guard>,
         armed: Option<Timestamp>,
     ) -> std::io::Result<Self> {
         let (told, kept) = mpsc::unbounded_channel();
         let guarded = armed.is_some();
         let waits = adopted.is_none() && Guard::is_left(state_dir);
-        let instruction =
-            Arc::new((Mutex::new(Instruction { number: 0, until: armed }), Condvar::new()));
+        let first = Instruction { until: armed, ..Instruction::default() };
+        let instruction = Arc::new((Mutex::new(first), Condvar::new()));
         let work = Work {
             state_dir: state_dir.to_owned(),
             managed: server,
@@ -78,9 +82,11 @@ impl Keeper {
             guard: adopted,
             demoter,
             knows_target: None,
+            max_pause,
+            knows_pausing: None,
             waits,
             instruction: Arc::clone(&instruction),
-            done: guarded.then_some(Instruction { number: 0, until: armed }),
+            done: guarded.then_some(first),
             told,
         };
         os::threads::named("guard-keeper").spawn(move || work.run())?;
@@ -88,10 +94,10 @@ impl Keeper {
         Ok(Self { instruction, kept, pending, guarded, waits })
     }
 
-    /// Sets the time at which the guard kills the server (`None`: never). Does not block.
+    /// Sets the time at which the guard fences the server (`None`: never). Does not block.
     pub fn set_deadline(&mut self, until: Option<Timestamp>) {
         let mut instruction = self.instruction.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *instruction = Instruction { number: instruction.number + 1, until };
+        *instruction = Instruction { number: instruction.number + 1, until, ..*instruction };
         self.instruction.1.notify_all();
         if until.is_some() {
             self.pending.push_back((instruction.number, os::now()));
@@ -100,6 +106,15 @@ impl Keeper {
             // stopped.
             self.pending.clear();
             self.guarded = false;
+        }
+    }
+
+    /// A function that asks the guard to end a pause of the self-fence's. It does not block.
+    pub fn resumer(&self) -> impl Fn() + Send + use<> {
+        let instruction = Arc::clone(&self.instruction);
+        move || {
+            instruction.0.lock().unwrap_or_else(PoisonError::into_inner).resumes += 1;
+            instruction.1.notify_all();
         }
     }
 
@@ -136,6 +151,9 @@ struct Work {
     demoter: Option<Demoter>,
     /// The PID of the guard that was told how to demote Redis.
     knows_target: Option<u32>,
+    max_pause: Span,
+    /// A guard's PID, and what it was last told about pausing.
+    knows_pausing: Option<(u32, Option<Pausing>)>,
     /// The guard runs an older binary. It is replaced at the first order, or at once if it would
     /// kill a Redis that a new one demotes.
     outdated: bool,
@@ -210,7 +228,8 @@ impl Work {
             return Ok(());
         }
         let runs = || self.managed.server().is_some_and(|server| server.process.still_runs());
-        let outdated = self.outdated && (newest.number > 0 || self.demoter.is_some() && runs());
+        let outdated = self.outdated
+            && (newest.number > 0 || newest.resumes > 0 || self.demoter.is_some() && runs());
         self.outdated &= !outdated;
         if outdated || self.guard.as_ref().is_none_or(Guard::is_gone) {
             (self.guard, self.done) = (None, None);
@@ -220,25 +239,38 @@ impl Work {
         if self.done == Some(order) {
             return Ok(());
         }
-        let Some(guard) = &mut self.guard else { return Ok(()) };
-        let is_new = self.knows_target.replace(guard.pid) != Some(guard.pid);
-        let told = match self.demoter.as_ref().and_then(Demoter::target) {
-            Some(target) if is_new => guard.set_target(&target),
-            _ => Ok(()),
-        };
-        let told = told.and_then(|()| match order.until {
-            Some(until) => guard.arm(&Armed { until, folders: self.managed.folders() }),
-            None => guard.stand_down(),
-        });
-        match told {
-            Ok(()) => self.done = Some(order),
+        let Some(mut guard) = self.guard.take() else { return Ok(()) };
+        match self.tell(&mut guard, order) {
+            Ok(()) => {
+                self.guard = Some(guard);
+                self.done = Some(order);
+            }
             // The guard died, froze, guards another directory or has another version. The next step
             // starts a new one.
             Err(error) => {
                 os::signal(guard.pid, rustix::process::Signal::KILL);
-                (self.guard, self.done) = (None, None);
+                self.done = None;
                 return Err(error);
             }
+        }
+        Ok(())
+    }
+
+    fn tell(&mut self, guard: &mut Guard, order: Instruction) -> std::io::Result<()> {
+        let is_new = self.knows_target.replace(guard.pid) != Some(guard.pid);
+        if is_new && let Some(target) = self.demoter.as_ref().and_then(Demoter::target) {
+            guard.set_target(&target)?;
+        }
+        let Some(until) = order.until else { return guard.stand_down() };
+        let folders = self.managed.folders();
+        let pausing = self.managed.pausing(self.max_pause);
+        if self.knows_pausing.replace((guard.pid, pausing)) != Some((guard.pid, pausing)) {
+            guard.set_pausing(pausing)?;
+        }
+        guard.arm(&Armed { until, folders })?;
+        // A new guard does not know whether the last one has paused the server.
+        if self.done.is_none_or(|done| done.resumes != order.resumes) {
+            guard.resume()?;
         }
         Ok(())
     }

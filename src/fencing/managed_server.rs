@@ -16,6 +16,7 @@ use quorate_os::{FolderId, Folders, Process};
 use quorate_pgdata::control::system_identifier;
 use serde::{Deserialize, Serialize};
 
+use crate::lapse::Pausing;
 use crate::standby_latch::Latch;
 
 /// How many former data directories are remembered.
@@ -395,6 +396,15 @@ impl ManagedServer {
         self.with(|known| known.server.as_ref().map(|s| s.folder).into_iter().chain(known.path))
             .chain(self.1.iter().flat_map(|other| other.known_folders()))
             .collect()
+    }
+
+    /// How to pause the server for at most `limit`; `None` if it has to be killed instead. Does no disk I/O.
+    pub(crate) fn pausing(&self, limit: Span) -> Option<Pausing> {
+        // A second directory may have a server of its own, which only a kill finds.
+        if limit == Span::ZERO || self.known_folders().len() != 1 {
+            return None;
+        }
+        Some(Pausing { server: self.server()?.process, limit })
     }
 
     /// Like `known_folders`, after checking the configured path again.

@@ -1,5 +1,5 @@
-//! The self-fence: a dedicated thread that kills this node's server when the lease ends. Setting
-//! its deadline never blocks, and the kill depends on no store, socket, guard or file. The guard
+//! The self-fence: a dedicated thread that pauses or kills this node's server when the lease ends. Setting
+//! its deadline never blocks, and it depends on no store, socket, guard or file. The guard
 //! does the same from another process, in case the agent is frozen or dead.
 
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use quorate_os as os;
 
 use crate::deadline::Deadline;
 use crate::demotion::Demoter;
+use crate::lapse::{Pausing, Watcher, until_kill};
 use crate::managed_server::ManagedServer;
 
 /// How long to keep killing processes that do not exit.
@@ -22,17 +23,41 @@ pub struct Fence {
     demoter: Option<Demoter>,
 }
 
+struct SelfFence<F> {
+    managed: ManagedServer,
+    max_pause: Span,
+    ask_to_resume: F,
+}
+
+impl<F: Fn()> Watcher for SelfFence<F> {
+    const NAME: &'static str = "the agent";
+
+    fn pausing(&self) -> Option<Pausing> {
+        self.managed.pausing(self.max_pause)
+    }
+
+    fn resume(&self) {
+        (self.ask_to_resume)();
+    }
+}
+
 impl Fence {
-    /// Starts the thread.
+    /// Starts the thread. It calls `ask_to_resume` when the guard may end a pause, which the guard may not know of.
     ///
     /// # Errors
     /// If no thread or file descriptor is available.
-    pub fn start(managed: ManagedServer, demoter: Option<Demoter>) -> std::io::Result<Self> {
+    pub fn start(
+        managed: ManagedServer,
+        demoter: Option<Demoter>,
+        max_pause: Span,
+        ask_to_resume: impl Fn() + Send + 'static,
+    ) -> std::io::Result<Self> {
         let deadline = Arc::new(Deadline::new()?);
         let fence = Self { deadline: Arc::clone(&deadline), demoter: demoter.clone() };
         os::threads::named("self-fence").spawn(move || {
+            let watcher = SelfFence { managed: managed.clone(), max_pause, ask_to_resume };
             loop {
-                let (at, ()) = deadline.passed(|| ());
+                let (at, ()) = until_kill(&deadline, &watcher);
                 let spared = demoter.as_ref().and_then(|demoter| demoter.spared(at));
                 let mut directories = managed.known_folders();
                 directories.retain(|directory| Some(*directory) != spared);
@@ -56,7 +81,7 @@ impl Fence {
         Ok(fence)
     }
 
-    /// Kills the server at `until`, unless the deadline is changed first.
+    /// Fences the server at `until`, unless the deadline is changed first.
     pub fn arm(&self, until: Timestamp) {
         self.set(Some(until));
     }
@@ -91,7 +116,7 @@ mod tests {
         let server = ManagedServer::open(&state, &data, top.path(), 1).unwrap();
         server.note(child.id()).unwrap();
         std::fs::remove_dir(&data).unwrap();
-        let fence = Fence::start(server, None).unwrap();
+        let fence = Fence::start(server, None, Span::ZERO, || ()).unwrap();
         let began = os::now();
         fence.arm(began + Span::millis(150));
         fence.arm(began + Span::millis(300));

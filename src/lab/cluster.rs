@@ -510,11 +510,21 @@ impl Lab {
     /// [`LabError`].
     pub fn freeze(&self, node: &str, what: What, frozen: bool) -> Result<Vec<u32>, LabError> {
         let node = self.known(node)?;
-        let pids = self.pids(&node, what);
+        let mut pids = self.pids(&node, what);
+        if !frozen && self.is_paused_by_guard(&node) {
+            let server = self.pids(&node, What::Postgres);
+            pids.retain(|pid| !server.contains(pid));
+        }
         for pid in &pids {
             os::signal(*pid, if frozen { Signal::STOP } else { Signal::CONT });
         }
         Ok(pids)
+    }
+
+    /// Whether the node's lease has lapsed. Only its guard may then let the server continue.
+    fn is_paused_by_guard(&self, node: &str) -> bool {
+        let asked = guard::Guard::adopt(&self.dir.join(node).join("state"));
+        asked.is_ok_and(|(_, armed)| armed.is_some_and(|armed| armed.until <= os::now()))
     }
 
     /// Partitions a node from the other nodes and the plane. Clients still reach its database.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::injected_bugs::{Bug, planted};
 use quorate_model::loss::{DurabilityWarning, FenceRung, Suspicion};
+use quorate_model::message::Message;
 use quorate_model::{
     Epoch, Lsn, Member, NodeId, Span, SyncSet, SyncStage, TimelineHistory, Timestamp, VoterSet,
 };
@@ -142,6 +143,22 @@ impl Holder {
         (self.durability_warning.inherited, self.durability_warning.until) =
             (Some(why.into()), until);
         self.durability_warning.number += 1;
+    }
+    /// Warns that the standbys may lack commits, and forgets all grants. This node therefore holds the lease
+    /// again only once a majority has saved the warning.
+    pub fn start_over_with_warning(&mut self, why: Message) {
+        let warning = &mut self.durability_warning;
+        if warning.why.is_none() || warning.why == warning.inherited {
+            warning.why = Some(why);
+        }
+        if self.unsaid.is_some() {
+            // This replaces whatever the previous agent process sent, so it assumes the worst.
+            warning.own_log = true;
+            warning.late_in_boot = None;
+        }
+        warning.number = (warning.number + 1).max(self.unsaid.unwrap_or_default());
+        self.sent.clear();
+        self.grants.clear();
     }
     /// Records the former primaries that had not been seen stopped when this epoch was won.
     pub fn keep_loose(&mut self, loose: Vec<(Member, FenceRung)>) {

@@ -223,7 +223,7 @@ impl Machine {
                     won.epoch
                 ))
             }
-            Reason::Climb if self.lease_state.held(self.now).is_none() => {
+            Reason::Climb if self.lease_state.held(self.now).is_none() && !self.is_paused() => {
                 Some("the lease was lost before the epoch bump completed".into())
             }
             Reason::Reclaim | Reason::Found
@@ -283,6 +283,7 @@ impl Machine {
         let Some(voters) = self.voter.record().voters.clone() else { return };
         let local = self.local();
         let incumbent = self.is_incumbent();
+        let awaits_primary = self.awaits_primary(now);
         let Some(attempt) = &mut self.attempt else { return };
         // This node's own grant must include the end of its WAL. Claiming before the server has
         // started would only use up epochs.
@@ -306,7 +307,9 @@ impl Machine {
             return;
         }
         let due = now >= *next;
-        if answers_win(answers, &voters) {
+        if awaits_primary && matches!(attempt.reason, Reason::Armed { .. }) {
+            attempt.why = "a partition has just ended, and the primary may renew its lease".into();
+        } else if answers_win(answers, &voters) {
             let answers = answers.clone();
             let Some(why) = self.refused_often(&answers).filter(|_| self.is_unplanned_attempt())
             else {
@@ -523,7 +526,7 @@ impl Machine {
             && let Some(other) = claim.overtakes(holder.epoch())
             && !planted(Bug::HoldsOnOvertaken)
         {
-            // A correct lease rules this out. Commits acknowledged there would be missing here.
+            // The lease had lapsed. Commits acknowledged there would be missing here.
             let held = holder.epoch();
             let other = other.node;
             let why = format!("{other} may have been primary in the meantime");

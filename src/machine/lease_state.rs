@@ -1,4 +1,4 @@
-//! Holding the lease: renewing it, stopping the server before it expires, and releasing it.
+//! Holding the lease: renewing it, fencing the server before it expires, and releasing it.
 
 use quorate_lease::{Ack, EpochSync, Holder, Refusal, Terms, VoterRecord};
 use quorate_messages::PeerMessage;
@@ -22,7 +22,7 @@ pub enum LeaseState {
         /// When to give up.
         until: Timestamp,
     },
-    /// This node holds the lease.
+    /// This node holds the lease, or is trying to regain it while its server is paused.
     Holding {
         /// Counts the voters' grants.
         holder: Holder,
@@ -53,16 +53,6 @@ const PROMOTION_MAX: Span = Span::secs(60);
 pub(super) const PLANNED_STOP_MAX: Span = Span::secs(20);
 
 impl LeaseState {
-    pub(super) fn next_wakeup(&self, fencing_time: Span) -> Option<Timestamp> {
-        match self {
-            LeaseState::None | LeaseState::Ending { .. } => None,
-            LeaseState::Resuming { renew_at, until, .. } => Some((*renew_at).min(*until)),
-            LeaseState::Holding { holder, renew_at, .. } => {
-                let end = holder.held_until().map(|until| until - fencing_time);
-                Some(end.map_or(*renew_at, |end| end.min(*renew_at)))
-            }
-        }
-    }
     /// The holder's state if this node holds a valid lease at `now`.
     pub fn held(&self, now: Timestamp) -> Option<&Holder> {
         match self {
@@ -85,6 +75,20 @@ impl Machine {
         }
     }
 
+    pub(super) fn lease_wakeup(&self) -> Option<Timestamp> {
+        match &self.lease_state {
+            LeaseState::None | LeaseState::Ending { .. } => None,
+            LeaseState::Resuming { renew_at, until, .. } => Some((*renew_at).min(*until)),
+            LeaseState::Holding { holder, renew_at, .. } => {
+                let end = match self.pause {
+                    Some(pause) => Some(self.pause_limit(pause.lease_end)),
+                    None => holder.held_until().map(|until| until - self.fencing_time()),
+                };
+                Some(end.map_or(*renew_at, |end| end.min(*renew_at)))
+            }
+        }
+    }
+
     /// Whether the server runs as a read-only replica with all the data of its last term.
     fn is_demoted(&self) -> bool {
         !self.resource.writable && self.resource.demoted.is_some()
@@ -101,7 +105,7 @@ impl Machine {
         let holder = Holder::new(me, record.epoch, voters, sync, self.setup.terms, first)
             .resumed(entry.durability_warning, first);
         // Leave the database unchanged until a majority has this stage, which allows every set: the
-        // last stage that the voters saw may not be on disk here. The guard kills the server if
+        // last stage that the voters saw may not be on disk here. The guard fences the server if
         // they do not answer in time.
         self.goal_id += 1;
         self.goal = Goal::Primary { epoch: record.epoch, sync: allowed };
@@ -110,8 +114,9 @@ impl Machine {
              voters",
             record.epoch
         )));
-        self.lease_state =
-            LeaseState::Resuming { holder, renew_at: now, until: now + self.setup.terms.duration };
+        let limit = self.guarded_until.map_or(now, |end| self.pause_limit(end));
+        let until = limit.max(now + self.setup.terms.duration);
+        self.lease_state = LeaseState::Resuming { holder, renew_at: now, until };
     }
 
     /// Enters `Holding`. The epoch must be won and durable.
@@ -122,8 +127,12 @@ impl Machine {
         promoted: Option<TimelineHistory>,
         output: &mut Output,
     ) {
-        if std::mem::take(&mut self.withholds) {
+        if self.withheld_since.take().is_some() {
             self.complaint.clear();
+        }
+        if let Some(pause) = &mut self.pause {
+            // An epoch bump has grants of its own, which carried no warning.
+            pause.is_warned = false;
         }
         (self.found_reclaim, self.is_hand_over_abandoned) = (None, false);
         self.is_unlogged_loss_accepted = false;
@@ -135,7 +144,7 @@ impl Machine {
     pub(super) fn advance_lease(&mut self, now: Timestamp, output: &mut Output) {
         if let LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. } =
             &self.lease_state
-            && let Some(why) = self.overtaken(holder.epoch())
+            && let Some(why) = self.overtaken(holder.epoch()).or_else(|| self.overridden(holder))
         {
             let epoch = holder.epoch();
             self.end(epoch, &why, output);
@@ -199,6 +208,7 @@ impl Machine {
                                         node"
         )));
         self.release(epoch, self.resource.demoted.filter(|_| promoted), promoted, output);
+        output.effects.push(Effect::StandDown);
         if won && self.is_incumbent() {
             self.plan_reclaim(self.now);
         }
@@ -216,6 +226,7 @@ impl Machine {
             Self::persist(output, record);
             output.effects.push(Effect::SetGoal(self.goal_id, self.goal.clone()));
             self.begin_holding(now, holder, history, output);
+            self.fence_if_lapsed(now, output);
             return;
         }
         if now >= *until || self.resource.stopped.is_some() || self.is_demoted() {
@@ -248,14 +259,11 @@ impl Machine {
         }
         // A hand-over first waits for its successor.
         let is_demoted = self.is_demoted() && !matches!(self.goal, Goal::HandOver { .. });
-        let fencing_time = self.fencing_time();
-        let LeaseState::Holding { holder, promoted, stopping, since, .. } = &mut self.lease_state
-        else {
+        let LeaseState::Holding { holder, promoted, stopping, .. } = &self.lease_state else {
             return;
         };
         let epoch = holder.epoch();
         let planned = stopping.is_some();
-        let since = *since;
         if let Some(evidence) =
             self.resource.stopped.clone().filter(|_| promoted.is_some() || planned)
         {
@@ -273,11 +281,9 @@ impl Machine {
             self.given_back(now, epoch, true, output);
             return;
         }
-        let end = holder.held_until().unwrap_or(Timestamp(0));
-        if now + fencing_time >= end && !planted(Bug::NoFence) {
-            self.end(epoch, "the lease expired", output);
-            return;
-        }
+        self.fence_if_lapsed(now, output);
+        let LeaseState::Holding { promoted, since, .. } = &mut self.lease_state else { return };
+        let since = *since;
         if promoted.is_none() {
             if self.resource.settled == self.goal_id
                 && self.resource.writable
@@ -299,6 +305,16 @@ impl Machine {
             }
         }
         self.renew_due(now, output);
+    }
+
+    /// Notes that the guard has paused the server, or ends the lease if a pause does not help.
+    fn fence_if_lapsed(&mut self, now: Timestamp, output: &mut Output) {
+        if !planted(Bug::NoFence)
+            && let Some(why) = self.advance_pause(now, output)
+            && let LeaseState::Holding { holder, .. } = &self.lease_state
+        {
+            self.end(holder.epoch(), &why, output);
+        }
     }
 
     /// Releases the lease once the server is demoted, or stays primary if the successor did not catch
@@ -333,12 +349,14 @@ impl Machine {
     /// previous warning stays until the database has been checked.
     pub(super) fn update_durability_warning(&mut self, now: Timestamp, output: &mut Output) {
         let checked = self.is_settled() || self.resource.durability_warning.is_some();
+        let of_pause = self.warning_of_pause();
         let (LeaseState::Holding { holder, renew_at, .. }
         | LeaseState::Resuming { holder, renew_at, .. }) = &mut self.lease_state
         else {
             return;
         };
-        let (warning, backed) = (self.resource.durability_warning.as_ref(), self.resource.backed);
+        let warning = self.resource.durability_warning.as_ref().or(of_pause.as_ref());
+        let backed = self.resource.backed;
         if checked && holder.warn(warning, self.late_poll.flag(), &self.resource.excluded, backed) {
             *renew_at = now;
             output.effects.push(Effect::Report);
@@ -356,7 +374,9 @@ impl Machine {
         let LeaseState::Holding { promoted, stopping, since, .. } = &self.lease_state else {
             return None;
         };
-        let writes = self.resource.write_ok.map_or(*since, |ok| ok.max(*since));
+        // A paused server could not write.
+        let ran_since = if self.is_paused() { Some(now) } else { self.continued_at };
+        let writes = self.resource.write_ok.max(ran_since).map_or(*since, |at| at.max(*since));
         // Killing a server that keeps its data in memory loses that data, and no successor may be
         // allowed. The plane replaces such a primary, with a plan.
         let is_spared = !self.setup.database.durable_writes;
@@ -372,7 +392,7 @@ impl Machine {
     }
 
     fn renew_due(&mut self, now: Timestamp, output: &mut Output) {
-        let interval = self.setup.terms.renew_interval();
+        let interval = self.renew_interval(now);
         let line = self.current_timeline_history();
         let withheld = self.why_withheld(now);
         let (holder, renew_at, promoted) = match &mut self.lease_state {
@@ -384,19 +404,20 @@ impl Machine {
         };
         if let Some(why) = withheld {
             self.complaint = format!("{why}: letting the lease expire");
-            if !std::mem::replace(&mut self.withholds, true) {
+            if self.withheld_since.is_none() {
+                self.withheld_since = Some(now);
                 output.effects.push(Effect::Report);
             }
             *renew_at = now + interval;
             return;
         }
         // After renewals were withheld, renew immediately: the lease may be about to expire.
-        if now < *renew_at && !self.withholds {
+        if now < *renew_at && self.withheld_since.is_none() {
             return;
         }
         *renew_at = now + interval;
         let mut holder = holder.clone();
-        if std::mem::take(&mut self.withholds) {
+        if self.withheld_since.take().is_some() && self.pause.is_none() {
             // Renewals resume.
             self.complaint.clear();
         }
@@ -465,11 +486,15 @@ impl Machine {
     /// of voters may also move earlier. This effect goes before all others in the output.
     pub(super) fn update_guard_deadline(&mut self, now: Timestamp, output: &mut Output) {
         let until = match &self.lease_state {
+            LeaseState::Holding { .. } if let Some(pause) = self.pause => Some(pause.lease_end),
+            LeaseState::Holding { .. }
+                if planted(Bug::ResumesWithoutLease) && self.continued_at == Some(now) =>
+            {
+                Some(now + self.setup.terms.duration)
+            }
             LeaseState::Holding { holder, .. } => holder.held_until(),
             // The previous agent process's deadline applies until the voters have answered.
-            LeaseState::Resuming { holder, .. } => {
-                holder.held_until().filter(|_| holder.holds(now))
-            }
+            LeaseState::Resuming { .. } => return,
             LeaseState::None | LeaseState::Ending { .. } => None,
         };
         let kept = planted(Bug::GuardOnlyRises) && until < self.guarded_until;
@@ -508,14 +533,15 @@ impl Machine {
         // A vote for this primary, up to its current epoch, is a late reply to a renewal from
         // before an epoch bump. Another bump would only cause more such replies.
         let mine = of.as_ref() == Some(&self.setup.me) && *epoch <= holder.epoch();
-        if !mine && *epoch >= holder.epoch() && holder.holds(now) && self.attempt.is_none() {
+        let may_bump = holder.holds(now) || self.is_paused();
+        if !mine && *epoch >= holder.epoch() && may_bump && self.attempt.is_none() {
             self.complaint = format!("{by} knows epoch {epoch}: claiming a higher one");
             self.attempt = Some(Attempt::new(now, Reason::Climb, *epoch));
         }
     }
 
-    /// Records that another node won a newer epoch, which ends this node's lease immediately. A
-    /// correct lease rules this out: this host's clock was paused, or a voter lost its record.
+    /// Records that another node won a newer epoch, which ends this node's lease immediately. Unless
+    /// the lease had lapsed, this host's clock was paused, or a voter lost its record.
     pub(super) fn on_newer_winner(&mut self, won: EpochSync, output: &mut Output) {
         let (LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. }) =
             &self.lease_state
@@ -533,12 +559,13 @@ impl Machine {
         let record = self.voter.record();
         let newer = |h: &&EpochSync| h.won && h.epoch > held && h.holder != self.setup.me;
         let newer = record.history.iter().find(newer)?;
-        (!planted(Bug::HoldsOnOvertaken)).then(|| {
-            format!(
-                "{} won epoch {}: this host was paused, or a voter lost its lease grant",
-                newer.holder.node, newer.epoch
-            )
-        })
+        let cause = if self.is_paused() {
+            "this node's lease had lapsed"
+        } else {
+            "this host was paused, or a voter lost its lease grant"
+        };
+        (!planted(Bug::HoldsOnOvertaken))
+            .then(|| format!("{} won epoch {}: {cause}", newer.holder.node, newer.epoch))
     }
 
     /// Fences the resource now. The lease is released once the stop or the demotion is proved.
@@ -586,6 +613,9 @@ impl Machine {
             || self.data_fault().is_some()
             || self.resource.newest_timeline.is_none_or(|t| u64::from(t) >= epoch.0);
         self.attempt = None;
+        self.pause = None;
+        self.continued_at = None;
+        self.unconfirmed = None;
         self.lease_state = LeaseState::None;
         self.set_goal(goal, output);
         self.release(epoch, final_position, promoted, output);

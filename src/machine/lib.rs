@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //!
-//! - The resource is writable only in `LeaseState::Holding`.
+//! - The resource is writable only in `LeaseState::Holding`, and is paused there while the lease has lapsed.
 //! - A lease is released only with evidence that the resource is stopped or demoted.
 //! - A node follows only the lease holder that its voter has durably recorded.
 //! - A command is refused if the cluster state that it was made for has changed.
@@ -18,6 +18,7 @@
 mod attempt;
 mod claim_request;
 mod commands;
+mod contact;
 mod data;
 mod estimate;
 mod fallback;
@@ -27,6 +28,7 @@ mod last_wal;
 mod late_poll;
 mod lease_state;
 mod membership;
+mod pause;
 mod reclaim;
 mod replica;
 mod sharing;
@@ -43,6 +45,8 @@ mod data_tests;
 mod fetch_tests;
 #[cfg(test)]
 mod membership_tests;
+#[cfg(test)]
+mod pause_tests;
 #[cfg(test)]
 mod stalemate_tests;
 #[cfg(test)]
@@ -68,8 +72,8 @@ use quorate_model::protection::{PROTOCOL, Protection};
 use quorate_model::share::Shares;
 use quorate_model::topology::Strategy;
 use quorate_model::{
-    Capabilities, ClusterId, DataFound, Digest, Epoch, Member, NodeId, Position, Span, SyncSet,
-    TimelineHistory, Timestamp,
+    Capabilities, ClusterId, DataFound, Digest, Epoch, Lsn, Member, NodeId, Position, Span,
+    SyncSet, TimelineHistory, Timestamp,
 };
 
 /// The desired state of the resource.
@@ -196,6 +200,8 @@ pub struct Resource {
     /// As primary: k members of the synchronous set have all the WAL that existed when the server
     /// loaded that set.
     pub backed: bool,
+    /// As primary: the end of the WAL that enough members of that set have for any commit or claim.
+    pub confirmed: Option<Lsn>,
     /// As primary: the standbys that are streaming and have caught up.
     pub followers: Vec<NodeId>,
     /// As primary: the standbys that owe an acknowledgement, and for how long.
@@ -216,7 +222,7 @@ pub enum Effect {
     /// Set the resource's goal. The id tells reaching this goal apart from having reached an
     /// earlier one.
     SetGoal(u64, Goal),
-    /// Arm the guard to kill the server at this time.
+    /// Arm the guard to fence the server at this time. A server that it has paused continues until then.
     Guard(Timestamp),
     /// Disarm the guard: no writable server is running.
     StandDown,
@@ -264,6 +270,8 @@ pub struct Setup {
     pub founder: bool,
     /// The lease duration, and the grace period that voters add to it.
     pub terms: Terms,
+    /// How long the server stays paused after its lease has lapsed; zero if it is killed at once.
+    pub max_pause: Span,
     /// How many standbys must acknowledge a commit.
     pub synchronous_standbys: usize,
     /// Which standbys those are, and what happens without them.
@@ -289,6 +297,8 @@ pub struct Setup {
 pub struct Found {
     /// The server is running, and a live guard is armed for it.
     pub running_guarded: bool,
+    /// That guard's deadline, which may have passed.
+    pub deadline: Option<Timestamp>,
     /// A server that no agent started is running, and this node was never in a cluster. The server
     /// is left alone until it is adopted.
     pub beside: bool,
@@ -352,13 +362,18 @@ pub struct Machine {
     is_unlogged_loss_accepted: bool,
     /// The end of the lease as last sent to the guard.
     guarded_until: Option<Timestamp>,
+    pause: Option<pause::Pause>,
+    /// When the last pause ended.
+    continued_at: Option<Timestamp>,
+    unconfirmed: Option<pause::Unconfirmed>,
+    contact: contact::Contact,
     /// Since when the guard has not acknowledged the newest deadline.
     unguarded: Option<Timestamp>,
     /// The voter record can be made durable.
     saves: bool,
     complaint: String,
-    /// Renewals are being withheld, and `complaint` says why.
-    withholds: bool,
+    /// Since when renewals are being withheld. `complaint` says why.
+    withheld_since: Option<Timestamp>,
     /// Peers whose store went back to an older state. Their grants do not count.
     restored: BTreeSet<Member>,
     /// When each peer's store write count was learned.
@@ -446,11 +461,15 @@ impl Machine {
             last_wal: None,
             is_unlogged_loss_accepted: false,
             guarded_until: None,
+            pause: None,
+            continued_at: None,
+            unconfirmed: None,
+            contact: contact::Contact::default(),
             unguarded: None,
             saves: true,
             replayed_at: Timestamp(0),
             complaint: String::new(),
-            withholds: false,
+            withheld_since: None,
             restored: BTreeSet::new(),
             learned: BTreeMap::new(),
             marked_at: now,
@@ -485,6 +504,7 @@ impl Machine {
         // An epoch that was claimed but never written in has no primary to keep running.
         let unused = record.claimed == Some(record.epoch);
         if mine && record.is_won() && !unused && found.running_guarded {
+            machine.guarded_until = found.deadline.map(|at| at + Terms::KILL_TIME);
             machine.resume(now, &record, &mut output);
         } else {
             machine.set_goal(cut, &mut output);
@@ -549,6 +569,9 @@ impl Machine {
         }
         match (&self.lease_state, &self.attempt) {
             (LeaseState::Resuming { .. }, _) => "checking whether it still holds the lease".into(),
+            (LeaseState::Holding { .. }, _) if self.is_paused() => {
+                "trying to regain the lease".into()
+            }
             (LeaseState::Holding { stopping: Some(_), .. }, _) => "stepping down".into(),
             (LeaseState::Ending { why, .. }, _) => format!("stopping the database: {why}"),
             (_, Some(attempt)) => attempt.describe(),
@@ -576,17 +599,10 @@ impl Machine {
         let founding = (self.setup.founder && self.is_bootstrapping()).then_some(self.found_at);
         let reclaim = self.found_reclaim.filter(|_| self.attempt.is_none());
         let attempt = self.attempt.as_ref().and_then(|a| a.next_wakeup(&self.voter));
-        [
-            founding,
-            reclaim,
-            attempt,
-            self.idle_at,
-            self.upgrading.hello_at,
-            self.lease_state.next_wakeup(self.fencing_time()),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        [founding, reclaim, attempt, self.idle_at, self.upgrading.hello_at, self.lease_wakeup()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Handles the passing of time.
@@ -779,7 +795,9 @@ impl Machine {
             unproved_timeline: self.has_unproved_wal(),
             history_signed: record.history_signed,
             won: record.is_won(),
-            lease_left: self.voter.lease_left(now),
+            // A paused primary's grant to itself supports no lease.
+            lease_left: if self.is_paused() { Span::ZERO } else { self.voter.lease_left(now) },
+            is_paused: self.is_paused(),
             voters_version: record.voters.as_ref().map_or(0, |v| v.version),
             voters: record.voters.as_ref().map_or(0, |v| v.members.len()),
             votes: self.votes(),
@@ -794,10 +812,13 @@ impl Machine {
 
     /// The lease that this node holds, for reports; `None` if it holds none.
     pub fn holding_facts(&self, now: Timestamp) -> Option<HoldingFacts> {
+        if self.is_paused() {
+            return None;
+        }
         self.lease_state.held(now).map(|holder| HoldingFacts {
             epoch: holder.epoch(),
             left: holder.held_until().map_or(Span::ZERO, |until| now.until(until)),
-            lapses: self.withholds,
+            lapses: self.withheld_since.is_some(),
             promised_by: holder.promised_by(now),
             sync: self.reported_sync_set(holder.sync_set()),
             durability_warning: holder.durability_warning().clone(),

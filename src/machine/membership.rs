@@ -159,7 +159,7 @@ impl Machine {
             self.received.clear();
             return;
         }
-        if self.attempt.is_some() {
+        if self.attempt.is_some() || self.is_paused() {
             return;
         }
         self.take_force(now, output);

@@ -27,6 +27,7 @@ pub(super) fn setup(node: &str) -> Setup {
         witnesses: BTreeSet::new(),
         founder: node == "n1",
         terms: Terms::for_duration(Span::secs(2)),
+        max_pause: Span::ZERO,
         synchronous_standbys: 1,
         protection: Protection::default(),
         neighbours: BTreeSet::new(),
@@ -64,7 +65,7 @@ pub(super) fn record(node: &str) -> VoterRecord {
     }
 }
 
-fn renewal(output: &Output) -> Option<&Renew> {
+pub(super) fn renewal(output: &Output) -> Option<&Renew> {
     output.effects.iter().find_map(|e| match e {
         Effect::Send(_, PeerMessage::Renew(renew)) => Some(renew),
         _ => None,
@@ -72,7 +73,7 @@ fn renewal(output: &Output) -> Option<&Renew> {
 }
 
 /// n2's grant of a renewal.
-fn ack(round: u64) -> Ack {
+pub(super) fn ack(round: u64) -> Ack {
     Ack {
         voter: member("n2"),
         holder: member("n1"),
@@ -89,7 +90,7 @@ pub(super) fn holding() -> Machine {
     holding_with(setup("n1"))
 }
 
-fn holding_with(setup: Setup) -> Machine {
+pub(super) fn holding_with(setup: Setup) -> Machine {
     let (mut machine, output) = Machine::start(
         at(0),
         setup,
@@ -264,7 +265,7 @@ fn a_demoted_redis_releases_its_lease_with_its_final_offset_and_keeps_running() 
     }
 }
 
-fn guard(output: &Output) -> Option<Timestamp> {
+pub(super) fn guard(output: &Output) -> Option<Timestamp> {
     output.effects.iter().find_map(|e| if let Effect::Guard(at) = e { Some(*at) } else { None })
 }
 fn renewals(output: &Output) -> usize {

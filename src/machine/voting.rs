@@ -257,6 +257,7 @@ impl Machine {
 
     /// Handles a peer's reply.
     pub fn reply(&mut self, now: Timestamp, from: &NodeId, reply: PeerReply) -> Output {
+        self.note_contact(now, from);
         self.process(now, |machine, output| match reply {
             PeerReply::Ack(ack) => machine.acked(&ack),
             PeerReply::Answer(answer) => machine.answered(answer),

@@ -66,12 +66,16 @@ pub enum Bug {
     FollowsAhead,
     /// Once applied, the synchronous set is never compared with the server's actual setting again.
     TrustsItsSetting,
+    /// A paused server continues although only its own voter has granted the lease.
+    ResumesWithoutLease,
+    /// A pause misses one of the server's processes.
+    ChildEscapesPause,
 }
 
 #[cfg(any(test, feature = "testing"))]
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 30] = [
+    pub const ALL: [Bug; 32] = [
         Bug::ReclaimsAtAnyLoss,
         Bug::SettlesEarly,
         Bug::KeepsOldEpochs,
@@ -102,6 +106,8 @@ impl Bug {
         Bug::VotesUnsaved,
         Bug::FollowsAhead,
         Bug::TrustsItsSetting,
+        Bug::ResumesWithoutLease,
+        Bug::ChildEscapesPause,
     ];
 }
 

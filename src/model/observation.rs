@@ -268,6 +268,9 @@ pub struct VoteFacts {
     pub won: bool,
     /// Time until its lease grant expires.
     pub lease_left: Span,
+    /// It is the primary, but its lease has lapsed and its server is paused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
     /// The version of the voter set it uses; 0 before any was installed.
     pub voters_version: u64,
     /// How many voters that set has.

@@ -241,9 +241,10 @@ fn regression_seeds_violate_no_invariant() {
         3_039_457, 178, 3_021_918, 3_071_011, 3_071_854, 4_018_610, 4_028_424, 4_033_714,
         4_044_985, 4_105_597, 5_005_977, 6_002_490,
     ] {
-        let run = chaos::day(seed, false);
-        assert!(run.violations.is_empty(), "SEED={seed} ({}): {:?}", run.shape, run.violations);
-        assert!(run.events < 1_000_000, "SEED={seed}: a storm of {} events", run.events);
+        for run in [chaos::day(seed, false), chaos::day_without_pauses(seed)] {
+            assert!(run.violations.is_empty(), "SEED={seed} ({}): {:?}", run.shape, run.violations);
+            assert!(run.events < 1_000_000, "SEED={seed}: a storm of {} events", run.events);
+        }
     }
 }
 
@@ -333,8 +334,12 @@ fn shows(bug: Bug, place: &Place) -> bool {
             })
         }
         Place::Day(seed) => {
-            let breaks = || !chaos::day(*seed, false).violations.is_empty();
-            injected_bugs::with(bug, breaks) && !breaks()
+            let days: [fn(u64) -> chaos::Day; 2] =
+                [|seed| chaos::day(seed, false), chaos::day_without_pauses];
+            days.into_iter().any(|day| {
+                let breaks = || !day(*seed).violations.is_empty();
+                injected_bugs::with(bug, breaks) && !breaks()
+            })
         }
     }
 }
@@ -342,8 +347,7 @@ fn shows(bug: Bug, place: &Place) -> bool {
 /// The simulator must detect each injected bug. Four are covered by the state machine's own tests
 /// instead, because other mechanisms mask them here: `KeepsOldEpochs` (high-water marks),
 /// `GuardOnlyRises` (a voter change counts only once it is granted), `SettlesEarly` (the refused
-/// claim is retried) and `FetchesAnything` (a starting server flushes the WAL it finds). So is
-/// `HoldsOnOvertaken`, which needs a timing that no known seed has.
+/// claim is retried) and `FetchesAnything` (a starting server flushes the WAL it finds).
 #[test]
 fn planted_bugs_are_found() {
     patient();
@@ -373,6 +377,9 @@ fn planted_bugs_are_found() {
         (Bug::NothingInherited, Place::Scenario("confirmed_from_now_on")),
         (Bug::NothingInherited, Place::Scenario("confirmer_came_back_as_another")),
         (Bug::VotesUnsaved, Place::Scenario("voter_whose_store_fails")),
+        (Bug::ResumesWithoutLease, Place::Scenario("paused_primary_acknowledges_nothing")),
+        (Bug::ChildEscapesPause, Place::Scenario("paused_primary_acknowledges_nothing")),
+        (Bug::HoldsOnOvertaken, Place::Scenario("paused_primary_meets_a_lost_winner")),
     ];
     let missed: Vec<_> = places.iter().filter(|(bug, place)| !shows(*bug, place)).collect();
     assert!(missed.is_empty(), "not found: {missed:?}");

@@ -47,6 +47,8 @@ pub struct Conditions {
     pub promotion: (Span, Span),
     /// Maximum drift of a host's clock from simulated time, in parts per million.
     pub drift_ppm: u64,
+    /// How long a server stays paused after its lease has lapsed.
+    pub max_pause: Span,
     /// Wall-clock time at the start, in milliseconds since 1970. Dated policy rules are evaluated
     /// against it.
     pub begins: WallTime,
@@ -62,6 +64,7 @@ impl Default for Conditions {
             write_interval: Span::millis(25),
             promotion: (Span::millis(25), Span::millis(90)),
             drift_ppm: 400,
+            max_pause: quorate_config::agent::MAX_PAUSE,
             begins: WallTime(WALL),
         }
     }
@@ -464,6 +467,7 @@ impl World {
                 .collect(),
             founder: self.hosts[host].node.role == Role::Primary,
             terms: self.terms,
+            max_pause: self.max_pause(),
             synchronous_standbys: self.cluster.synchronous_standbys,
             protection: self.cluster.protection,
             lag_limits: self.cluster.accept_estimated_loss,

@@ -98,9 +98,8 @@ fn the_primarys_agent_freezes_and_the_guard_fences() {
     let mut cluster = Cluster::start(short_lease());
     cluster.steady_at("node-1");
     nothing_lost(&cluster.once(Event::Freeze));
-    let evidence = cluster.directory.path().join("lab/node-1/state/guard.evidence");
-    let text = std::fs::read_to_string(evidence).expect("the guard left its evidence");
-    assert!(text.contains("\"remaining\":[]"), "{text}");
+    let log = std::fs::read_to_string(cluster.file("node-1", "state/guard.log")).unwrap();
+    assert!(log.contains("the guard paused the server"), "{log}");
     cluster.steady();
 }
 

@@ -2,7 +2,7 @@
 //! volume is moved, the guard cannot be started, an orphan keeps the port. With no synchronous
 //! standby, only the fence keeps two nodes from acknowledging writes at once.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_lab::{Options, What};
 use quorate_model::NodeId;
@@ -139,7 +139,7 @@ fn a_guard_follows_a_volume_that_was_moved() {
     cluster.move_away("node-1");
     let report = ends(&cluster, load);
     assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");
-    assert!(!server.still_runs(), "the guard did not kill the server");
+    comes_true("the guard to kill the server", 30, || !server.still_runs());
     cluster.lab().heal("node-1").unwrap();
 }
 
@@ -220,7 +220,7 @@ fn a_partitioned_primary_without_a_guard_is_fenced_in_time() {
     cluster.move_away("node-1");
     let report = ends(&cluster, load);
     assert_eq!(report.overlaps, 0, "two nodes acknowledged at once: {report:?}");
-    assert!(!server.still_runs());
+    comes_true("the server to be killed", 30, || !server.still_runs());
     std::fs::remove_dir_all(&socket).unwrap();
     cluster.lab().heal("node-1").unwrap();
     cluster.steady();
@@ -362,21 +362,19 @@ fn a_primary_without_a_guard_lets_its_lease_run_out() {
 fn an_orphan_that_keeps_the_port_is_killed_before_a_start() {
     let mut cluster = Cluster::start(quick());
     cluster.steady();
-    // A group can be joined within its session only: this server is started in the test's.
-    let before = cluster.server("node-3");
+    let (before, port) = (cluster.server("node-3"), cluster.port("node-3"));
     cluster.lab().kill("node-3", What::Host).unwrap();
-    let mut agent = std::process::Command::new(cluster.lab().dir().join("quorate"));
-    agent.args(["agent", "--config"]).arg(cluster.file("node-3", "agent.yaml")).current_dir("/");
-    crate::harness::as_user(agent.env("HOME", "/tmp"));
-    let mut agent = tokio::process::Command::from(agent);
-    let mut agent = cluster.runtime.block_on(async { agent.kill_on_drop(true).spawn().unwrap() });
-    cluster.until("a server in this session", 60, |v| follows_with_another(v, before));
+    let (programs, pid_file) = programs_that_leave_an_orphan(&cluster, port);
+    let named = format!("\npostgres:\n  bin_dir: {}\n", programs.display());
+    edit(&cluster.file("node-3", "agent.yaml"), "\npostgres:\n", &named);
+    cluster.lab().start_agent("node-3").unwrap();
+    cluster.until("a server with that child", 60, |v| follows_with_another(v, before));
     let server = cluster.server("node-3");
-    let port = cluster.lab().postgres_ports()["node-3"];
-    // A child of the server's group, in another folder, that holds the port: as one that was forked
-    // at the moment of the kill does.
-    cluster.runtime.block_on(agent.kill()).unwrap();
-    let orphan = orphan_of(&cluster, server, port);
+    let orphan: u32 = std::fs::read_to_string(pid_file).unwrap().trim().parse().unwrap();
+    let orphan = Process::of(orphan).unwrap();
+    cluster.lab().kill("node-3", What::Agent).unwrap();
+    os::signal(server.pid, Signal::KILL);
+    comes_true("the orphan listens", 20, || os::processes::is_named(orphan.pid, &["listens"]));
     cluster.lab().start_agent("node-3").unwrap();
     comes_true("the orphan to be killed", 30, || !orphan.still_runs());
     cluster.until("the standby to follow again", 30, |v| follows_with_another(v, server));
@@ -390,12 +388,21 @@ fn follows_with_another(view: &quorate_model::view::ClusterView, server: Process
     })
 }
 
-/// Kills the server and starts a process in its group that listens on its port.
-fn orphan_of(cluster: &Cluster, server: Process, port: u16) -> Process {
-    let script = format!(
-        "import os,signal,socket,time\n\
-         os.setpgid(0, {group})\n\
-         os.kill({group}, signal.SIGKILL)\n\
+/// PostgreSQL's programs, with a `postgres` that first starts a child in its group, once. That child takes the port when the server
+/// has gone. Returns their directory, and the file with the child's PID.
+fn programs_that_leave_an_orphan(cluster: &Cluster, port: u16) -> (PathBuf, PathBuf) {
+    let real = cluster.program("postgres");
+    let (programs, pid_file) =
+        (cluster.file("node-3", "bin"), cluster.file("node-3", "state/orphan"));
+    std::fs::create_dir(&programs).unwrap();
+    for other in std::fs::read_dir(real.parent().unwrap()).unwrap().flatten() {
+        if other.file_name() != "postgres" {
+            std::os::unix::fs::symlink(other.path(), programs.join(other.file_name())).unwrap();
+        }
+    }
+    let child = format!(
+        "import os,socket,time\n\
+         while os.getppid() == os.getpgrp(): time.sleep(0.01)\n\
          s = socket.socket()\n\
          s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)\n\
          while True:\n\
@@ -404,22 +411,17 @@ fn orphan_of(cluster: &Cluster, server: Process, port: u16) -> Process {
          \x20   except OSError: time.sleep(0.001)\n\
          s.listen()\n\
          open('/proc/self/comm', 'w').write('listens')\n\
-         time.sleep(600)\n",
-        group = server.pid
+         time.sleep(600)\n"
     );
-    let mut command = std::process::Command::new("python3");
-    command.arg("-c").arg(script).current_dir("/");
-    if let Some(user) = quorate_lab::User::unprivileged() {
-        std::os::unix::process::CommandExt::uid(&mut command, user.uid);
-        std::os::unix::process::CommandExt::gid(&mut command, user.gid);
-    }
-    let mut child = command.spawn().unwrap();
-    let pid = child.id();
-    std::thread::spawn(move || child.wait());
-    let comm = format!("/proc/{pid}/comm");
-    comes_true("the orphan listens", 20, || {
-        std::fs::read_to_string(&comm).is_ok_and(|name| name.trim() == "listens")
-    });
-    assert!(cluster.directory.path().exists());
-    Process::of(pid).unwrap()
+    // Only the server itself leads a session.
+    let script = format!(
+        "#!/bin/sh\nif [ $(ps -o sid= $$) = $$ ] && [ ! -e {0} ]; then\n\
+         (cd / && exec /usr/bin/python3 -c \"{child}\") &\necho $! >{0}\nfi\nexec {1} \"$@\"\n",
+        pid_file.display(),
+        real.display()
+    );
+    let wrapper = programs.join("postgres");
+    std::fs::write(&wrapper, script).unwrap();
+    std::fs::set_permissions(wrapper, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    (programs, pid_file)
 }

@@ -50,6 +50,7 @@ mod membership;
 mod metrics;
 mod notifications;
 mod on_call;
+mod pauses;
 mod plane;
 mod power;
 mod probes;

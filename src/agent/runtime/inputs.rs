@@ -226,6 +226,7 @@ impl Agent {
         .find(|text| !text.is_empty())
         .unwrap_or_else(|| self.machine.complaint().to_owned());
         let mut resource = self.facts.clone();
+        resource.state = self.machine.reported_state(&resource.state);
         self.database.add_writes(&mut resource);
         self.vitals.add_to(&mut resource);
         let disks = self.disks.found();

@@ -63,7 +63,7 @@ use quorate_model::command::{Command, CommandReply};
 use quorate_model::message::Message;
 use quorate_model::observation::{Checkpoint, NodeReport, ResourceFacts};
 use quorate_model::restore::RestoreStage;
-use quorate_model::{DataMark, NodeId, Timestamp};
+use quorate_model::{DataMark, NodeId, Span, Timestamp};
 use quorate_os as os;
 use quorate_postgres::backup::marker::Marker;
 use quorate_postgres::backup::{Backups, switch};
@@ -180,7 +180,7 @@ struct Agent {
 pub async fn run(config: AgentConfig) -> Result<(), StartError> {
     databases::check_startable(&config)?;
     let mut database = databases::of(&config);
-    let Inherited { restored, fenced, found, guard, armed, is_begun } =
+    let Inherited { restored, fenced, found, guard, is_begun } =
         inherit(&config, &mut *database).await?;
     let joins = restored.as_ref().filter(|marker| marker.stage >= RestoreStage::Fenced);
     resolver::system().persist(config.state_dir.join("addresses.json"));
@@ -202,8 +202,9 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         adopted: is_begun || joins.is_some_and(|marker| marker.is_target),
         ..found
     };
+    let max_pause = config.max_pause().map_err(|e| StartError::Other(e.to_string()))?;
     let fences =
-        fenced.map(|server| start_fencing(&config, &*database, server, &found, guard, armed));
+        fenced.map(|server| start_fencing(&config, &*database, server, &found, guard, max_pause));
     let (supervisor, fence) = fences.transpose()?.unzip();
     let reloader = Reloader::new(&config, &credentials);
     let disks = DiskSpaces::watching(
@@ -212,7 +213,7 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         database.searched_for_copies(),
     )
     .map_err(|e| other("cannot start the agent's threads", e))?;
-    let (setup, machine, output) = start_machine(&config, record.saved(), &found, joins);
+    let (setup, machine, output) = start_machine(&config, record.saved(), &found, joins, max_pause);
     let (answers_in, mut answers) = mpsc::channel(64);
     let peers = Peers::start(&config, &credentials, &answers_in)?;
     let (adapter, port) = adapter::pair();
@@ -337,8 +338,6 @@ struct Inherited {
     fenced: Option<ManagedServer>,
     found: Found,
     guard: Option<Guard>,
-    /// The deadline of that guard.
-    armed: Option<Timestamp>,
     /// An adoption has begun.
     is_begun: bool,
 }
@@ -359,9 +358,9 @@ async fn inherit(
             return Err(error);
         }
     };
-    let (found, guard, armed) = match &fenced {
+    let (found, guard) = match &fenced {
         Some(server) => adopt(config, server),
-        None => (Found::default(), None, None),
+        None => (Found::default(), None),
     };
     let is_begun = config.state_dir.join(BEGUN).exists();
     if !found.running_guarded {
@@ -373,7 +372,7 @@ async fn inherit(
     passwords::prepare(config, os::secrets::NEEDED_MAX).await.map_err(StartError::Other)?;
     database.prepare(config).map_err(StartError::Other)?;
     encryption::prepare(config).map_err(StartError::Other)?;
-    Ok(Inherited { restored, fenced, found, guard, armed, is_begun })
+    Ok(Inherited { restored, fenced, found, guard, is_begun })
 }
 
 fn start_fencing(
@@ -382,17 +381,25 @@ fn start_fencing(
     server: ManagedServer,
     found: &Found,
     guard: Option<Guard>,
-    armed: Option<Timestamp>,
+    max_pause: Span,
 ) -> Result<(Keeper, Fence), StartError> {
     let threads = |e| other("cannot start the agent's threads", e);
-    let fence = Fence::start(server.clone(), database.demoter()).map_err(threads)?;
+    let demoter = database.demoter();
+    let supervisor = Keeper::start(
+        &config.state_dir,
+        server.clone(),
+        demoter.clone(),
+        max_pause,
+        guard,
+        found.deadline,
+    )
+    .map_err(threads)?;
+    let fence = Fence::start(server, demoter, max_pause, supervisor.resumer()).map_err(threads)?;
     if found.running_guarded
-        && let Some(until) = armed
+        && let Some(until) = found.deadline
     {
         fence.arm(until);
     }
-    let supervisor = Keeper::start(&config.state_dir, server, database.demoter(), guard, armed)
-        .map_err(threads)?;
     Ok((supervisor, fence))
 }
 
@@ -402,8 +409,9 @@ fn start_machine(
     saved: &VoterRecord,
     found: &Found,
     joins: Option<&Marker>,
+    max_pause: Span,
 ) -> (Setup, Machine, Output) {
-    let mut setup = setup(config, saved);
+    let mut setup = setup(config, saved, max_pause);
     setup.founder = joins.map_or(setup.founder, |marker| marker.is_target);
     let (mut machine, output) = Machine::start(os::now(), setup.clone(), saved.clone(), found);
     // A service has no data that a second start could hide.

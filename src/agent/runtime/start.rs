@@ -6,8 +6,8 @@ use quorate_fencing::guard::Guard;
 use quorate_fencing::managed_server::ManagedServer;
 use quorate_lease::{Terms, VoterRecord};
 use quorate_machine::{Found, Setup};
+use quorate_model::Span;
 use quorate_model::topology::Role;
-use quorate_model::{Span, Timestamp};
 use quorate_os as os;
 
 /// Makes sure that no unguarded server in a data directory accepts writes, when the start fails before
@@ -28,22 +28,19 @@ fn adopted_within(config: &AgentConfig) -> Span {
 
 /// Adopts a live guard, if any. The database may keep running only if it is the recorded server and
 /// that guard is armed for it.
-pub(super) fn adopt(
-    config: &AgentConfig,
-    managed: &ManagedServer,
-) -> (Found, Option<Guard>, Option<Timestamp>) {
+pub(super) fn adopt(config: &AgentConfig, managed: &ManagedServer) -> (Found, Option<Guard>) {
     let Ok((guard, armed)) = Guard::adopt_within(&config.state_dir, adopted_within(config)) else {
-        return (Found::default(), None, None);
+        return (Found::default(), None);
     };
     let guarded = managed.server().is_some_and(|server| {
         server.process.still_runs()
             && armed.as_ref().is_some_and(|a| a.folders.contains(&server.folder))
     });
     let until = armed.map(|a| a.until);
-    (Found { running_guarded: guarded, ..Found::default() }, Some(guard), until)
+    (Found { running_guarded: guarded, deadline: until, ..Found::default() }, Some(guard))
 }
 
-pub(super) fn setup(config: &AgentConfig, record: &VoterRecord) -> Setup {
+pub(super) fn setup(config: &AgentConfig, record: &VoterRecord, max_pause: Span) -> Setup {
     let cluster = &config.cluster;
     Setup {
         cluster: cluster.cluster_id.clone(),
@@ -57,6 +54,7 @@ pub(super) fn setup(config: &AgentConfig, record: &VoterRecord) -> Setup {
             .collect(),
         founder: config.node.role == Role::Primary,
         terms: Terms::for_duration(cluster.lease),
+        max_pause,
         synchronous_standbys: cluster.synchronous_standbys,
         protection: cluster.protection,
         lag_limits: cluster.accept_estimated_loss,

@@ -239,9 +239,10 @@ impl Assessor<'_> {
             let (mut verdict, mut why) =
                 self.nodes[&node].conclude(now, started, is_primary && released, needed, votes);
             // On a frozen disk, killed processes do not exit, so their agent never releases the lease.
+            // Nor does the agent of a paused server.
             let report = self.nodes[&node].report.as_ref();
             if is_primary
-                && matches!(why, NodeReason::Hangs { .. })
+                && matches!(why, NodeReason::Hangs { .. } | NodeReason::Lapses { .. })
                 && report.is_some_and(|report| report.holding.is_none())
                 && self.evidence().lease_is_over()
             {
@@ -400,6 +401,10 @@ impl Assessor<'_> {
             let why = message!("Redis on {primary} accepts no writes").because(why);
             return (ClusterState::Critical, StateReason::Text(why));
         }
+        let is_paused = evidence.report.as_ref().is_some_and(|report| report.vote.is_paused);
+        if is_paused && self.evidence().has_fresh_report(&primary) {
+            return self.conclude_without_lease(primary);
+        }
         if is_suspect {
             // If its agent still reports, it is the server that does not respond.
             let because = self.evidence().has_fresh_report(&primary).then(|| evidence.why.clone());
@@ -474,6 +479,7 @@ impl Assessor<'_> {
                 ResourceState::None | ResourceState::Stopped(_) | ResourceState::Rebuilding,
                 r,
             )) if another(r) || vote_is_of_now(r) && !claims(r) => LastWrites::Stopped,
+            Some((_, report)) if report.vote.is_paused => LastWrites::Over,
             _ if self.evidence().lease_is_over() => LastWrites::Over,
             _ => LastWrites::Until,
         };

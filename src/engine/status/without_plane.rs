@@ -253,6 +253,9 @@ pub(crate) fn own_verdict(report: &NodeReport) -> (Verdict, NodeReason) {
         ResourceState::Stopped(evidence) => {
             (Verdict::Failed, with_cause(NodeReason::Stopped { evidence: evidence.clone() }))
         }
+        _ if report.vote.is_paused => {
+            (Verdict::Suspect, NodeReason::Lapses { reported: report.complaint.clone() })
+        }
         ResourceState::Hung => (Verdict::Suspect, NodeReason::Hangs { reported: trouble.clone() }),
         ResourceState::Unknown if trouble.is_empty() => (Verdict::Unknown, NodeReason::NotChecked),
         ResourceState::Unknown => (Verdict::Unknown, NodeReason::Text(trouble.clone())),

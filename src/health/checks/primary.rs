@@ -282,6 +282,9 @@ fn failed(case: &Case<'_>, primary: &NodeView) -> Finding {
         }
         (None, _) => (format!("primary {node} is down"), fence(case)),
         (Some(ResourceState::Hung), _) => (format!("{server} on {node} does not respond"), ""),
+        _ if report.is_some_and(|report| report.vote.is_paused) => {
+            (format!("{server} on {node} is paused"), ", because its lease has lapsed")
+        }
         _ if case.history.is_some_and(|history| history.hung.as_ref() == Some(node)) => {
             (format!("{server} on {node} hung"), ", and lost the lease")
         }

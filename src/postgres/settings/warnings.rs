@@ -420,6 +420,7 @@ impl SettingsMonitor {
         report.resource.backed = !open
             && poll.moving.sync == sync_setting(sync)
             && self.backing.see(os::now(), sync, &poll.standbys, poll.end);
+        report.resource.confirmed = Some(sight.confirmed);
         report.resource.followers = followers(&poll.standbys);
         let members = sync.members.iter().map(|member| member.node.clone());
         let now = os::now();

@@ -292,6 +292,15 @@ pub fn day(seed: u64, keep_facts: bool) -> Day {
     play((seed, random), keep_facts, shape, vec![])
 }
 
+/// The same day with `max_pause_s: 0`.
+#[cfg(test)]
+pub(crate) fn day_without_pauses(seed: u64) -> Day {
+    let mut random = Random::new(seed);
+    let (cluster, policy, conditions, words) = shape(&mut random);
+    let conditions = Conditions { max_pause: Span::ZERO, ..conditions };
+    play((seed, random), false, (cluster, policy, conditions, words), vec![])
+}
+
 /// Runs the random faults of a seed, and `more`, on a cluster.
 fn play(
     (seed, mut random): (u64, Random),

@@ -156,7 +156,7 @@ impl World {
             Task::Stopping(since) => {
                 let sent = db.senders.values().all(|s| s.flushed >= db.end) && db.flushed >= db.end;
                 let late = self.now.since(since) >= FAST_STOP_MAX;
-                let ends = sent && !db.hung && db.primary && !late;
+                let ends = sent && !db.is_unresponsive() && db.primary && !late;
                 if let Some(agent) = self.hosts[host].agent.as_mut()
                     && ends
                     && !std::mem::replace(&mut agent.resource.ended, true)
@@ -167,7 +167,7 @@ impl World {
                     return self.observe(host);
                 }
                 let db = &self.hosts[host].db;
-                if (sent && !db.hung) || late {
+                if (sent && !db.is_unresponsive()) || late {
                     let end = (!late && db.primary).then(|| db.position());
                     self.kill_by_identity(host);
                     self.note_stopped(host, if late { "immediate" } else { "fast" }, 0, end);
@@ -224,7 +224,7 @@ impl World {
         if !self.hosts[host].db.running {
             return self.step_start(host, task, upstream, may_init);
         }
-        if self.hosts[host].db.hung {
+        if self.hosts[host].db.is_unresponsive() {
             return self.fail(host, "the database does not respond");
         }
         match (task, upstream) {
@@ -353,7 +353,10 @@ impl World {
     fn source(&self, host: usize, upstream: &Upstream) -> Option<usize> {
         self.index(&upstream.node).filter(|s| {
             let there = &self.hosts[*s];
-            let up = there.answers() && there.db.running && !there.db.hung && there.db.primary;
+            let up = there.answers()
+                && there.db.running
+                && !there.db.is_unresponsive()
+                && there.db.primary;
             up && self.net.passes(host, *s) && self.net.passes(*s, host)
         })
     }
@@ -400,7 +403,7 @@ impl World {
     fn step_primary(&mut self, host: usize, task: Task, timeline: u32, sync: (Vec<usize>, usize)) {
         let (least, most) = self.conditions.promotion;
         let db = &mut self.hosts[host].db;
-        if !db.running || db.hung {
+        if !db.running || db.is_unresponsive() {
             return self.fail(host, "the database is not running, so it cannot be promoted");
         }
         if db.primary {
@@ -593,7 +596,12 @@ impl World {
 
     /// Kills all server processes at once.
     pub(crate) fn kill_database(&mut self, host: usize) {
+        let was_paused = self.hosts[host].db.is_paused;
         self.hosts[host].db.kill();
+        if was_paused {
+            // The guard and the agent's thread have nothing left to watch.
+            self.stand_down(host);
+        }
         self.hosts[host].loose = false;
         if self.hosts[host].db.unlinked {
             self.forget_data(host);
@@ -619,7 +627,7 @@ impl World {
     /// Runs a checkpoint, if the database responds and its disk is not full.
     pub(crate) fn checkpoint(&mut self, host: usize) {
         let here = &mut self.hosts[host];
-        let works = here.db.running && !here.db.hung && !here.disk.full;
+        let works = here.db.running && !here.db.is_unresponsive() && !here.disk.full;
         let Some(agent) = here.agent.as_mut().filter(|_| works) else { return };
         let asked = Checkpoint::step_of(&here.asked).to_owned();
         let took = Some(Span::millis(1));
@@ -633,7 +641,8 @@ impl World {
         let wall = self.wall();
         let here = &mut self.hosts[host];
         let k = here.db.sync.1;
-        let works = here.db.running && here.db.primary && !here.db.hung && !here.disk.full;
+        let works =
+            here.db.running && here.db.primary && !here.db.is_unresponsive() && !here.disk.full;
         let confirmed =
             here.db.sync.0.iter().filter(|m| here.db.senders.contains_key(m)).count() >= k;
         let corrupt = here.disk.corrupt;

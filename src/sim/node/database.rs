@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_model::{Lsn, Position, Span, TimelineHistory, Timestamp, WalFingerprint};
+use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::{Lsn, Position, Span, SyncSet, TimelineHistory, Timestamp, WalFingerprint};
 
 /// One WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +75,8 @@ pub(crate) struct Database {
     pub(crate) stopping: bool,
     /// Processes exist but do not respond.
     pub(crate) hung: bool,
+    /// The guard or the agent has stopped the processes, because the lease has lapsed.
+    pub(crate) is_paused: bool,
     /// The current timeline and its ancestors.
     pub(crate) history: TimelineHistory,
     /// End of the WAL.
@@ -152,6 +155,7 @@ impl Database {
             primary: false,
             stopping: false,
             hung: false,
+            is_paused: false,
             history: TimelineHistory { timeline: 1, left: vec![] },
             end: Lsn(0),
             flushed: Lsn(0),
@@ -174,6 +178,22 @@ impl Database {
         }
     }
 
+    pub(crate) fn is_unresponsive(&self) -> bool {
+        self.hung || self.is_paused && !planted(Bug::ChildEscapesPause)
+    }
+
+    /// The end of the WAL that enough synchronous standbys have for any commit or claim.
+    pub(crate) fn replicated(&self) -> Option<Lsn> {
+        let (members, k) = &self.sync;
+        if *k == 0 {
+            return Some(self.flushed);
+        }
+        let mut ends: Vec<Lsn> =
+            members.iter().filter_map(|member| Some(self.senders.get(member)?.flushed)).collect();
+        ends.sort_unstable_by(|a, b| b.cmp(a));
+        ends.get(SyncSet::settled_by(members.len(), *k) - 1).copied()
+    }
+
     pub(crate) fn position(&self) -> Position {
         Position { timeline: self.history.timeline, lsn: self.end }
     }
@@ -190,6 +210,7 @@ impl Database {
         self.primary = false;
         self.stopping = false;
         self.hung = false;
+        self.is_paused = false;
         self.receiver = None;
         self.senders.clear();
         self.ahead.clear();

@@ -1,22 +1,27 @@
 //! The simulated guard: a watchdog process beside the agent, with its own deadline. It outlives the
 //! agent, can die or fail to start, and guards only the volume that it was started for.
 
-use quorate_model::Timestamp;
 use quorate_model::injected_bugs::{Bug, planted};
+use quorate_model::{Span, Timestamp};
 
 use crate::world::{Event, World};
 
 /// A running guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Guard {
-    /// The kill deadline, by the host's clock; `None` if disarmed.
+    /// The deadline, by the host's clock; `None` if disarmed.
     pub(crate) until: Option<Timestamp>,
     /// Which volume it guards.
     pub(crate) guards: u64,
 }
 
 impl World {
-    /// Sets the kill deadline of the guard and of the agent's self-fencing thread. `Bug::NoFence`
+    /// How long a server stays paused. The simulated database of a cluster with Redis is killed at once.
+    pub(crate) fn max_pause(&self) -> Span {
+        if self.cluster.engine.has_redis() { Span::ZERO } else { self.conditions.max_pause }
+    }
+
+    /// Sets the deadline of the guard and of the agent's self-fencing thread. `Bug::NoFence`
     /// disables both.
     pub(crate) fn arm(&mut self, host: usize, until: Timestamp) {
         if planted(Bug::NoFence) {
@@ -31,8 +36,28 @@ impl World {
         if let Some(guard) = self.hosts[host].guard.as_mut().filter(|_| confirmed) {
             guard.until = Some(until);
             self.queue.push(at, Event::Guard { host, until });
+            if now < until && std::mem::take(&mut self.hosts[host].db.is_paused) {
+                let name = self.name(host);
+                self.fact(name, 0, "the guard lets the database continue");
+                self.flush(host);
+            }
         }
         self.note_guarded(host);
+    }
+
+    /// Pauses the database after the deadline `until`. Returns when it is to be killed, in simulated time; `None` if
+    /// that is now.
+    fn pause_database(&mut self, host: usize, until: Timestamp, by: &str) -> Option<Timestamp> {
+        let limit = until + self.max_pause();
+        let here = &mut self.hosts[host];
+        if here.clock(self.now) >= limit || !here.db.running || here.db.is_manual {
+            return None;
+        }
+        if !std::mem::replace(&mut here.db.is_paused, true) {
+            let name = self.name(host);
+            self.fact(name, 0, format!("{by} pauses the database: its deadline passed"));
+        }
+        Some(self.hosts[host].world(limit))
     }
 
     /// Arms the agent's self-fencing thread, also for a deadline inherited at startup. Returns the
@@ -60,6 +85,9 @@ impl World {
         }
         if let Some(agent) = &mut self.hosts[host].agent {
             (agent.fence, agent.unconfirmed) = (None, None);
+        }
+        if self.hosts[host].db.is_paused {
+            self.kill_database(host);
         }
     }
 
@@ -100,7 +128,7 @@ impl World {
         self.note_unfenceable(host);
     }
 
-    /// Kills the database when the guard's deadline passes.
+    /// Pauses the database when the guard's deadline passes, and later kills it.
     pub(crate) fn guard_fires(&mut self, host: usize, until: Timestamp) {
         let here = &self.hosts[host];
         let Some(guard) = here.guard.filter(|g| g.until == Some(until)) else { return };
@@ -108,6 +136,11 @@ impl World {
             let at = here.world(until);
             self.queue.push(at, Event::Guard { host, until });
             return;
+        }
+        if guard.guards == here.volume
+            && let Some(at) = self.pause_database(host, until, "the guard")
+        {
+            return self.queue.push(at, Event::Guard { host, until });
         }
         self.hosts[host].guard = Some(Guard { until: None, ..guard });
         if self.hosts[host].db.running {
@@ -132,6 +165,11 @@ impl World {
             let at = here.world(until);
             self.queue.push(at, Event::SelfFence { host, born, until });
             return;
+        }
+        if here.db.primary
+            && let Some(at) = self.pause_database(host, until, "the agent's self-fencing thread")
+        {
+            return self.queue.push(at, Event::SelfFence { host, born, until });
         }
         if let Some(agent) = &mut self.hosts[host].agent {
             agent.fence = None;

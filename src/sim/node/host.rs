@@ -245,7 +245,12 @@ impl Host {
     /// Whether a primary that the agent opened accepts writes, with or without a lease.
     pub(crate) fn accepts_writes(&self) -> bool {
         let db = &self.db;
-        self.up && self.paused.is_none() && db.running && db.primary && !db.hung && !db.is_manual
+        self.up
+            && self.paused.is_none()
+            && db.running
+            && db.primary
+            && !db.is_unresponsive()
+            && !db.is_manual
     }
 
     /// The host's clock at simulated time `now`. It keeps running during a pause, unless it was

@@ -46,6 +46,7 @@ impl World {
         self.born += 1;
         let born = self.born;
         let setup = self.setup(host);
+        let max_pause = setup.max_pause;
         let now = self.hosts[host].clock(self.now);
         let places = self.hosts.len();
         let here = &mut self.hosts[host];
@@ -67,7 +68,7 @@ impl World {
             here.durable_record = record.clone();
         }
         self.oracle.remembers(self.now, &record.me, record.epoch);
-        let armed = here.guard.and_then(|g| g.until).filter(|until| now < *until);
+        let armed = here.guard.and_then(|g| g.until).filter(|until| now < *until + max_pause);
         // The agent takes over only a server that an agent started.
         let taken_up = armed.filter(|_| here.db.running && !here.db.is_manual);
         let guarded = taken_up.is_some();
@@ -77,7 +78,7 @@ impl World {
             now,
             setup,
             record,
-            &Found { running_guarded: guarded, ..Found::default() },
+            &Found { running_guarded: guarded, deadline: taken_up, ..Found::default() },
         );
         here.agent = Some(Agent {
             machine,
@@ -207,7 +208,7 @@ impl World {
         let host::Host { db, agent: Some(agent), .. } = &mut self.hosts[host] else { return };
         if !db.running || !db.primary || !cluster.protection.falls_back() {
             (agent.stalls, agent.resource.stalls) = Default::default();
-        } else if !db.hung {
+        } else if !db.is_unresponsive() {
             let name = |peer: &usize| cluster.nodes[*peer].node_id.clone();
             let streaming = db.senders.iter().map(|(peer, sender)| (name(peer), sender.flushed));
             agent.resource.stalls =
@@ -233,7 +234,7 @@ impl World {
         agent.resource.backed = backed;
         agent.resource.has_data = db.has_data;
         let hidden = db.unlinked && planted(Bug::StoppedByPath);
-        let answers = db.running && !db.hung && !hidden;
+        let answers = db.running && !db.is_unresponsive() && !hidden;
         agent.resource.data = DataFound {
             system: db.has_data.then_some(db.system),
             history: db.has_data.then(|| db.history.clone()),
@@ -261,6 +262,7 @@ impl World {
                 crate::invariants::checks::wrong_setting(db).filter(|_| !db.primary);
             agent.resource.writable = db.primary && !db.stopping;
             agent.resource.written = db.primary.then(|| (db.position(), now));
+            agent.resource.confirmed = db.replicated();
             agent.resource.stopped = None;
             agent.resource.history = db.primary.then(|| db.history.clone());
             if db.primary && !disk.full {
@@ -561,6 +563,7 @@ impl World {
         let found = Found {
             running_guarded: matches!(agent.machine.tenure(), LeaseState::Holding { .. })
                 && running,
+            deadline: agent.fence,
             ..Found::default()
         };
         let (machine, output) = Machine::start(now, setup, record, &found);
@@ -757,7 +760,7 @@ impl World {
         let flush = here.disk.flush;
         let Some(agent) = &here.agent else { unreachable!("only a running agent reports") };
         let db = &here.db;
-        let alive = db.running && !db.hung;
+        let alive = db.running && !db.is_unresponsive();
         let fresh = db.receiver.filter(|r| r.streaming && alive);
         let standbys = db.senders.iter().filter(|_| alive).map(|(i, s)| StandbyFacts {
             node: names[*i].clone(),
@@ -787,7 +790,7 @@ impl World {
             supervisor: String::new(),
             kind: SIMULATED.into(),
             version: "simulated".into(),
-            state: agent.state.clone(),
+            state: agent.machine.reported_state(&agent.state),
             since: wall,
             position: db.position(),
             flushed: db.flushed,

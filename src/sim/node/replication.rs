@@ -19,7 +19,7 @@ const CHECKS_PER_KEEPALIVE: u64 = 3;
 impl World {
     pub(crate) fn write_arrives(&mut self, to: usize, write: u64) {
         let db = &self.hosts[to].db;
-        if db.running && db.hung {
+        if db.running && db.is_unresponsive() {
             return;
         }
         let unwritable = self.hosts[to].disk.full || self.hosts[to].disk.broken;
@@ -49,7 +49,7 @@ impl World {
 
     pub(crate) fn flushed(&mut self, host: usize, starts: u64, end: Lsn) {
         let here = &mut self.hosts[host];
-        if !here.db.running || here.db.starts != starts || here.db.hung {
+        if !here.db.running || here.db.starts != starts || here.db.is_unresponsive() {
             return;
         }
         if here.disk.full || here.disk.broken {
@@ -118,8 +118,8 @@ impl World {
     pub(crate) fn log_arrives(&mut self, to: usize, connection: u64, chunk: &Chunk) {
         let now = self.now;
         let db = &mut self.hosts[to].db;
-        let Some(receiver) =
-            db.receiver.as_mut().filter(|r| r.connection == connection && db.running && !db.hung)
+        let works = db.running && !db.is_unresponsive();
+        let Some(receiver) = db.receiver.as_mut().filter(|r| r.connection == connection && works)
         else {
             return;
         };
@@ -142,7 +142,7 @@ impl World {
     pub(crate) fn log_confirmed(&mut self, to: usize, from: usize, connection: u64, flushed: Lsn) {
         let now = self.now;
         let db = &mut self.hosts[to].db;
-        if !db.running || db.hung {
+        if !db.running || db.is_unresponsive() {
             return;
         }
         let Some(sender) = db.senders.get_mut(&from).filter(|s| s.connection == connection) else {
@@ -156,7 +156,7 @@ impl World {
     /// Acknowledges the commits whose wait is over. The oracle checks them at this point.
     pub(crate) fn confirm(&mut self, host: usize) {
         let db = &mut self.hosts[host].db;
-        if !db.running || !db.primary || db.hung || db.waiting.is_empty() {
+        if !db.running || !db.primary || db.is_unresponsive() || db.waiting.is_empty() {
             return;
         }
         let done = db.confirmed();
@@ -192,7 +192,11 @@ impl World {
     /// without waiting for a standby, because recovery has committed it.
     pub(crate) fn asked_again(&mut self, to: usize, starts: u64, commit: Waiting) {
         let db = &self.hosts[to].db;
-        let answers = db.running && db.primary && !db.hung && !db.stopping && db.starts == starts;
+        let answers = db.running
+            && db.primary
+            && !db.is_unresponsive()
+            && !db.stopping
+            && db.starts == starts;
         if answers && db.has(commit.end, commit.write) {
             self.acknowledge(to, commit, self.ack_durability(to));
         }
@@ -242,7 +246,7 @@ impl World {
         }
         let waits = db.receiver.filter(|r| !r.streaming && r.tries == tries);
         let Some(receiver) = waits else { return };
-        if db.hung {
+        if db.is_unresponsive() {
             self.after(RECONNECT, Event::Connect { host, starts, tries });
             return;
         }
@@ -268,7 +272,7 @@ impl World {
         // Streaming is impossible if the standby's WAL is from another system, has diverged, or is
         // ahead.
         let fits = same && db.history.continues(at) && at.lsn <= db.flushed;
-        if !db.running || db.hung || !same {
+        if !db.running || db.is_unresponsive() || !same {
             return;
         }
         if !fits {
@@ -292,7 +296,7 @@ impl World {
         agent.health_checks += 1;
         let reports = agent.health_checks.is_multiple_of(CHECKS_PER_KEEPALIVE);
         let db = &mut self.hosts[host].db;
-        if !db.running || db.hung {
+        if !db.running || db.is_unresponsive() {
             return;
         }
         db.senders.retain(|_, s| now.since(s.last_seen) < STREAM_SILENCE_MAX);

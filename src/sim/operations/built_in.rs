@@ -203,7 +203,8 @@ fn every_host_lost() {
 fn quorum_not_achieved() {
     let mut site = Site::manual();
     site.inject(Fault::PowerOff(vec![Whom::MostOthers]));
-    site.pass(Span::secs(10));
+    // Longer than the lease and the pause.
+    site.pass(Span::secs(20));
     suggested(&mut site, "quorum-not-achieved");
     let path = walk(&mut site, "quorum-not-achieved", &[], power_on_at("restart"));
     assert_eq!(path, "nodes network quorum-size restart writable! failover verify");
@@ -213,7 +214,8 @@ fn quorum_not_achieved() {
 fn a_run_goes_on_when_the_primary_that_it_waits_for_returns() {
     let mut site = Site::new(scenario::POLICY, RBAC, Library::load(None).unwrap());
     site.inject(Fault::PowerOff(vec![Whom::MostOthers]));
-    site.pass(Span::secs(10));
+    // Longer than the lease and the pause.
+    site.pass(Span::secs(20));
     let epoch = site.view().epoch;
     let path = walk(&mut site, "quorum-not-achieved", &[], power_on_at("restart"));
     assert!(path.ends_with("restart writable verify") && site.view().epoch > epoch, "{path}");

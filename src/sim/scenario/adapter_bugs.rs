@@ -11,7 +11,11 @@ use crate::world::World;
 impl World {
     pub(crate) fn apply_adapter_bugs(&mut self, host: usize) {
         let db = &self.hosts[host].db;
-        if !db.running || db.primary || db.hung || db.receiver.is_some_and(|r| r.streaming) {
+        if !db.running
+            || db.primary
+            || db.is_unresponsive()
+            || db.receiver.is_some_and(|r| r.streaming)
+        {
             return;
         }
         if planted(Bug::ArchiveWhileCut) {

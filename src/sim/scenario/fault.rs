@@ -680,7 +680,7 @@ impl World {
         for host in 0..self.hosts.len() {
             let here = &mut self.hosts[host];
             // Waits cannot be cancelled on a paused host or in a hung server.
-            if here.paused.is_some() || here.db.hung {
+            if here.paused.is_some() || here.db.is_unresponsive() {
                 continue;
             }
             let db = &mut here.db;

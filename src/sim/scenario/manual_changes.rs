@@ -59,7 +59,7 @@ impl World {
     /// `pg_promote()`, `pg_ctl promote`: the standby takes the next timeline.
     pub(crate) fn promote_manually(&mut self, host: usize) {
         let db = &self.hosts[host].db;
-        if !db.running || db.hung || db.primary || !self.allows_manual_action(host) {
+        if !db.running || db.is_unresponsive() || db.primary || !self.allows_manual_action(host) {
             return;
         }
         self.disconnect(host);

@@ -1,6 +1,6 @@
 scenario: network_partition
 story: >
-  The primary is partitioned from all other nodes. It stops its database before its lease expires,
+  The primary is partitioned from all other nodes. It pauses its database before its lease expires,
   and the others elect a new primary once their lease grants have ended. When the network returns,
   the former primary rejoins as a standby.
 needs: [primary, synchronous, majority without primary, data without primary]

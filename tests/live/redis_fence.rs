@@ -55,7 +55,12 @@ impl Filled {
         comes_true("the guard is disarmed", 30, || {
             quorate_fencing::guard::Guard::adopt(&state).is_ok_and(|(_, at)| at.is_none())
         });
-        assert_eq!((os::runs(self.pid), self.keys(&self.primary)), (true, KEYS));
+        // The guard and the agent each disconnect the clients, so only an answer counts.
+        comes_true("the keys are listed", 30, || {
+            let keys = self.cluster.redis::<Vec<String>>(&self.primary, &["KEYS", "order:*"]);
+            keys.inspect(|keys| assert_eq!(keys.len(), KEYS)).is_ok()
+        });
+        assert!(os::runs(self.pid));
     }
 
     fn recovers(&mut self) {

@@ -120,7 +120,7 @@ impl Permissions {
         })
     }
 
-    /// Reads [`Permissions::words`]. Words of a later release are ignored.
+    /// Reads [`Permissions::describe`]. Words of a later release are ignored.
     pub fn parse(words: &str) -> Self {
         Self::such_that(|_, word| words.split(',').any(|given| given == word))
     }

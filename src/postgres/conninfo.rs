@@ -21,7 +21,7 @@ use crate::conninfo;
 /// minutes on one transaction. A role's statement timeouts must not cancel a clone or a query.
 pub(crate) const SENDER: &str = "-c wal_sender_timeout=5s -c statement_timeout=0 -c lock_timeout=0";
 
-/// [`Setup::conninfo`] without a setup; `None` if `node` has no usable route.
+/// `Setup::conninfo` without a setup; `None` if `node` has no usable route.
 pub(crate) fn conninfo(
     config: &PostgresConfig,
     routes: &BTreeMap<NodeId, Route>,

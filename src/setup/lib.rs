@@ -1,6 +1,6 @@
 //! Setting up a cluster: its certificate authority, and the files of every host and user.
 //!
-//! `quorate init` describes the cluster as a [`Deployment`], with paths that [`server`] reads from
+//! `quorate init` describes the cluster as a [`Deployment`], with paths that it reads from
 //! running PostgreSQL servers. The deployment becomes a [`FileSet`] in memory, which is written only
 //! if it is valid and none of its files exists. `quorate pki` later opens the same [`Authority`] to
 //! issue, renew and revoke certificates. [`check`] validates files without starting anything.

@@ -28,7 +28,7 @@ impl Writes {
     /// Waits for a write that began at `since` or later. Returns how long its commit took.
     ///
     /// # Errors
-    /// The write's error, or [`LookError::Silent`] if it or an earlier write is still waiting.
+    /// The write's error, or `QueryError::Silent` if it or an earlier write is still waiting.
     /// Another call with the same `since` waits for the same write.
     pub(crate) async fn prove(
         &self,

@@ -76,7 +76,7 @@ impl Unmonitored {
             && warning.see_late_poll(unknown(LATE))
     }
 
-    /// Processes an answered poll, in place of [`Doubt::see`].
+    /// Processes an answered poll, in place of [`DurabilityWarning::see`].
     pub(crate) fn answer(
         &mut self,
         poll: &PrimaryPoll,

@@ -2,7 +2,7 @@ scenario: split_brain_attempt
 story: >
   Several faults combine to invite a split brain. The primary's agent is frozen and cannot stop its
   database, its host is partitioned from the voters but not from its clients, and a second plane
-  starts. The guard kills the database before the lease expires, and only then do the voters elect a
+  starts. The guard pauses the database before the lease expires, and only then do the voters elect a
   new primary. The former primary later rejoins as a standby.
 needs: [primary, synchronous, majority without primary, data without primary]
 run_for: 60s

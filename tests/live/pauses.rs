@@ -109,6 +109,12 @@ fn a_primary_rides_out_a_partition_and_the_deaths_of_its_guard_and_agent() {
     served.cluster.lab().kill("node-1", What::Agent).unwrap();
     served.is_paused();
     served.cluster.lab().start_agent("node-1").unwrap();
+    // An agent that finds no guard kills the server.
+    let agent = served.cluster.lab().status()[0].pids.agent;
+    served.cluster.until("the new agent to adopt the guard", 30, |view| {
+        let mut reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
+        reports.any(|report| report.pids.agent == agent && report.pids.guard.is_some())
+    });
     served.replace_guard();
     assert!(served.count() <= most, "a paused server acknowledged a commit");
     for node in ["node-2", "node-3"] {

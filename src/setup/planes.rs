@@ -129,7 +129,14 @@ impl NodePlane<'_> {
         Address { host: self.node.hostname.clone(), port: Some(self.port) }
     }
 
+    /// Short timers would cause needless elections across a long distance.
+    fn has_short_timers(&self) -> bool {
+        let place = (&self.node.region, &self.node.site);
+        self.cluster.plane_nodes().all(|(other, _)| (&other.region, &other.site) == place)
+    }
+
     pub(super) fn plane_yaml(&self) -> String {
+        let lease = if self.has_short_timers() { "    lease_s: 2\n" } else { "" };
         let (address, [_, client, _]) = (self.address(), ports(self.port));
         let (state, host, endpoint) = match address.is_loopback() {
             true => ("plane-state", None, self.node.endpoint(client)),
@@ -141,7 +148,7 @@ impl NodePlane<'_> {
             + &format!(
                 "store:\n  etcd:\n    name: {}\n    member: {FILE}\n    endpoints: [\"https://{endpoint}\"]\n    \
                  ca: plane/etcd/ca.pem\n    cert: plane/etcd/cert.pem\n    key: plane/etcd/key.pem\n    \
-                 # The members do that themselves.\n    compact: false\n",
+                 # The members do that themselves.\n    compact: false\n{lease}",
                 quoted(self.node.node_id.as_str())
             )
     }
@@ -185,6 +192,9 @@ impl NodePlane<'_> {
         }
         text += "auto-compaction-retention: 5m\nsnapshot-count: 5000\nmax-wals: 2\npre-vote: true\n\
                  enable-grpc-gateway: false\nlogger: zap\nlog-level: warn\n";
+        if self.has_short_timers() {
+            text += "heartbeat-interval: 30\nelection-timeout: 150\n";
+        }
         files.add(self.directory.join(FILE), text);
         let issued = issue(authority, &address.host, CERTIFICATE_DAYS)?;
         files.add_certificate(&self.directory.join("plane").join(ETCD), authority, &issued);

@@ -127,8 +127,8 @@ pub(super) struct File {
     /// between 10 and 60000. Default: derived from `lease_ms`, between 100 and 500 (500 for a 5 s
     /// lease).
     heartbeat_ms: Option<Millis>,
-    /// How long PostgreSQL stays [paused](../internals/protocol.md#pausing-the-server) after the primary's lease has
-    /// lapsed, in seconds. It is then killed. 0 kills it at once. Default: 10.
+    /// How long the server stays [paused](../internals/protocol.md#pausing-the-server) after the primary's lease has
+    /// lapsed, in seconds. PostgreSQL is then killed, and Redis is made read-only. 0 does that at once. Default: 10.
     max_pause_s: Option<Seconds>,
 }
 
@@ -429,7 +429,7 @@ impl AgentConfig {
 
     /// `max_pause_s` as the file has it now; zero for a resource that is not paused.
     pub fn max_pause(&self) -> Result<Span, Problem> {
-        if self.resource != ResourceKind::Postgres {
+        if matches!(self.resource, ResourceKind::Service | ResourceKind::Sim | ResourceKind::None) {
             return Ok(Span::ZERO);
         }
         let set = crate::read::<File>(self.sources.path("agent.yaml"))?.max_pause_s;

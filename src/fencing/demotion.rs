@@ -1,11 +1,13 @@
-//! Makes a Redis read-only shortly before the deadline at which it would be killed, because its data
-//! is in memory.
+//! Stops a Redis's writes shortly before the deadline at which it would be killed, because its data is in memory.
+//!
+//! Its clients' writes are paused. It is made read-only if that fails, or if no new deadline comes in time.
 //!
 //! The guard and the self-fence each have a `Demoter`. It works on a thread of its own, so a server
-//! that does not answer cannot delay the kill, and only a confirmed demotion prevents it.
+//! that does not answer cannot delay the kill, and only a confirmation prevents it. Only the guard's ends a pause, on
+//! the thread that also begins the next one.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use quorate_model::{Span, Timestamp};
@@ -20,6 +22,11 @@ use crate::deadline::Deadline;
 pub const NOWHERE: (&str, u16) = ("127.0.0.1", 0);
 /// The pause between two attempts.
 const RETRY: Duration = Duration::from_millis(5);
+/// Redis ends a pause by itself after its timeout, so that is a day.
+const PAUSE: [&str; 4] = ["CLIENT", "PAUSE", "86400000", "WRITE"];
+const UNPAUSE: [&str; 2] = ["CLIENT", "UNPAUSE"];
+/// How often a pause is repeated, in case another client has ended it.
+const PAUSE_INTERVAL: Span = Span::millis(100);
 
 /// How to reach the node's Redis. The agent sends it to the guard as JSON.
 #[derive(Clone, Serialize, Deserialize)]
@@ -27,8 +34,10 @@ pub struct Target {
     pub socket: PathBuf,
     pub user: Option<String>,
     pub password: Option<String>,
-    /// How long before the deadline the demotion begins.
+    /// How long before the deadline the pause or the demotion begins.
     pub lead: Span,
+    /// How long its writes stay paused; zero to demote it at once.
+    pub max_pause: Span,
 }
 
 /// A handle to the thread. Clones share it.
@@ -39,8 +48,19 @@ struct Shared {
     target: Mutex<Option<Target>>,
     /// When to begin, with the time of the kill.
     due: Deadline<Timestamp>,
-    /// The time of a kill, and the directory of the server that was confirmed read-only for it.
-    confirmed: Mutex<Option<(Timestamp, FolderId)>>,
+    confirmed: Mutex<Option<Confirmed>>,
+    /// Set in the agent, which leaves the end of a pause to the guard.
+    ask_to_resume: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    pause_failed: tokio::sync::Notify,
+}
+
+/// A server has confirmed that it takes no writes.
+#[derive(Clone, Copy, Debug)]
+struct Confirmed {
+    /// Its working directory.
+    directory: FolderId,
+    /// The time of the kill that spares it.
+    kill: Timestamp,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -57,21 +77,39 @@ impl std::fmt::Debug for Demoter {
 impl Demoter {
     /// Starts the thread, which does nothing until it has a target.
     pub fn start() -> std::io::Result<Self> {
-        let (target, confirmed) = Default::default();
-        let shared = Arc::new(Shared { target, due: Deadline::new()?, confirmed });
+        let shared = Arc::new(Shared {
+            target: Mutex::default(),
+            due: Deadline::new()?,
+            confirmed: Mutex::default(),
+            ask_to_resume: OnceLock::new(),
+            pause_failed: tokio::sync::Notify::new(),
+        });
         let demoter = Self(Arc::clone(&shared));
         os::on_own_thread("demoter", move || async move {
+            let mut worker = Worker { shared, server: None, may_pause: true };
             loop {
-                let Some((begins, kill)) = shared.due.wait(|| ()) else { continue };
-                shared.due.clear(begins);
-                let Some(target) = locked(&shared.target).clone() else { continue };
-                let left = os::now().until(kill).std();
-                if let Ok(directory) = tokio::time::timeout(left, target.insist()).await {
-                    *locked(&shared.confirmed) = Some((kill, directory));
-                }
+                worker.serve_next().await;
             }
         })?;
         Ok(demoter)
+    }
+
+    /// Makes this the agent's demoter.
+    pub(crate) fn leave_resuming_to(&self, ask_to_resume: impl Fn() + Send + Sync + 'static) {
+        let _ = self.0.ask_to_resume.set(Box::new(ask_to_resume));
+    }
+
+    /// Has the guard end any pause of the clients, if its deadline lies ahead. Does not block.
+    pub fn resume(&self) {
+        match self.0.ask_to_resume.get() {
+            Some(ask) => ask(),
+            None => self.0.due.interrupt(),
+        }
+    }
+
+    /// Resolves when the clients could not be paused. The agent may have a connection left to demote the server.
+    pub async fn pause_failed(&self) {
+        self.0.pause_failed.notified().await;
     }
 
     /// Takes effect with the next call of `arm`.
@@ -95,28 +133,147 @@ impl Demoter {
         self.0.due.armed().is_some_and(|(begins, _)| os::now() < begins)
     }
 
+    /// Whether the server has stopped its writes for the current deadline.
+    pub fn is_paused(&self) -> bool {
+        self.0.due.armed().is_some_and(|(_, kill)| self.spared(kill).is_some())
+    }
+
     /// The directory whose processes the kill at this time must leave running.
     pub(crate) fn spared(&self, kill: Timestamp) -> Option<FolderId> {
-        let (confirmed_for, directory) = (*locked(&self.0.confirmed))?;
-        (confirmed_for == kill).then_some(directory)
+        let confirmed = (*locked(&self.0.confirmed))?;
+        (confirmed.kill == kill).then_some(confirmed.directory)
     }
 }
 
-impl Target {
-    /// Tries until the server is read-only, and returns its working directory.
-    async fn insist(&self) -> FolderId {
-        let password = self.password.clone().map(Into::into);
-        let login = Login { user: self.user.clone(), password, tls: None };
-        loop {
-            let demoted =
-                async { demote(&mut Connection::unix(&self.socket, &login).await?).await };
-            let pid =
-                demoted.await.ok().and_then(|info| info.number("process_id")?.try_into().ok());
-            if let Some(Ok(directory)) = pid.map(|pid| FolderId::of(&os::processes::folder(pid))) {
-                return directory;
+/// The thread's state.
+struct Worker {
+    shared: Arc<Shared>,
+    /// Kept during a pause, because waiting clients may use up `maxclients`.
+    server: Option<Connection>,
+    /// False after an `UNPAUSE` without a reply, which could still undo a later pause.
+    may_pause: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Pause,
+    Unpause,
+    Demote,
+}
+
+impl Worker {
+    async fn serve_next(&mut self) {
+        let due = self.shared.due.wait(|| ());
+        let target = locked(&self.shared.target).clone();
+        match (due, target) {
+            (Some((begins, kill)), Some(target)) => self.fence(&target, begins, kill).await,
+            (None, Some(target)) => self.unpause(&target).await,
+            (Some((begins, _)), None) => self.shared.due.clear(begins),
+            (None, None) => {}
+        }
+        self.server = None;
+    }
+
+    async fn fence(&mut self, target: &Target, begins: Timestamp, kill: Timestamp) {
+        let paused_by = os::now() + Span(target.lead.0 / 3);
+        if self.may_pause
+            && target.max_pause > Span::ZERO
+            && let Some(directory) = self.insist(target, Step::Pause, paused_by).await
+        {
+            return self.ride_out(target, directory, kill).await;
+        }
+        self.shared.pause_failed.notify_one();
+        self.shared.due.clear(begins);
+        self.demote(target, kill, kill).await;
+    }
+
+    /// Keeps the clients paused until there is a new deadline, or else demotes the server.
+    async fn ride_out(&mut self, target: &Target, directory: FolderId, mut kill: Timestamp) {
+        let mut paused_at = os::now();
+        while let Some((begins, newest)) = self.shared.due.armed() {
+            kill = newest;
+            if os::now() < begins {
+                *locked(&self.shared.confirmed) = None;
+                return self.unpause(target).await;
+            }
+            *locked(&self.shared.confirmed) = Some(Confirmed { directory, kill });
+            if os::now() >= begins + target.max_pause {
+                self.shared.due.clear(begins);
+                break;
+            }
+            if os::now().since(paused_at) >= PAUSE_INTERVAL {
+                paused_at = os::now();
+                let _ = self.attempt(target, Step::Pause).await;
             }
             tokio::time::sleep(RETRY).await;
         }
+        // If the agent has demoted it already, this ends a pause that began only afterwards.
+        let is_demoted = self.demote(target, kill, os::now() + target.lead).await;
+        if !is_demoted {
+            tracing::warn!("Redis does not confirm that it is read-only: its writes stay paused");
+        }
+    }
+
+    async fn demote(&mut self, target: &Target, kill: Timestamp, by: Timestamp) -> bool {
+        let Some(directory) = self.insist(target, Step::Demote, by).await else { return false };
+        *locked(&self.shared.confirmed) = Some(Confirmed { directory, kill });
+        self.may_pause = true;
+        true
+    }
+
+    async fn unpause(&mut self, target: &Target) {
+        if let Some(ask) = self.shared.ask_to_resume.get() {
+            return ask();
+        }
+        while let Some((begins, _)) = self.shared.due.armed()
+            && os::now() < begins
+            && tokio::net::UnixStream::connect(&target.socket).await.is_ok()
+        {
+            if self.insist(target, Step::Unpause, begins).await.is_some() {
+                return;
+            }
+        }
+    }
+
+    /// Tries until the server confirms the step, and returns its working directory.
+    async fn insist(&mut self, target: &Target, step: Step, by: Timestamp) -> Option<FolderId> {
+        let attempts = async {
+            loop {
+                if let Some(directory) = self.attempt(target, step).await {
+                    return directory;
+                }
+                tokio::time::sleep(RETRY).await;
+            }
+        };
+        tokio::time::timeout(os::now().until(by).std(), attempts).await.ok()
+    }
+
+    async fn attempt(&mut self, target: &Target, step: Step) -> Option<FolderId> {
+        let mut server = match self.server.take() {
+            Some(kept) => kept,
+            None => {
+                let password = target.password.clone().map(Into::into);
+                let login = Login { user: target.user.clone(), password, tls: None };
+                Connection::unix(&target.socket, &login).await.ok()?
+            }
+        };
+        let info = match step {
+            Step::Pause => {
+                server.call::<()>(&PAUSE).await.ok()?;
+                server.info().await
+            }
+            Step::Unpause => {
+                let could_pause = std::mem::replace(&mut self.may_pause, false);
+                let reply = server.call::<()>(&UNPAUSE).await;
+                self.may_pause = could_pause && !matches!(reply, Err(Error::Unreachable(_)));
+                reply.ok()?;
+                server.info().await
+            }
+            Step::Demote => demote(&mut server).await,
+        };
+        let pid = info.ok()?.number("process_id")?.try_into().ok()?;
+        self.server = Some(server);
+        FolderId::of(&os::processes::folder(pid)).ok()
     }
 }
 
@@ -139,6 +296,8 @@ pub async fn demote(server: &mut Connection) -> Result<Info, Error> {
     if info.is_primary() {
         return Err(Error::Refused("the server was promoted again".into()));
     }
+    // A paused replica would apply nothing.
+    let _ = server.call::<()>(&UNPAUSE).await;
     Ok(info)
 }
 

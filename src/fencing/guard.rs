@@ -4,7 +4,7 @@
 //! It accepts these commands on a Unix socket, one per line:
 //!
 //! - `until NANOSECONDS FOLDER[,FOLDER…]`, on the agent's clock; a folder is `DEVICE:INODE:BORN`
-//! - `demote JSON`: how to make the node's Redis read-only before each later deadline
+//! - `demote JSON`: how to stop the writes of the node's Redis before each later deadline
 //! - `pause JSON`: which server to pause at a deadline, and for how long; with `null`, it is killed at once
 //! - `resume`: the agent has paused that server, and it may continue if the deadline lies ahead
 //! - `stand-down`
@@ -100,9 +100,13 @@ impl Watcher for Arc<Orders> {
 
     fn resume(&self) {
         let has_lease = || self.deadline.armed().is_some_and(|(until, _)| os::now() < until);
-        if let Some(pausing) = self.pausing() {
-            os::pausing::resume(pausing.server, has_lease);
+        if let Some(server) = self.pausing().and_then(|pausing| pausing.server) {
+            os::pausing::resume(server, has_lease);
         }
+    }
+
+    fn spared(&self, until: Timestamp) -> Option<os::FolderId> {
+        self.demoter.spared(until)
     }
 
     fn idle(&self) {
@@ -151,7 +155,10 @@ fn serve(mut stream: UnixStream, orders: &Orders) {
             ("pause", text) if let Ok(pausing) = serde_json::from_str(text) => {
                 *orders.pausing.lock().unwrap_or_else(PoisonError::into_inner) = pausing;
             }
-            ("resume", "") => deadline.interrupt(),
+            ("resume", "") => {
+                deadline.interrupt();
+                demoter.resume();
+            }
             // An unknown command closes the connection, and the agent replaces this guard.
             _ => return,
         }
@@ -205,7 +212,7 @@ fn watch(orders: &Arc<Orders>) {
         // A log that blocks must not delay the next deadline.
         let _ = os::threads::named("guard").spawn(move || {
             if demoted {
-                tracing::error!("the lease was not renewed: Redis is read-only");
+                tracing::error!("the lease was not renewed: Redis takes no writes");
             }
             if !demoted || killed > 0 {
                 tracing::error!(

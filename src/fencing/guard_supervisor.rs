@@ -110,7 +110,7 @@ impl Keeper {
     }
 
     /// A function that asks the guard to end a pause of the self-fence's. It does not block.
-    pub fn resumer(&self) -> impl Fn() + Send + use<> {
+    pub fn resumer(&self) -> impl Fn() + Clone + Send + Sync + use<> {
         let instruction = Arc::clone(&self.instruction);
         move || {
             instruction.0.lock().unwrap_or_else(PoisonError::into_inner).resumes += 1;
@@ -263,7 +263,7 @@ impl Work {
         }
         let Some(until) = order.until else { return guard.stand_down() };
         let folders = self.managed.folders();
-        let pausing = self.managed.pausing(self.max_pause);
+        let pausing = self.managed.pausing(self.max_pause, self.demoter.as_ref());
         if self.knows_pausing.replace((guard.pid, pausing)) != Some((guard.pid, pausing)) {
             guard.set_pausing(pausing)?;
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
-use quorate_os::{Folders, Process};
+use quorate_os::{FolderId, Folders, Process};
 use serde::{Deserialize, Serialize};
 
 use crate::deadline::Deadline;
@@ -19,7 +19,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Which server is paused, and for how long at most. The agent sends it to the guard as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pausing {
-    pub(crate) server: Process,
+    /// The PostgreSQL server; `None` on a node with only Redis.
+    pub(crate) server: Option<Process>,
+    /// The working directory of Redis, whose writes the demoter pauses.
+    pub(crate) redis: Option<FolderId>,
     pub(crate) limit: Span,
 }
 
@@ -29,6 +32,8 @@ pub(crate) trait Watcher {
     const NAME: &'static str;
     /// `None` if the server is killed at once.
     fn pausing(&self) -> Option<Pausing>;
+    /// The directory of a Redis that has confirmed that it takes no writes after this deadline.
+    fn spared(&self, until: Timestamp) -> Option<FolderId>;
     /// The deadline lies ahead again, and the server may be paused.
     fn resume(&self);
     /// Called every two seconds while no deadline is set.
@@ -69,7 +74,7 @@ fn ride_out<T: Clone, W: Watcher>(
         let Some((until, _)) = deadline.armed() else {
             // The agent has given up the lease, so this server must not run again.
             if has_paused {
-                os::kill_all_in(&Folders::new(), Some(pausing.server), os::now());
+                os::kill_all_in(&Folders::new(), pausing.server, os::now());
             }
             return Ok(());
         };
@@ -80,9 +85,19 @@ fn ride_out<T: Clone, W: Watcher>(
         if os::now() >= until + pausing.limit {
             return Err(format!("the lease was not regained within {}", pausing.limit));
         }
+        if !has_paused
+            && let Some(redis) = pausing.redis.filter(|redis| watcher.spared(until) != Some(*redis))
+        {
+            if pausing.server.is_none() {
+                return Err("Redis has not confirmed that it takes no writes".into());
+            }
+            os::kill_all_in(&Folders::from([redis]), None, os::now());
+        }
         // Someone else may have sent SIGCONT.
-        if !has_paused || !os::pausing::is_paused(pausing.server.pid) {
-            os::pausing::pause(pausing.server)?;
+        if let Some(server) = pausing.server
+            && (!has_paused || !os::pausing::is_paused(server.pid))
+        {
+            os::pausing::pause(server)?;
             if !std::mem::replace(&mut has_paused, true) {
                 warn(format!("the lease was not renewed: {} paused the server", W::NAME));
             }
@@ -113,8 +128,11 @@ mod tests {
         fn pausing(&self) -> Option<Pausing> {
             Some(self.0)
         }
+        fn spared(&self, _: Timestamp) -> Option<FolderId> {
+            None
+        }
         fn resume(&self) {
-            os::pausing::resume(self.0.server, || true);
+            os::pausing::resume(self.0.server.unwrap(), || true);
         }
     }
 
@@ -134,8 +152,9 @@ mod tests {
         let limit = Span::secs(40);
         let deadline = Arc::new(Deadline::new().unwrap());
         let watched = Arc::clone(&deadline);
-        let watcher =
-            std::thread::spawn(move || until_kill(&watched, &Resumes(Pausing { server, limit })));
+        let watcher = std::thread::spawn(move || {
+            until_kill(&watched, &Resumes(Pausing { server: Some(server), redis: None, limit }))
+        });
         deadline.set(Some((os::now(), ())));
         until("the pause", || is_paused(server.pid));
         os::signal(server.pid, rustix::process::Signal::CONT);

@@ -16,6 +16,7 @@ use quorate_os::{FolderId, Folders, Process};
 use quorate_pgdata::control::system_identifier;
 use serde::{Deserialize, Serialize};
 
+use crate::demotion::Demoter;
 use crate::lapse::Pausing;
 use crate::standby_latch::Latch;
 
@@ -399,12 +400,23 @@ impl ManagedServer {
     }
 
     /// How to pause the server for at most `limit`; `None` if it has to be killed instead. Does no disk I/O.
-    pub(crate) fn pausing(&self, limit: Span) -> Option<Pausing> {
-        // A second directory may have a server of its own, which only a kill finds.
-        if limit == Span::ZERO || self.known_folders().len() != 1 {
+    pub(crate) fn pausing(&self, limit: Span, demoter: Option<&Demoter>) -> Option<Pausing> {
+        let (postgres, redis) = match (&self.1, demoter) {
+            (Some(redis), _) => (Some(self), Some(&**redis)),
+            (None, Some(_)) => (None, Some(self)),
+            (None, None) => (Some(self), None),
+        };
+        // A further directory may have a server of its own, which only a kill finds.
+        let servers = usize::from(postgres.is_some()) + usize::from(redis.is_some());
+        if limit == Span::ZERO || self.known_folders().len() != servers {
             return None;
         }
-        Some(Pausing { server: self.server()?.process, limit })
+        let server = match postgres {
+            Some(postgres) => Some(postgres.server()?.process),
+            None => None,
+        };
+        let redis = redis.and_then(|redis| redis.known_folders().pop_first());
+        Some(Pausing { server, redis, limit })
     }
 
     /// Like `known_folders`, after checking the configured path again.

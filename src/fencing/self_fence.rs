@@ -25,6 +25,7 @@ pub struct Fence {
 
 struct SelfFence<F> {
     managed: ManagedServer,
+    demoter: Option<Demoter>,
     max_pause: Span,
     ask_to_resume: F,
 }
@@ -33,7 +34,11 @@ impl<F: Fn()> Watcher for SelfFence<F> {
     const NAME: &'static str = "the agent";
 
     fn pausing(&self) -> Option<Pausing> {
-        self.managed.pausing(self.max_pause)
+        self.managed.pausing(self.max_pause, self.demoter.as_ref())
+    }
+
+    fn spared(&self, until: Timestamp) -> Option<os::FolderId> {
+        self.demoter.as_ref()?.spared(until)
     }
 
     fn resume(&self) {
@@ -50,15 +55,18 @@ impl Fence {
         managed: ManagedServer,
         demoter: Option<Demoter>,
         max_pause: Span,
-        ask_to_resume: impl Fn() + Send + 'static,
+        ask_to_resume: impl Fn() + Clone + Send + Sync + 'static,
     ) -> std::io::Result<Self> {
         let deadline = Arc::new(Deadline::new()?);
+        if let Some(demoter) = &demoter {
+            demoter.leave_resuming_to(ask_to_resume.clone());
+        }
         let fence = Self { deadline: Arc::clone(&deadline), demoter: demoter.clone() };
         os::threads::named("self-fence").spawn(move || {
-            let watcher = SelfFence { managed: managed.clone(), max_pause, ask_to_resume };
+            let watcher = SelfFence { managed: managed.clone(), demoter, max_pause, ask_to_resume };
             loop {
                 let (at, ()) = until_kill(&deadline, &watcher);
-                let spared = demoter.as_ref().and_then(|demoter| demoter.spared(at));
+                let spared = watcher.spared(at);
                 let mut directories = managed.known_folders();
                 directories.retain(|directory| Some(*directory) != spared);
                 let server = managed.server().filter(|server| Some(server.folder) != spared);
@@ -66,7 +74,7 @@ impl Fence {
                 let (killed, remaining) =
                     os::kill_all_in(&directories, server.map(|server| server.process), until);
                 if spared.is_some() {
-                    tracing::error!("lease expired: Redis is read-only");
+                    tracing::error!("lease expired: Redis takes no writes");
                 }
                 if spared.is_none() || killed > 0 {
                     let late = os::now().since(at);
@@ -79,6 +87,14 @@ impl Fence {
             }
         })?;
         Ok(fence)
+    }
+
+    /// Resolves when Redis could not be paused.
+    pub async fn pause_failed(&self) {
+        match &self.demoter {
+            Some(demoter) => demoter.pause_failed().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Fences the server at `until`, unless the deadline is changed first.

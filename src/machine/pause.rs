@@ -53,6 +53,17 @@ impl Machine {
         found.clone()
     }
 
+    /// Gives up a lease that has lapsed, because Redis could not be paused.
+    pub fn pause_failed(&mut self, now: Timestamp) -> Output {
+        self.process(now, |machine, output| {
+            if let LeaseState::Holding { holder, .. } | LeaseState::Resuming { holder, .. } =
+                &machine.lease_state
+            {
+                machine.end(holder.epoch(), "the lease expired", output);
+            }
+        })
+    }
+
     /// When a server is killed that was paused for the lease that ends at `lease_end`.
     pub(super) fn pause_limit(&self, lease_end: Timestamp) -> Timestamp {
         lease_end - self.fencing_time() + self.setup.max_pause

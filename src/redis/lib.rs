@@ -136,6 +136,7 @@ impl Setup {
             user: login.user.clone(),
             password: login.password.as_ref().map(|password| password.expose_secret().into()),
             lead: Terms::for_duration(agent.cluster.lease).demotion_time(),
+            max_pause: agent.max_pause().map_err(|problem| problem.to_string())?,
         });
         Ok(Self {
             config: config.clone(),

@@ -222,7 +222,8 @@ impl Driver {
     pub(super) async fn check_writes(&mut self) -> Done<()> {
         let began = os::now();
         let interval = Span(self.setup.lease.0 / 4).min(Span::secs(2));
-        if self.resource.write_ok.is_some_and(|ok| began.since(ok) < interval) {
+        let is_recent = self.resource.write_ok.is_some_and(|ok| began.since(ok) < interval);
+        if is_recent || self.setup.demoter.is_paused() {
             return Ok(());
         }
         let words = ["SET", &self.setup.marker, &self.facts.position.timeline.to_string()];

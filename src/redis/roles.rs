@@ -439,10 +439,13 @@ impl Driver {
 
     /// A failure must not keep the server from being checked: the pause also ends on its own.
     async fn resume_clients(&mut self) {
-        if self.paused {
+        if self.paused && self.resource.writable {
+            // The lease may have lapsed since, and only the guard knows that for certain.
+            self.setup.demoter.resume();
+        } else if self.paused {
             let _ = self.call::<()>(&["CLIENT", "UNPAUSE"]).await;
-            self.paused = false;
         }
+        self.paused = false;
     }
 
     /// Stops the server cleanly. A demoted server is never killed while it saves its data.

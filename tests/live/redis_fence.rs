@@ -1,6 +1,6 @@
 //! A Redis that loses its lease stops accepting writes, and keeps its keys.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use quorate_lab::{Engine, Options, What};
@@ -91,6 +91,29 @@ fn the_last_copy_outlives_a_lease_of_one_second() {
     assert_eq!(client.read(&mut [0]).unwrap(), 0, "clients are disconnected");
     filled.is_demoted();
     filled.recovers();
+}
+
+#[test]
+fn writes_wait_through_a_lapse_and_the_same_connection_goes_on() {
+    for engine in [Engine::Redis, Engine::PostgresRedis] {
+        let mut filled = Filled::start(engine, 2_000);
+        let epoch = filled.cluster.steady().epoch;
+        let port = filled.cluster.lab().redis_ports()[&filled.primary];
+        let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        filled.replicas.iter().for_each(|node| filled.cluster.lab().cut(node).unwrap());
+        let mut reply = [0; 5];
+        client.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
+        comes_true("a write that waits", 30, || {
+            client.write_all(b"SET late 1\r\n").unwrap();
+            client.read_exact(&mut reply).is_err()
+        });
+        assert_eq!(filled.keys(&filled.primary), KEYS, "reads go on");
+        filled.replicas.iter().for_each(|node| filled.cluster.lab().heal(node).unwrap());
+        client.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
+        client.read_exact(&mut reply).unwrap();
+        assert_eq!(&reply, b"+OK\r\n", "{engine:?}");
+        assert_eq!(filled.cluster.steady().epoch, epoch);
+    }
 }
 
 #[test]

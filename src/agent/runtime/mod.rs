@@ -61,7 +61,7 @@ use quorate_machine::{Effect, Found, Founding, Goal, LeaseState, Machine, Manner
 use quorate_messages::{PeerMessage, PeerReply};
 use quorate_model::command::{Command, CommandReply};
 use quorate_model::message::Message;
-use quorate_model::observation::{Checkpoint, NodeReport, ResourceFacts};
+use quorate_model::observation::{Checkpoint, NodeReport, ResourceFacts, ResourceState};
 use quorate_model::restore::RestoreStage;
 use quorate_model::{DataMark, NodeId, Span, Timestamp};
 use quorate_os as os;
@@ -532,6 +532,14 @@ async fn serve(
             Ok(()) = agent.reloaded.changed() => agent.adopt_configuration(),
             Some(request) = requests.recv() => agent.request(request),
             Some(kept) = kept(&mut agent.guard_supervisor) => agent.kept(&kept),
+            () = pause_failed(agent.fence.as_ref()) => {
+                // PostgreSQL is paused even if the Redis beside it is down.
+                let is_down = |redis: &ResourceFacts| matches!(redis.state, ResourceState::Stopped(_));
+                if !agent.facts.redis().is_some_and(is_down) {
+                    let output = agent.machine.pause_failed(os::now());
+                    agent.perform(output);
+                }
+            }
             seen = agent.adapter.seen.recv() => match seen {
                 Some(seen) => agent.seen(seen),
                 None => return Err(StartError::Other(ADAPTER_STOPPED.into())),
@@ -577,6 +585,13 @@ fn random() -> u8 {
 async fn shutdown_answer(asked: &mut Option<Pin<Box<dyn Future<Output = bool> + Send>>>) -> bool {
     match asked {
         Some(asked) => asked.await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn pause_failed(fence: Option<&Fence>) {
+    match fence {
+        Some(fence) => fence.pause_failed().await,
         None => std::future::pending().await,
     }
 }

@@ -337,6 +337,7 @@ pub fn check_order(
         | Instruction::Prove
         | Instruction::Checkpoint
         | Instruction::EndLease { .. }
+        | Instruction::ResumeNow
         | Instruction::Drain { .. }
         | Instruction::Restart => Ok(()),
     }

@@ -98,6 +98,9 @@ pub(super) struct Triggers {
     /// When a primary with a frozen volume was last told to end its lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) ended_lease_at: Option<Timestamp>,
+    /// The epoch and the agent process of the former primary that was last told to resume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) told_to_resume: Option<(quorate_model::Epoch, u64)>,
     /// Since when no standby can reach the port of the running primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) blocked_since: Option<Timestamp>,

@@ -165,6 +165,7 @@ impl World {
             Instruction::Restart => "restart",
             Instruction::Drain { .. } => "drain",
             Instruction::EndLease { .. } => "end",
+            Instruction::ResumeNow => "resume now",
             Instruction::Voters { .. } => "voters",
             Instruction::Override { .. } => "override",
             Instruction::History { .. } => "history",

@@ -115,6 +115,11 @@ impl Machine {
             Instruction::EndLease { epoch } => {
                 self.end_lease_on_request(now, epoch, authority, output)
             }
+            // It needs no signature, because it only brings forward what the agent would do anyway.
+            Instruction::ResumeNow => {
+                self.found_reclaim = self.found_reclaim.map(|at| at.min(now));
+                Ok(())
+            }
             Instruction::Restart => self.restart_on_request(output),
             Instruction::Checkpoint => {
                 if self.lease_state.held(now).is_none() {

@@ -579,6 +579,7 @@ fn every_command_is_answered_in_every_state() {
             Instruction::Checkpoint,
             Instruction::Restart,
             Instruction::EndLease { epoch: Epoch(2) },
+            Instruction::ResumeNow,
             Instruction::Voters { instruction: change.clone(), approvals: vec![] },
             Instruction::Override { instruction: gone.clone(), approvals: vec![] },
             Instruction::History { instruction: history.clone(), approvals: vec![] },
@@ -607,6 +608,7 @@ fn every_command_is_answered_in_every_state() {
             | Instruction::Checkpoint
             | Instruction::Restart
             | Instruction::EndLease { .. }
+            | Instruction::ResumeNow
             | Instruction::Voters { .. }
             | Instruction::Override { .. }
             | Instruction::CommitAlone { .. }

@@ -172,6 +172,8 @@ pub enum Instruction {
         /// The epoch in which the plane has checked that.
         epoch: Epoch,
     },
+    /// No other node is taking over, so a former primary need not wait before it tries to resume.
+    ResumeNow,
     /// Leave the poolers' address to the other hosts, or stop doing so.
     Drain {
         /// Whether the node is drained.

@@ -13,6 +13,10 @@ pub const MOVES_UNLOGGED: u32 = 5;
 pub const MOVES_LATE_UNLOGGED: u32 = 6;
 /// The first version that sends its last WAL to a successor.
 pub const SENDS_LAST_WAL: u32 = 6;
+/// The first version that tells a lost host from a slow one when a short lease ends.
+pub const SHORT_LEASES: u32 = 7;
+/// The first version that resumes as primary on request.
+pub const RESUMES_ON_REQUEST: u32 = 7;
 
 /// How long a standby may owe an acknowledgement before its primary falls back.
 pub fn stall_limit(lease: Span) -> Span {

@@ -34,6 +34,8 @@ rules! {
     VOLUME_FROZEN = 304, "The primary's data volume is frozen and a standby can take over, so its \
                           agent is told to end the lease.";
     PORT_BLOCKED = 321, "No standby can reach the port of the running primary, so a switchover is planned.";
+    RESUMES_EARLY = 322, "No other node is taking over and the former primary has every commit, so its agent is \
+                          told not to wait before it resumes.";
     NO_GOOD_TARGET = 315, "The primary is unhealthy and no target is healthy enough. An operator \
                            must decide.";
     FAILS_BACK = 316, "Automatic failback is enabled and the preferred node has been healthy for \

@@ -369,7 +369,7 @@ fn planted_bugs_are_found() {
         (Bug::AnyTimeline, Place::Scenario("promoted_by_hand_and_furthest")),
         (Bug::UnguardedForEver, Place::Scenario("guard_cannot_be_started")),
         (Bug::WarningForgotten, Place::Scenario("commits_that_do_not_wait")),
-        (Bug::ClaimsWithoutWarning, Place::Day(6_002_490)),
+        (Bug::ClaimsWithoutWarning, Place::Scenario("winner_is_cut_off_after_its_claim")),
         (Bug::TrustsItsSetting, Place::Scenario("synchronous_set_emptied_by_hand")),
         (Bug::AnyProof, Place::Scenario("verified_by_an_old_proof")),
         (Bug::ArchiveWhileCut, Place::Scenario("confirmer_came_back_as_another")),

@@ -1,6 +1,9 @@
 //! Delays a failover while the former primary could still supply commits that it may lose, or is about to
-//! resume with the unlogged tables that a switchover failed to move.
+//! resume with the unlogged tables that a switchover failed to move. Tells it to resume if no failover follows.
 
+use quorate_model::command::{Command, Instruction};
+use quorate_model::plan::Proposal;
+use quorate_model::protection::RESUMES_ON_REQUEST;
 use quorate_model::state::Phase;
 use quorate_model::topology::Strategy;
 use quorate_model::{NodeId, Span, rules};
@@ -12,6 +15,9 @@ use crate::handlers::{Automation, Evidence};
 
 /// The time for its crash recovery, which its agent begins within `reclaim_after_s`.
 const RECOVERY_MAX: Span = Span::secs(20);
+
+/// A failover may be refused for this long only because the standbys have yet to report.
+const REFUSAL_SETTLES: Span = Span::secs(2);
 
 impl Evidence<'_> {
     /// Whether the former primary's agent has stepped down, is still reachable, and has its data.
@@ -33,6 +39,44 @@ impl Evidence<'_> {
 }
 
 impl Automation<'_> {
+    /// Spares the former primary the rest of `reclaim_after_s`, if it can resume without loss. Called while a
+    /// failover is blocked or delayed.
+    pub(super) fn hasten_former_primary(
+        &mut self,
+        decision: &mut DecisionBuilder,
+        former: &NodeId,
+    ) {
+        let evidence = self.evidence();
+        let Some(report) = evidence.report(former) else { return };
+        let occasion = (self.durable.epoch, report.process);
+        let is_due = self.policy.strategy != Strategy::Manual
+            && self.plane.fleet_pause.is_none()
+            && self.triggers.failed_at.is_none_or(|at| self.now.since(at) >= REFUSAL_SETTLES)
+            && self.triggers.told_to_resume != Some(occasion)
+            && report.vote.protocol >= RESUMES_ON_REQUEST
+            && evidence.has_fresh_report(former)
+            && report.vote.releases.iter().any(|release| release.epoch == self.durable.epoch);
+        let loses_nothing = || {
+            let resume = Proposal { resume: true, ..Proposal::default() };
+            let plan = self.planner().draft(&PlanRequest::of("a person", resume));
+            plan.is_ok_and(|plan| plan.to.node == *former && plan.loss.within(0))
+        };
+        if is_due && loses_nothing() {
+            self.triggers.told_to_resume = Some(occasion);
+            let id = format!("{}/{}/resume/{}", self.cluster.cluster_id, occasion.0, occasion.1);
+            let text = format!("{former} was told to resume as primary now (command {id})");
+            self.evidence().note(
+                decision,
+                rules::RESUMES_EARLY,
+                "plane",
+                "command",
+                text,
+                ().into(),
+            );
+            decision.command(former.clone(), Command { id, instruction: Instruction::ResumeNow });
+        }
+    }
+
     /// Whether the failover has to wait. The time counts from when it could first have started.
     pub(super) fn awaits_former_primary(
         &mut self,

@@ -485,7 +485,7 @@ impl Automation<'_> {
         let reason = self.nodes[primary].why.to_string();
         let request = plans::PlanRequest::by_policy(&requested, &reason);
         if self.awaits_former_primary(decision, primary, &request) {
-            return;
+            return self.hasten_former_primary(decision, primary);
         }
         let mut made = self.runner().make_plan(&request);
         // No standby can take over, but the former primary may be back. Under an automatic policy
@@ -533,6 +533,7 @@ impl Automation<'_> {
                     let text = format!("failover is blocked: {}", self.triggers.refusal);
                     self.evidence().note(decision, refusal.rule, "plane", "refusal", text, data);
                 }
+                self.hasten_former_primary(decision, primary);
                 let waits = match self.recovery().comes_back() {
                     Some(_) => Phase::Deciding,
                     None => Phase::NeedsOperator,

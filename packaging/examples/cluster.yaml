@@ -5,7 +5,6 @@ environment: PROD
 regions: [region-1]
 # Number of standbys that must acknowledge each commit.
 synchronous_standbys: 1
-lease_ms: 5000
 nodes:
   # hostname, agent_port and postgres_port are the address that other nodes connect to.
   - {node_id: node-1, hostname: 10.0.0.1, role: primary, region: region-1, site: site-a}

@@ -63,7 +63,8 @@ pub(super) struct File {
     /// automatically](../start/layouts.md#asynchronous-clusters), which can lose commits. Default: an operator decides.
     accept_estimated_loss: Option<Spanned<LagEntry>>,
     /// The duration of the primary's lease, in milliseconds, from 1000 to 300000. If the primary's
-    /// host is lost, failover waits for the lease to expire. Default: 5000.
+    /// host is lost, failover waits for the lease to expire. Default: 5000, but about 1500 while a failover would
+    /// lose nothing (see [the lease](../internals/protocol.md#the-short-lease)).
     #[serde(default)]
     lease_ms: Option<Spanned<Millis>>,
     /// The classes of data that the cluster holds, such as `gdpr_eu`. Each needs a rule under
@@ -303,6 +304,7 @@ fn check(path: &Path, file: File) -> Result<Cluster, Problem> {
             fallback: file.synchronous_fallback.as_ref().map(|key| key.value).unwrap_or_default(),
         },
         lease: Span::millis(lease_ms),
+        shortens_lease: file.lease_ms.is_none(),
         data_classes: file.data_classes,
         pattern: file.pattern.value,
         conflicts: file.conflicts,

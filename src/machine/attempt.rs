@@ -143,7 +143,8 @@ impl Attempt {
         }
     }
 
-    pub(super) fn facts(&self, voter: &Voter, now: Timestamp) -> Option<ArmedFacts> {
+    /// `left` is the rest of this node's grant to the former primary.
+    pub(super) fn facts(&self, left: Span) -> Option<ArmedFacts> {
         let (_, digest) = self.plan()?;
         let (stage, epoch, win) = match &self.stage {
             Stage::Asking { .. } | Stage::Transferring(_) => (ArmedStage::Waiting, None, None),
@@ -154,7 +155,6 @@ impl Attempt {
                 (ArmedStage::Fetching, Some(fetching.claim.request().epoch), Some(&fetching.win))
             }
         };
-        let left = voter.lease_left(now);
         let why = if matches!(self.stage, Stage::Asking { .. }) && left > Span::ZERO {
             format!("waiting for the current lease to expire in {left}")
         } else {
@@ -171,7 +171,7 @@ impl Attempt {
         })
     }
 
-    pub(super) fn next_wakeup(&self, voter: &Voter) -> Option<Timestamp> {
+    pub(super) fn next_wakeup(&self, voter: &Voter, free_at: Timestamp) -> Option<Timestamp> {
         let next = match &self.stage {
             // There is no point in polling before this node's own grant to the old primary expires.
             Stage::Asking { next, .. }
@@ -179,7 +179,7 @@ impl Attempt {
             {
                 *next
             }
-            Stage::Asking { next, .. } => (*next).max(voter.lease_until()),
+            Stage::Asking { next, .. } => (*next).max(free_at),
             Stage::Transferring(transfer) => transfer.until,
             Stage::Claiming { resend, until, .. } => (*resend).min(*until),
             Stage::Fetching(fetching) => fetching.next_wakeup(),
@@ -284,6 +284,7 @@ impl Machine {
         let local = self.local();
         let incumbent = self.is_incumbent();
         let awaits_primary = self.awaits_primary(now);
+        let free_at = self.free_at(now);
         let Some(attempt) = &mut self.attempt else { return };
         // This node's own grant must include the end of its WAL. Claiming before the server has
         // started would only use up epochs.
@@ -294,7 +295,7 @@ impl Machine {
         }
         let climbs = attempt.reason == Reason::Climb;
         let released = self.voter.record().is_released();
-        let free = climbs || incumbent || released || now >= self.voter.lease_until();
+        let free = climbs || incumbent || released || now >= free_at;
         let Stage::Asking { next, answers } = &mut attempt.stage else { return };
         if !free {
             return;

@@ -18,6 +18,12 @@ pub(super) struct Contact {
     regained_at: Option<Timestamp>,
 }
 
+impl Contact {
+    pub(super) fn replied_at(&self, peer: &NodeId) -> Option<Timestamp> {
+        self.replied.get(peer).copied()
+    }
+}
+
 impl Machine {
     pub(super) fn note_contact(&mut self, now: Timestamp, peer: &NodeId) {
         // A shorter silence cannot have ended the lease.
@@ -31,7 +37,7 @@ impl Machine {
     }
 
     /// When the voters that make a majority with this node had last all replied; `None` if they never have.
-    fn majority_replied(&self) -> Option<Timestamp> {
+    pub(super) fn majority_replied(&self) -> Option<Timestamp> {
         let voters = self.voter.record().voters.as_ref()?;
         let replied = voters.members.iter().filter_map(|m| self.contact.replied.get(&m.node));
         let mut times: Vec<Timestamp> = replied.copied().collect();

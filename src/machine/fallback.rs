@@ -148,7 +148,8 @@ impl Machine {
         let plan = attempt.and_then(Attempt::plan).map(|(plan, _)| plan);
         let is_planned = plan.is_some_and(|plan| plan.kind.is_planned());
         // A host that was lost with the primary has been silent since the renewal before its last.
-        let terms = self.setup.terms;
+        let terms =
+            if self.is_holder_silent(self.now) { self.granted_terms() } else { self.setup.terms };
         let within = Span(terms.duration.0 - terms.renew_interval().0).min(ANSWERED_WITHIN);
         let is_usable = |member: &&Member| {
             let met = self.met.get(&member.node).filter(|met| met.member == **member);

@@ -38,11 +38,11 @@ impl HeartbeatSchedule {
         self.due
     }
 
-    /// Notes a sent or received renewal. Renewals in quick succession, as in a role change, trigger
-    /// no extra heartbeats.
+    /// Notes a sent or received renewal. Renewals in quick succession, as in a role change or under a
+    /// short lease, trigger no extra heartbeats.
     pub fn note_renewal(&mut self, now: Timestamp) {
         self.renewed = Some(now);
-        if self.renewals.is_some() && now.since(self.last).0 >= self.every.0 / 2 {
+        if self.renewals.is_some() && now.since(self.last).0 >= self.every.0 * 3 / 4 {
             self.due = now;
         }
     }
@@ -128,7 +128,8 @@ mod tests {
     fn heartbeats_continue_without_a_primary_and_do_not_speed_up_on_a_role_change() {
         let found = beats(None, |ms| ms % 800 == 0 && ms <= 1_600, 0);
         assert_eq!(found[4..9], [1_600, 2_000, 2_440, 2_800, 3_160]);
-        assert_eq!(pauses(&beats(None, |_| true, 0)), [200].into());
+        assert_eq!(pauses(&beats(None, |_| true, 0)), [300].into());
+        assert_eq!(pauses(&beats(None, |ms| ms % 200 == 0, 0)), [400].into(), "a short lease");
     }
 
     /// A random phase is not enough: with a fixed interval, two agents that coincide once always

@@ -439,6 +439,8 @@ impl Machine {
     ) {
         let system = self.voter.record().data.system.or(self.resource.data.system);
         let mut renew = holder.renew(now, promoted, system, self.setup.first_round);
+        // The voters' answers repeat it, and the holder counts with that.
+        renew.duration = self.requested_terms().duration;
         renew.ends = self.resource.position.filter(|_| renew.promoted.is_none());
         // If commits did not wait for standbys, they must stay attached: WAL still in flight
         // matters more than a fast failover.
@@ -448,6 +450,7 @@ impl Machine {
         renew.ended = self.resource.ended && confirmed;
         renew.trail = self.trail(now);
         self.estimator.note_granted(&renew);
+        self.note_grant(now, &renew);
         let own = self.voter.renew(now, &renew);
         Self::persist(output, own.persist);
         // A voter that cannot save its record does not count, even for its own node.
@@ -466,8 +469,13 @@ impl Machine {
             return;
         }
         self.on_source_ack(ack);
-        if let Some(holder) = self.counting() {
-            holder.ack(ack);
+        let Some(holder) = self.counting() else { return };
+        let before = holder.held_until();
+        holder.ack(ack);
+        if holder.held_until() > before
+            && let Some(asked) = asked
+        {
+            self.short_lease.note_round_trip(self.now.since(asked));
         }
     }
 

@@ -24,6 +24,7 @@ mod estimate;
 mod fallback;
 mod fetching;
 pub mod heartbeat;
+mod host_probe;
 mod last_wal;
 mod late_poll;
 mod lease_state;
@@ -32,6 +33,7 @@ mod pause;
 mod reclaim;
 mod replica;
 mod sharing;
+mod short_lease;
 mod stalemate;
 pub mod stalls;
 mod synchronous_set;
@@ -48,6 +50,8 @@ mod membership_tests;
 #[cfg(test)]
 mod pause_tests;
 #[cfg(test)]
+mod short_lease_tests;
+#[cfg(test)]
 mod stalemate_tests;
 #[cfg(test)]
 mod tests;
@@ -58,8 +62,10 @@ use attempt::fine;
 pub(crate) use attempt::{Attempt, Reason};
 pub use data::MARK_INTERVAL;
 
+pub use host_probe::HostProbed;
 pub use last_wal::LastWalSource;
 pub use lease_state::LeaseState;
+pub use short_lease::Stakes;
 pub use transfer::{Restore, Transferred, Transferring};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,6 +232,8 @@ pub enum Effect {
     Guard(Timestamp),
     /// Disarm the guard: no writable server is running.
     StandDown,
+    /// Open a connection to the agent's port of a node, and pass the result to [`Machine::host_probed`].
+    ProbeHost { node: NodeId, began: Timestamp, timeout: Span },
     /// Send a report to the plane now.
     Report,
     /// As primary: commit a real write and read it back.
@@ -270,6 +278,8 @@ pub struct Setup {
     pub founder: bool,
     /// The lease duration, and the grace period that voters add to it.
     pub terms: Terms,
+    /// The owner has not set the duration, so the primary may ask for a shorter one.
+    pub shortens_lease: bool,
     /// How long the server stays paused after its lease has lapsed; zero if it is killed at once.
     pub max_pause: Span,
     /// How many standbys must acknowledge a commit.
@@ -367,6 +377,8 @@ pub struct Machine {
     continued_at: Option<Timestamp>,
     unconfirmed: Option<pause::Unconfirmed>,
     contact: contact::Contact,
+    short_lease: short_lease::ShortLease,
+    short_grant: Option<host_probe::ShortGrant>,
     /// Since when the guard has not acknowledged the newest deadline.
     unguarded: Option<Timestamp>,
     /// The voter record can be made durable.
@@ -415,6 +427,7 @@ struct Met {
     runs: bool,
     /// The timeline that its server has as a standby.
     relays: Option<u32>,
+    protocol: u32,
     at: Timestamp,
 }
 
@@ -465,6 +478,8 @@ impl Machine {
             continued_at: None,
             unconfirmed: None,
             contact: contact::Contact::default(),
+            short_lease: short_lease::ShortLease::default(),
+            short_grant: None,
             unguarded: None,
             saves: true,
             replayed_at: Timestamp(0),
@@ -549,7 +564,7 @@ impl Machine {
     pub fn armed(&self) -> Option<ArmedFacts> {
         self.attempt
             .as_ref()
-            .and_then(|a| a.facts(&self.voter, self.now))
+            .and_then(|a| a.facts(self.grant_left(self.now)))
             .or_else(|| self.last_armed.clone())
     }
     /// Whether this node holds the lease under a plan that accepts unknown data loss. The acceptance
@@ -585,10 +600,9 @@ impl Machine {
 
     /// Whether a primary is renewing its lease here on time and this agent is idle.
     pub fn is_steady(&self, now: Timestamp) -> bool {
-        let left = self.voter.lease_left(now) + Span(self.setup.terms.renew_interval().0 * 3 / 2);
-        left >= self.setup.terms.duration
-            && !self.voter.record().is_released()
-            && self.activity().is_empty()
+        let terms = self.granted_terms();
+        let left = self.voter.lease_left(now) + Span(terms.renew_interval().0 * 3 / 2);
+        left >= terms.duration && !self.voter.record().is_released() && self.activity().is_empty()
     }
 
     /// The earliest time at which `wakeup` must be called; `None` if no timer is pending.
@@ -598,9 +612,11 @@ impl Machine {
         }
         let founding = (self.setup.founder && self.is_bootstrapping()).then_some(self.found_at);
         let reclaim = self.found_reclaim.filter(|_| self.attempt.is_none());
-        let attempt = self.attempt.as_ref().and_then(|a| a.next_wakeup(&self.voter));
+        let free_at = self.free_at(self.now);
+        let attempt = self.attempt.as_ref().and_then(|a| a.next_wakeup(&self.voter, free_at));
         [founding, reclaim, attempt, self.idle_at, self.upgrading.hello_at, self.lease_wakeup()]
             .into_iter()
+            .chain([self.probe_due_at()])
             .flatten()
             .min()
     }
@@ -670,6 +686,7 @@ impl Machine {
         }
         self.found(now, &mut output);
         self.advance_lease(now, &mut output);
+        self.advance_host_probe(now, &mut output);
         self.advance_upgrade(now, &mut output);
         self.advance_attempt(now, &mut output);
         self.advance_reclaim(now, &mut output);
@@ -796,8 +813,9 @@ impl Machine {
             history_signed: record.history_signed,
             won: record.is_won(),
             // A paused primary's grant to itself supports no lease.
-            lease_left: if self.is_paused() { Span::ZERO } else { self.voter.lease_left(now) },
+            lease_left: if self.is_paused() { Span::ZERO } else { self.grant_left(now) },
             is_paused: self.is_paused(),
+            is_holder_silent: self.is_holder_silent(now),
             voters_version: record.voters.as_ref().map_or(0, |v| v.version),
             voters: record.voters.as_ref().map_or(0, |v| v.members.len()),
             votes: self.votes(),

@@ -70,7 +70,7 @@ impl Machine {
     }
 
     pub(super) fn renew_interval(&self, now: Timestamp) -> Span {
-        let usual = self.setup.terms.renew_interval();
+        let usual = self.requested_terms().renew_interval();
         let has_lapsed = self.guarded_until.is_some_and(|end| now + self.fencing_time() >= end);
         if has_lapsed { usual.min(RETRY) } else { usual }
     }
@@ -95,7 +95,7 @@ impl Machine {
         // A server that hangs or has no guard would only stay paused until it is killed.
         let is_given_up = self
             .withheld_since
-            .is_some_and(|since| now.since(since) >= self.setup.terms.renew_interval());
+            .is_some_and(|since| now.since(since) >= self.granted_terms().renew_interval());
         let told = self.guarded_until.filter(|_| self.setup.max_pause > Span::ZERO);
         let Some(told) = told.filter(|_| has_lease || !is_given_up) else {
             return (!has_lease).then(|| "the lease expired".into());
@@ -136,7 +136,7 @@ impl Machine {
         self.renew_now(now);
     }
 
-    fn renew_now(&mut self, now: Timestamp) {
+    pub(super) fn renew_now(&mut self, now: Timestamp) {
         if let LeaseState::Holding { renew_at, .. } = &mut self.lease_state {
             *renew_at = now;
         }

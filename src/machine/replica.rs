@@ -35,7 +35,7 @@ impl Machine {
     pub(super) fn relayed_timeline(&self) -> Option<u32> {
         let follows =
             matches!(self.goal, Goal::Standby { upstream: Some(_), .. }) && self.is_settled();
-        let is_current = follows && self.voter.lease_left(self.now) > Span::ZERO;
+        let is_current = follows && self.grant_left(self.now) > Span::ZERO;
         let runs = self.resource.stopped.is_none() && self.data_fault().is_none();
         self.resource.data.flushed.filter(|_| is_current && runs).map(|end| end.timeline)
     }

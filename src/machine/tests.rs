@@ -27,6 +27,7 @@ pub(super) fn setup(node: &str) -> Setup {
         witnesses: BTreeSet::new(),
         founder: node == "n1",
         terms: Terms::for_duration(Span::secs(2)),
+        shortens_lease: false,
         max_pause: Span::ZERO,
         synchronous_standbys: 1,
         protection: Protection::default(),

@@ -66,7 +66,7 @@ pub(super) struct Upgrading {
 }
 
 impl Machine {
-    fn upgrade(&self) -> Option<&UpgradeState> {
+    pub(super) fn upgrade(&self) -> Option<&UpgradeState> {
         self.voter.record().upgrade.as_deref()
     }
 

@@ -71,6 +71,7 @@ impl Machine {
                     Ok(ack) => {
                         let ack = Ack { serves: Some(self.serves_its_wal()), ..ack };
                         self.estimator.note_granted(&renew);
+                        self.note_grant(now, &renew);
                         self.on_holder_renewal(now, &renew, output);
                         self.follow(&renew, output);
                         PeerReply::Ack(ack)
@@ -84,11 +85,18 @@ impl Machine {
                 }
             }
             PeerMessage::Ask(request) => {
-                PeerReply::Answer(self.voter.ask(now, &request, self.local()))
+                let mut answer = self.voter.ask(now, &request, self.local());
+                answer.refusal = answer.refusal.or_else(|| self.awaits_holder(now, &request));
+                PeerReply::Answer(answer)
             }
             PeerMessage::Claim(request) => {
                 if let Err(why) = approved {
                     return refused(Refusal::NotApproved { why });
+                }
+                if self.voter.would_grant(now, &request, self.local()).is_ok()
+                    && let Some(why) = self.awaits_holder(now, &request)
+                {
+                    return refused(why);
                 }
                 let reported = self.voter.claim(now, &request, self.local());
                 Self::persist(output, reported.persist);
@@ -303,9 +311,15 @@ impl Machine {
                 machine.note_taken(hello.taken, output);
                 machine.on_write_counts(&hello.member, hello.writes, &hello.known, output);
                 machine.note_peer_upgrade(&hello.member, hello.upgrade.as_deref());
-                let (version, contests) = (hello.voters_version, hello.contests);
-                let (runs, relays) = (hello.resource_runs, hello.relays);
-                let met = Met { member: hello.member, version, contests, runs, relays, at: now };
+                let met = Met {
+                    member: hello.member,
+                    version: hello.voters_version,
+                    contests: hello.contests,
+                    runs: hello.resource_runs,
+                    relays: hello.relays,
+                    protocol: hello.protocol,
+                    at: now,
+                };
                 machine.met.insert(from.clone(), met);
             }
             PeerReply::Changed { voter, version } => machine.voter_changed(now, &voter, version),

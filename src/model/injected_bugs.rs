@@ -68,6 +68,10 @@ pub enum Bug {
     TrustsItsSetting,
     /// A paused server continues although only its own voter has granted the lease.
     ResumesWithoutLease,
+    /// A voter supports a candidate as soon as a short lease ends, although the holder's host answers.
+    ReplacesSlowHost,
+    /// A voter that is itself cut off takes the holder's host for lost.
+    ProbesWhileCutOff,
     /// A pause misses one of the server's processes.
     ChildEscapesPause,
 }
@@ -75,7 +79,7 @@ pub enum Bug {
 #[cfg(any(test, feature = "testing"))]
 impl Bug {
     /// All of them.
-    pub const ALL: [Bug; 32] = [
+    pub const ALL: [Bug; 34] = [
         Bug::ReclaimsAtAnyLoss,
         Bug::SettlesEarly,
         Bug::KeepsOldEpochs,
@@ -107,6 +111,8 @@ impl Bug {
         Bug::FollowsAhead,
         Bug::TrustsItsSetting,
         Bug::ResumesWithoutLease,
+        Bug::ReplacesSlowHost,
+        Bug::ProbesWhileCutOff,
         Bug::ChildEscapesPause,
     ];
 }

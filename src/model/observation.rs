@@ -266,11 +266,15 @@ pub struct VoteFacts {
     pub history_signed: bool,
     /// Whether it has seen proof that the epoch was won.
     pub won: bool,
-    /// Time until its lease grant expires.
+    /// Time until it would vote for another node than the holder. After a short lease, that can be later than the
+    /// lease's end.
     pub lease_left: Span,
     /// It is the primary, but its lease has lapsed and its server is paused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
+    /// The holder's host neither accepts nor refuses connections, although a majority of the voters answers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_holder_silent: bool,
     /// The version of the voter set it uses; 0 before any was installed.
     pub voters_version: u64,
     /// How many voters that set has.

@@ -6,7 +6,7 @@ use crate::Span;
 use crate::topology::Node;
 
 /// The version of the agents' protocol. A peer of 0.16.2 turns features off below this one.
-pub const PROTOCOL: u32 = 6;
+pub const PROTOCOL: u32 = 7;
 /// The first version that knows plans which move unlogged tables.
 pub const MOVES_UNLOGGED: u32 = 5;
 /// The first version that moves unlogged tables which its plan does not mention.

@@ -100,6 +100,17 @@ const MONITORING_LIBRARIES: [&str; 2] = ["auto_explain", "pg_stat_statements"];
 pub const SEPARATOR: &str = ", ";
 
 impl Serving {
+    /// Whether a failover to a standby with these facts would lose one of this primary's replication slots.
+    pub fn has_slot_missing_on(&self, standby: Option<&Self>) -> bool {
+        let copies = standby.map_or(&[][..], |standby| &standby.slots);
+        let is_copied = |slot: &Slot| {
+            let mut usable =
+                copies.iter().filter(|copy| !copy.lost && (copy.carried || !copy.logical));
+            usable.any(|copy| (&copy.name, copy.logical) == (&slot.name, slot.logical))
+        };
+        self.slots.iter().any(|slot| !slot.lost && !is_copied(slot))
+    }
+
     /// Whether the server archives its WAL, or has WAL to archive.
     pub fn archives(&self) -> bool {
         let mut settings = self.offers.iter().flatten();

@@ -7,7 +7,8 @@ pub fn may_change_decision(a: &NodeReport, b: &NodeReport) -> bool {
     let vote = |r: &NodeReport| {
         let vote = &r.vote;
         let releases = (vote.released, vote.releases.len());
-        (vote.epoch, releases, vote.won, vote.voters_version, vote.votes, vote.is_paused)
+        let lapse = (vote.is_paused, vote.is_holder_silent);
+        (vote.epoch, releases, vote.won, vote.voters_version, vote.votes, lapse)
     };
     let awaited_pass = |r: &NodeReport| {
         let pass = r.warmth()?.pass.as_ref()?;

@@ -183,6 +183,9 @@ pub struct Cluster {
     pub conflicts: ConflictPolicy,
     /// D: how long a lease lasts.
     pub lease: Span,
+    /// The owner has not set `lease`, so the primary may ask for a shorter one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shortens_lease: bool,
     /// The classes of data that it holds, for the residency rules.
     #[serde(default)]
     pub data_classes: Vec<String>,
@@ -272,6 +275,7 @@ impl Cluster {
             pattern,
             conflicts,
             lease,
+            shortens_lease,
             engine,
             supervisor,
             service,
@@ -312,7 +316,7 @@ impl Cluster {
             ("synchronous_across", protection.across != new.protection.across),
             ("pattern", (pattern, conflicts) != (&new.pattern, &new.conflicts)),
             ("logical_slots", discards(*logical_slots) != discards(new.logical_slots)),
-            ("lease_ms", *lease != new.lease),
+            ("lease_ms", (*lease, *shortens_lease) != (new.lease, new.shortens_lease)),
             ("engine", *engine != new.engine),
             ("service", *service != new.service),
             // The engine has its own list of a supervised cluster's nodes.

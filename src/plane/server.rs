@@ -338,6 +338,9 @@ impl Attach for Service {
         for (key, value) in wire::PLANE_METADATA {
             response.metadata_mut().insert(key, MetadataValue::from_static(value));
         }
+        response
+            .metadata_mut()
+            .insert(wire::PROTOCOL_KEY, quorate_model::protection::PROTOCOL.into());
         if has_had_primary {
             response.metadata_mut().insert(wire::FOUNDED, MetadataValue::from_static("1"));
         }

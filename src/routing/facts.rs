@@ -180,6 +180,10 @@ impl RouterFacts {
                 || record.last_won().is_some_and(|won| won.epoch > last.epoch)
         };
         self.ended = last.filter(has_ended).map(|last| last.epoch);
+        // The poolers' address need not wait until that host is out of sight.
+        if let Some(holder) = record.holder.as_ref().filter(|_| machine.is_holder_silent(now)) {
+            self.sightings.remove(&holder.node);
+        }
         self.sees_majority = record.voters.as_ref().is_some_and(|voters| {
             let seen = self.in_sight(now).map(|(node, _)| node).chain([&record.me.node]);
             seen.filter(|node| voters.on(node).is_some()).count() >= voters.majority()
@@ -188,7 +192,7 @@ impl RouterFacts {
             let grants = record.holder.as_ref() == Some(&last.holder)
                 && record.epoch == last.epoch
                 && !record.is_released();
-            let left = if grants { machine.voter().lease_left(now) } else { Span::ZERO };
+            let left = if grants { machine.grant_left(now) } else { Span::ZERO };
             (last.holder.node.clone(), now + left)
         });
         if self.shares.as_ref() != machine.shares() {

@@ -226,7 +226,7 @@ impl Deployment {
         let mut text = format!(
             "# The same file on every host.\ncluster_id: {0}\nname: {0}\nenvironment: {1}\n\
              regions: [{3}]\n# The number of standbys that must acknowledge each commit.\n\
-             synchronous_standbys: {2}\n{4}lease_ms: 5000\nnodes:\n",
+             synchronous_standbys: {2}\n{4}nodes:\n",
             quoted(&self.cluster),
             if self.is_local() { "LOCAL" } else { "PROD" },
             standbys,

@@ -41,6 +41,8 @@ mod operations;
 #[cfg(test)]
 mod region_tests;
 #[cfg(test)]
+mod short_lease_tests;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod upgrade_tests;

@@ -201,7 +201,7 @@ fn random_runs_violate_no_invariant() {
         .map(|(a, b)| (a.parse::<u64>().unwrap(), b.parse::<u64>().unwrap()))
         .unwrap();
     let mut broken = vec![];
-    for seed in from..to {
+    for seed in (from..to).flat_map(|seed| [seed, seed + chaos::DEFAULT_LEASE_FROM]) {
         let run = chaos::day(seed, false);
         if !run.violations.is_empty() {
             broken.push(format!(
@@ -210,7 +210,7 @@ fn random_runs_violate_no_invariant() {
             ));
         }
     }
-    assert!(broken.is_empty(), "{} of {} days:\n{}", broken.len(), to - from, broken.join("\n"));
+    assert!(broken.is_empty(), "{} days:\n{}", broken.len(), broken.join("\n"));
 }
 
 /// Regression seeds. They cover:
@@ -379,6 +379,8 @@ fn planted_bugs_are_found() {
         (Bug::VotesUnsaved, Place::Scenario("voter_whose_store_fails")),
         (Bug::ResumesWithoutLease, Place::Scenario("paused_primary_acknowledges_nothing")),
         (Bug::ChildEscapesPause, Place::Scenario("paused_primary_acknowledges_nothing")),
+        (Bug::ReplacesSlowHost, Place::Scenario("slow_host_keeps_its_role")),
+        (Bug::ProbesWhileCutOff, Place::Scenario("standbys_meet_again_first")),
         (Bug::HoldsOnOvertaken, Place::Scenario("paused_primary_meets_a_lost_winner")),
     ];
     let missed: Vec<_> = places.iter().filter(|(bug, place)| !shows(*bug, place)).collect();

@@ -104,6 +104,8 @@ pub(super) enum Event {
     Ask { to: usize, from: usize, born: u64, message: Rc<PeerMessage>, sent: Timestamp },
     /// The reply to a peer's message.
     Answer { to: usize, from: usize, born: u64, reply: Box<PeerReply>, sent: Timestamp },
+    /// The result of the agent's probe of another host.
+    HostProbed { host: usize, born: u64, probed: quorate_machine::HostProbed },
     /// A command from a plane.
     Command { to: usize, plane: usize, command: Box<Command> },
     /// The agent's process starts.
@@ -467,6 +469,7 @@ impl World {
                 .collect(),
             founder: self.hosts[host].node.role == Role::Primary,
             terms: self.terms,
+            shortens_lease: self.cluster.shortens_lease,
             max_pause: self.max_pause(),
             synchronous_standbys: self.cluster.synchronous_standbys,
             protection: self.cluster.protection,
@@ -521,6 +524,7 @@ impl World {
             | Event::Beat { host, .. }
             | Event::ServerPoll { host, .. }
             | Event::Step { host, .. }
+            | Event::HostProbed { host, .. }
             | Event::Died { host, .. } => (Some(*host), true),
             Event::Ask { to, .. } | Event::Answer { to, .. } | Event::Command { to, .. } => {
                 (Some(*to), true)
@@ -574,6 +578,7 @@ impl World {
             Event::Beat { host, born } => self.agent_beat(host, born),
             Event::ServerPoll { host, born } => self.agent_health_check(host, born),
             Event::Step { host, born, step } => self.adapter_step(host, born, step),
+            Event::HostProbed { host, born, probed } => self.host_probed(host, born, &probed),
             Event::Died { host, born } => self.adapter_died(host, born),
             Event::Ask { to, from, born, message, sent } => {
                 self.agent_asked(to, from, born, &message, sent)

@@ -60,6 +60,7 @@ fn cluster(supervisor: Supervisor, first: &Observation) -> Cluster {
         synchronous_standbys: 0,
         protection: Default::default(),
         lease: Span::secs(5),
+        shortens_lease: false,
         data_classes: vec![],
         pattern: Default::default(),
         conflicts: Default::default(),

@@ -99,6 +99,9 @@ pub const PLANE_METADATA: [(&str, &str); 5] = [
     ("quorate-takes-changes", "1"),
 ];
 
+/// The metadata of the plane's reply that has its version of the agents' protocol; absent before version 7.
+pub const PROTOCOL_KEY: &str = "quorate-protocol";
+
 /// The metadata of the plane's reply if the cluster has had a primary, so that it must not be founded again.
 pub const FOUNDED: &str = "quorate-founded";
 

@@ -56,6 +56,8 @@ pub fn incoming(
                         // This fails only when the server is shutting down.
                         let _ = taken.send(Ok(stream)).await;
                     }
+                    // The peer has only checked that this host answers.
+                    Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => {}
                     Ok(Err(error)) => {
                         refusals.say(&from, &format!("TLS handshake with {from} failed: {error}"));
                     }

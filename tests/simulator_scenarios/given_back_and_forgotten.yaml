@@ -35,3 +35,5 @@ policy: |
   name: Shop
   strategy: automatic
   reclaim_after_s: 5
+  # So the restarted plane waits for n1, and the operator is first.
+  detection: {mode: phi, acceptable_pause_ms: 301}

@@ -124,7 +124,9 @@ async fn session(
     } else {
         Founding::Permitted
     };
-    if requests.send(Inward::Founding(founding)).await.is_err() {
+    let protocol = announced.get(wire::PROTOCOL_KEY).and_then(|it| it.to_str().ok()?.parse().ok());
+    let attached = Inward::Attached { founding, protocol: protocol.unwrap_or_default() };
+    if requests.send(attached).await.is_err() {
         return Ok(());
     }
     let _reporters = start_reporters(reloader, vitals, reads, &up);

@@ -4,11 +4,15 @@
 use quorate_access as access;
 use quorate_adapter::acceptance::Acceptance;
 use quorate_adapter::{PeerReport, Seen};
+use quorate_config::AgentConfig;
+use quorate_machine::Stakes;
 use quorate_messages::{PeerMessage, PeerReply};
 use quorate_model::Timestamp;
+use quorate_model::avoidable_loss::UnloggedPolicy;
 use quorate_model::command::{CommandReply, Instruction};
 use quorate_model::database::Companion;
 use quorate_model::observation::{NodeReport, Pids, VoteFacts};
+use quorate_model::topology::Node;
 use quorate_os as os;
 
 use super::peers::Answered;
@@ -61,7 +65,10 @@ impl Agent {
                     let _ = answer.send(reply);
                 }
             }
-            Request::Founding(founding) => self.machine.set_founding(founding),
+            Request::Attached { founding, protocol } => {
+                self.machine.set_founding(founding);
+                self.machine.note_plane_protocol(protocol);
+            }
             Request::SendsUnlogged => {
                 self.machine.note_sending(now);
                 self.leaving.iter_mut().for_each(Leaving::extend_grace);
@@ -169,8 +176,29 @@ impl Agent {
         let now = os::now();
         self.routers.send_modify(|facts| facts.checked = now);
         self.machine.note_late_poll(self.facts.strain.late_poll);
+        self.machine.note_stakes(self.stakes());
         let output = self.machine.observed(now, resource);
         self.perform(output);
+    }
+
+    fn stakes(&self) -> Stakes {
+        let AgentConfig { cluster, policy, node, .. } = &self.config;
+        let has_uncopied_data = self.facts.serving.as_ref().is_some_and(|own| {
+            let peers = &self.shown.borrow().peers;
+            let lacks_slot = |standby: &Node| {
+                let report = peers.get(&standby.node_id);
+                own.has_slot_missing_on(report.and_then(|(it, _)| it.resource.serving.as_ref()))
+            };
+            let mut standbys = cluster.voting_data_nodes().filter(|it| it.node_id != node.node_id);
+            own.unlogged.is_some() && policy.unlogged_tables != UnloggedPolicy::Disposable
+                || standbys.any(lacks_slot)
+        });
+        let is_loss_accepted = if cluster.engine.has_redis() {
+            policy.redis.accept_unknown_loss
+        } else {
+            policy.max_loss_bytes > 0
+        };
+        Stakes { has_uncopied_data, is_loss_accepted }
     }
 
     pub(super) fn answered(&mut self, answered: Answered) {

@@ -15,6 +15,7 @@ pub(crate) mod grpc;
 pub(crate) mod hba;
 mod hba_edits;
 pub mod host_checks;
+mod host_probe;
 mod inputs;
 mod inspection;
 mod last_wal;
@@ -81,7 +82,7 @@ use endpoints::{Endpoint, bind};
 use host_checks::DiskSpaces;
 use peers::Peers;
 use reload::Reloader;
-use shutdown::Leaving;
+use shutdown::{Exiting, Leaving};
 use start::{adopt, fence_unrecorded, setup};
 use voter_store::Record;
 
@@ -99,8 +100,8 @@ pub(crate) enum Request {
     Instruction(Command, oneshot::Sender<CommandReply>),
     /// The successor is fetching this node's unlogged tables.
     SendsUnlogged,
-    /// What the plane knows about earlier primaries.
-    Founding(Founding),
+    /// A plane has accepted the agent's stream. It says what it knows about earlier primaries, and its protocol.
+    Attached { founding: Founding, protocol: u32 },
 }
 
 /// The state that the loop publishes to other tasks.
@@ -164,6 +165,8 @@ struct Agent {
     broken: Option<quorate_store::StoreError>,
     /// Set while the host is shutting down.
     leaving: Option<Leaving>,
+    exiting: Option<Exiting>,
+    host_probes: tokio::task::JoinSet<quorate_machine::HostProbed>,
     /// The task that restarts this standby's server at an operator's request.
     restarting: Option<tokio::task::AbortHandle>,
 }
@@ -316,6 +319,8 @@ pub async fn run(config: AgentConfig) -> Result<(), StartError> {
         beside,
         broken: None,
         leaving: None,
+        exiting: None,
+        host_probes: tokio::task::JoinSet::new(),
         restarting: None,
     };
     tracing::info!(node = %agent.config.node.node_id, incarnation = %agent.setup.me.incarnation, "agent started");
@@ -477,7 +482,7 @@ async fn serve(
     let mut beside = tokio::time::interval(UNMANAGED_POLL_INTERVAL);
     let mut end = signal(SignalKind::terminate()).map_err(|e| other("cannot handle signals", e))?;
     let mut hangup = os::Hangup::listen().map_err(|e| other("cannot handle signals", e))?;
-    let mut asked: Option<Pin<Box<dyn Future<Output = bool> + Send>>> = None;
+    let mut asked: Option<CauseCheck> = None;
     loop {
         if let Some(broken) = agent.broken.take() {
             return Err(broken.into());
@@ -490,11 +495,16 @@ async fn serve(
         {
             break;
         }
-        if asked.is_none() && agent.restarts_for_nodes() {
+        if let Some(exiting) = agent.exiting {
+            agent.sync_guard_status();
+            if agent.machine.is_prepared_to_exit() || os::now() >= exiting.until {
+                return if exiting.restarts { Err(StartError::Restart) } else { Ok(()) };
+            }
+        } else if asked.is_none() && agent.restarts_for_nodes() {
             tracing::info!(
                 "restarting the agent with the new list of nodes; the server keeps running"
             );
-            return Err(StartError::Restart);
+            agent.begin_exit(Exiting::to_restart());
         }
         agent.assign_upgrade_job();
         agent.assign_unlogged_job();
@@ -510,23 +520,18 @@ async fn serve(
         let (wakeup, beat) = (agent.machine.next_wakeup(), agent.beats.due());
         tokio::select! {
             biased;
-            () = tokio::time::sleep(shutdown::POLL_INTERVAL), if agent.leaving.is_some() => {}
+            () = tokio::time::sleep(shutdown::POLL_INTERVAL),
+                if agent.leaving.is_some() || agent.exiting.is_some() => {}
             _ = end.recv(), if agent.leaving.is_none() && asked.is_none() => {
                 if agent.server_pid.is_none() || agent.beside.is_some() {
                     break;
                 }
                 // The lease is still renewed during this check.
-                asked = Some(Box::pin(shutdown::host_is_shutting_down()));
+                asked = Some(Box::pin(shutdown::cause()));
             }
-            ends = shutdown_answer(&mut asked) => {
+            cause = shutdown_answer(&mut asked) => {
                 asked = None;
-                if !ends {
-                    break;
-                }
-                agent.leaving = Some(Leaving::begin("the host is shutting down"));
-                agent.report_due = true;
-                let output = agent.machine.leave(os::now());
-                agent.perform(output);
+                agent.terminate(cause);
             }
             () = hangup.recv() => agent.hung_up(),
             Ok(()) = agent.reloaded.changed() => agent.adopt_configuration(),
@@ -558,6 +563,10 @@ async fn serve(
                 agent.report_due = true;
             }
             Some(answered) = answers.recv() => agent.answered(answered),
+            Some(Ok(probed)) = agent.host_probes.join_next() => {
+                let output = agent.machine.host_probed(os::now(), &probed);
+                agent.perform(output);
+            }
             () = timer.until(wakeup.map_or(beat, |wakeup| wakeup.min(beat))) => {
                 if wakeup.is_some_and(|wakeup| os::now() >= wakeup) {
                     let output = agent.machine.wakeup(os::now());
@@ -581,8 +590,10 @@ fn random() -> u8 {
     byte[0]
 }
 
-/// Resolves to whether the host is shutting down. Pending until that check has been started.
-async fn shutdown_answer(asked: &mut Option<Pin<Box<dyn Future<Output = bool> + Send>>>) -> bool {
+type CauseCheck = Pin<Box<dyn Future<Output = shutdown::Cause> + Send>>;
+
+/// Resolves to the cause of a SIGTERM. Pending until that check has been started.
+async fn shutdown_answer(asked: &mut Option<CauseCheck>) -> shutdown::Cause {
     match asked {
         Some(asked) => asked.await,
         None => std::future::pending().await,
@@ -687,6 +698,16 @@ impl Agent {
                 {
                     fence.stand_down();
                     supervisor.set_deadline(None);
+                }
+            }
+            Effect::ProbeHost { node, began, timeout } => {
+                if let Some(route) = self.config.routes.get(&node) {
+                    self.host_probes.spawn(host_probe::probe(
+                        route.agent.clone(),
+                        node,
+                        began,
+                        timeout,
+                    ));
                 }
             }
             Effect::Report => self.report_due = true,

@@ -1,11 +1,14 @@
-//! Host shutdown. The server is stopped cleanly and the lease is released immediately, so other
-//! nodes need not wait for it to expire. If only the agent is stopped, the server keeps running.
+//! What SIGTERM does. If the host shuts down or a primary's unit is stopped, the server is stopped cleanly and the
+//! lease is released, so other nodes need not wait for it to expire. Otherwise the server keeps running.
 
 use std::process::Stdio;
 use std::time::Duration;
 
+use quorate_machine::LeaseState;
 use quorate_model::{Span, Timestamp};
 use quorate_os as os;
+
+use super::Agent;
 
 /// The time limit for the checkpoint, the clean stop and the release. The unit's `TimeoutStopSec`
 /// is longer.
@@ -17,16 +20,94 @@ const SUCCESSOR_GRACE: Span = Span::secs(3);
 /// How often progress is checked.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Whether the host or container is shutting down, and not only this process.
-pub(crate) async fn host_is_shutting_down() -> bool {
+/// How long an agent that leaves its server running waits for the full lease.
+const EXTENSION_MAX: Span = Span::secs(1);
+
+/// Why the agent got SIGTERM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The host or container is shutting down.
+    Shutdown,
+    /// The agent's unit is being stopped, and not restarted.
+    UnitStop,
+    /// A restart of the unit, or a signal from elsewhere.
+    Other,
+}
+
+pub(crate) async fn cause() -> Cause {
     // The entry point of our image signals the agent only when the container stops.
-    if std::process::id() == 1 || os::is_in_own_image() {
-        return true;
+    if std::process::id() == 1
+        || os::is_in_own_image()
+        || systemctl(&["is-system-running"]).await == "stopping"
+    {
+        return Cause::Shutdown;
     }
-    let mut asked = tokio::process::Command::new("systemctl");
-    asked.arg("is-system-running").stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    let message = tokio::time::timeout(Duration::from_secs(1), asked.output()).await;
-    matches!(message, Ok(Ok(message)) if message.stdout.trim_ascii() == b"stopping")
+    let jobs = systemctl(&["list-jobs", "--no-legend", "--full"]).await;
+    for unit in stopping_units(&jobs) {
+        let main = systemctl(&["show", "--property=MainPID", "--value", "--", unit]).await;
+        if main == std::process::id().to_string() {
+            return Cause::UnitStop;
+        }
+    }
+    Cause::Other
+}
+
+/// The columns are the job's id, its unit, its type and its state.
+fn stopping_units(jobs: &str) -> Vec<&str> {
+    let unit = |job| match Vec::from_iter(str::split_whitespace(job))[..] {
+        [_, unit, "stop", "running"] => Some(unit),
+        _ => None,
+    };
+    jobs.lines().filter_map(unit).collect()
+}
+
+/// Its output; empty without systemd.
+async fn systemctl(arguments: &[&str]) -> String {
+    let mut command = tokio::process::Command::new("systemctl");
+    command.args(arguments).stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+    match tokio::time::timeout(Duration::from_secs(1), command.output()).await {
+        Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
+        Ok(Err(_)) | Err(_) => String::new(),
+    }
+}
+
+/// The agent is about to exit and leave its server running.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Exiting {
+    pub(crate) until: Timestamp,
+    /// It starts itself again.
+    pub(crate) restarts: bool,
+}
+
+impl Exiting {
+    pub(crate) fn to_restart() -> Self {
+        Self { until: os::now() + EXTENSION_MAX, restarts: true }
+    }
+}
+
+impl Agent {
+    pub(super) fn terminate(&mut self, cause: Cause) {
+        let is_primary = !matches!(self.machine.tenure(), LeaseState::None);
+        let why = match cause {
+            Cause::Shutdown => "the host is shutting down",
+            // Without its agent, the server would be paused and then killed.
+            Cause::UnitStop if is_primary => "the agent's unit is being stopped",
+            Cause::UnitStop | Cause::Other => {
+                return self.begin_exit(Exiting { restarts: false, ..Exiting::to_restart() });
+            }
+        };
+        self.exiting = None;
+        self.leaving = Some(Leaving::begin(why));
+        self.report_due = true;
+        let output = self.machine.leave(os::now());
+        self.perform(output);
+    }
+
+    pub(super) fn begin_exit(&mut self, exiting: Exiting) {
+        self.exiting = Some(exiting);
+        let output = self.machine.prepare_exit(os::now());
+        self.perform(output);
+    }
 }
 
 /// A shutdown in progress.
@@ -61,5 +142,18 @@ impl Leaving {
         }
         let grace = if awaits_successor { SUCCESSOR_GRACE } else { SEND_GRACE };
         now >= self.until || self.ended.is_some_and(|at| now.since(at) >= grace)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_is_no_stop() {
+        let jobs = " 71 quorate-agent.service restart running\n\
+                    204 pgbouncer.service     stop    running\n\
+                    205 haproxy.service       stop    waiting";
+        assert_eq!(stopping_units(jobs), ["pgbouncer.service"]);
     }
 }

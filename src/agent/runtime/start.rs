@@ -54,6 +54,7 @@ pub(super) fn setup(config: &AgentConfig, record: &VoterRecord, max_pause: Span)
             .collect(),
         founder: config.node.role == Role::Primary,
         terms: Terms::for_duration(cluster.lease),
+        shortens_lease: cluster.shortens_lease,
         max_pause,
         synchronous_standbys: cluster.synchronous_standbys,
         protection: cluster.protection,

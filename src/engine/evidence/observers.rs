@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::topology::Cluster;
+use quorate_model::observation::NodeReport;
+use quorate_model::reason::NodeReason;
+use quorate_model::state::Verdict;
+use quorate_model::topology::{Cluster, Detection};
 use quorate_model::{NodeId, Span, Timestamp};
 
 use super::detector::Silence;
@@ -19,6 +22,44 @@ const WAL_STALE: Span = Span::millis(1_500);
 const OBSERVER_STALE: Span = Span::millis(1_500);
 
 impl crate::handlers::Evidence<'_> {
+    /// Why a node has failed although this plane has not waited long enough for its heartbeats; `None` if that is
+    /// not known. An owner's own detection settings are not cut short.
+    pub(crate) fn lost_host(&self, node: &NodeId) -> Option<NodeReason> {
+        let own = &self.nodes[node];
+        let age = own.age(self.now);
+        if age.is_some_and(|age| age <= PROBE_STALE)
+            || self.policy.detection != Detection::default()
+        {
+            return None;
+        }
+        let votes = votes(self.cluster, self.nodes, node, self.now);
+        let seeing = votes.iter().filter(|(_, sees)| *sees).count();
+        let is_quorum = |holds: &dyn Fn(&NodeReport) -> bool| {
+            let voters = self.fresh_reports().filter(|report| report.vote.votes);
+            voters.filter(|report| holds(report)).count() >= self.quorum()
+        };
+        let has_lost_it = |report: &NodeReport| {
+            votes.iter().any(|(observer, _)| *observer == report.member.node)
+                && report.peers.iter().any(|probe| probe.node == *node && probe.answered.is_some())
+        };
+        let is_lost = match own.report {
+            _ if is_quorum(&|report| finds_silent(report, node)) => true,
+            _ if seeing > 0 => false,
+            // This plane has just taken over, perhaps from one on that host.
+            None => self.primary().as_ref() == Some(node) && is_quorum(&has_lost_it),
+            // The voters stop probing once they have voted for a successor.
+            Some(_) => {
+                self.cluster.shortens_lease
+                    && matches!(
+                        (own.verdict, &own.why),
+                        (Verdict::Failed, NodeReason::Silent { .. })
+                    )
+                    && own.detector.silence(self.now) != Silence::Failed
+            }
+        };
+        is_lost.then_some(NodeReason::Silent { age, seeing, observers: votes.len() })
+    }
+
     /// The nodes that currently report that `node`'s host answers but no agent listens there.
     pub(crate) fn peers_finding_port_closed(&self, node: &NodeId) -> Vec<NodeId> {
         let reports = |evidence: &NodeEvidence| {
@@ -35,6 +76,13 @@ impl crate::handlers::Evidence<'_> {
             .map(|(n, _)| n.clone())
             .collect()
     }
+}
+
+/// Whether the reporting voter gets neither an answer nor WAL from the host of `node`, which holds its lease.
+fn finds_silent(report: &NodeReport, node: &NodeId) -> bool {
+    report.vote.is_holder_silent
+        && report.vote.holder.as_ref().is_some_and(|holder| holder.node == *node)
+        && report.resource.upstream_age.is_none_or(|age| age >= PROBE_STALE)
 }
 
 /// Whether each observer sees `node`. Observers without a fresh report or a first result are left out,
@@ -56,6 +104,10 @@ pub(crate) fn votes(
         let evidence = &nodes[&observer.node_id];
         let Some((report, age)) = evidence.report.as_ref().zip(evidence.age(now)) else { continue };
         if age > OBSERVER_STALE.max(Span(evidence.detector.interval().unwrap_or_default().0 * 3)) {
+            continue;
+        }
+        if finds_silent(report, node) {
+            votes.push((observer.node_id.clone(), false));
             continue;
         }
         let probe = report.peers.iter().find(|p| p.node == *node);

@@ -238,6 +238,11 @@ impl Assessor<'_> {
             };
             let (mut verdict, mut why) =
                 self.nodes[&node].conclude(now, started, is_primary && released, needed, votes);
+            if verdict != Verdict::Failed
+                && let Some(lost) = self.evidence().lost_host(&node)
+            {
+                (verdict, why) = (Verdict::Failed, lost);
+            }
             // On a frozen disk, killed processes do not exit, so their agent never releases the lease.
             // Nor does the agent of a paused server.
             let report = self.nodes[&node].report.as_ref();

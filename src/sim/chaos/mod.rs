@@ -27,6 +27,9 @@ pub(super) const STORM: Span = Span::secs(20);
 /// The repaired core must become writable within this time.
 pub(super) const RECOVERY_MAX: Span = Span::secs(90);
 
+/// From this seed on, a day has the default lease.
+pub(crate) const DEFAULT_LEASE_FROM: u64 = 20_000_000;
+
 /// The result of one random run.
 #[derive(Clone, Debug)]
 pub struct Day {
@@ -288,8 +291,13 @@ fn sync_count_faults(seed: u64, cluster: &Cluster) -> Vec<(Span, Fault)> {
 /// Runs the simulation for this seed.
 pub fn day(seed: u64, keep_facts: bool) -> Day {
     let mut random = Random::new(seed);
-    let shape = shape(&mut random);
-    play((seed, random), keep_facts, shape, vec![])
+    let (mut cluster, policy, conditions, mut words) = shape(&mut random);
+    if seed >= DEFAULT_LEASE_FROM {
+        cluster.lease = Span::secs(5);
+        cluster.shortens_lease = true;
+        words.push_str(", but the default lease");
+    }
+    play((seed, random), keep_facts, (cluster, policy, conditions, words), vec![])
 }
 
 /// The same day with `max_pause_s: 0`.

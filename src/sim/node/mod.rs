@@ -9,6 +9,7 @@ pub(super) mod adapter;
 pub(super) mod database;
 pub(super) mod guard;
 pub(super) mod host;
+mod host_probe;
 pub(super) mod replication;
 pub(super) mod sharing;
 mod upgrade;
@@ -282,6 +283,7 @@ impl World {
             agent.trouble = "the database does not respond".into();
         }
         let resource = agent.resource.clone();
+        agent.machine.note_plane_protocol(quorate_model::protection::PROTOCOL);
         let output = agent.machine.observed(now, resource);
         self.perform(host, output);
     }
@@ -596,6 +598,9 @@ impl World {
             }
             Effect::Guard(until) => self.arm(host, until),
             Effect::StandDown => self.stand_down(host),
+            Effect::ProbeHost { node, began, timeout } => {
+                self.probe_host(host, node, began, timeout)
+            }
             Effect::Report => {
                 if let Some(agent) = &mut self.hosts[host].agent {
                     agent.report_due = true;

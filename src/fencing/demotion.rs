@@ -175,7 +175,8 @@ impl Worker {
     }
 
     async fn fence(&mut self, target: &Target, begins: Timestamp, kill: Timestamp) {
-        let paused_by = os::now() + Span(target.lead.0 / 3);
+        let began = os::now();
+        let paused_by = began + Span(target.lead.0 / 3);
         if self.may_pause
             && target.max_pause > Span::ZERO
             && let Some(directory) = self.insist(target, Step::Pause, paused_by).await
@@ -184,7 +185,7 @@ impl Worker {
         }
         self.shared.pause_failed.notify_one();
         self.shared.due.clear(begins);
-        self.demote(target, kill, kill).await;
+        self.demote(target, kill, kill.max(began + target.lead)).await;
     }
 
     /// Keeps the clients paused until there is a new deadline, or else demotes the server.

@@ -15,6 +15,10 @@ use crate::deadline::Deadline;
 
 /// How often the deadline is read during a pause.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A watcher that notices a deadline later than this has just started, or its host has stood still.
+const LATE: Span = Span::millis(100);
+/// Its demoter was no earlier, and gets this long before Redis is killed.
+const CONFIRMS_WITHIN: Span = Span::millis(500);
 
 /// Which server is paused, and for how long at most. The agent sends it to the guard as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +74,8 @@ fn ride_out<T: Clone, W: Watcher>(
     watcher: &W,
 ) -> Result<(), String> {
     let mut has_paused = false;
+    let mut unfenced_redis = pausing.redis;
+    let noticed = os::now();
     loop {
         let Some((until, _)) = deadline.armed() else {
             // The agent has given up the lease, so this server must not run again.
@@ -82,16 +88,8 @@ fn ride_out<T: Clone, W: Watcher>(
             watcher.resume();
             return Ok(());
         }
-        if os::now() >= until + pausing.limit {
+        if os::now() >= until + pausing.limit && unfenced_redis.is_none() {
             return Err(format!("the lease was not regained within {}", pausing.limit));
-        }
-        if !has_paused
-            && let Some(redis) = pausing.redis.filter(|redis| watcher.spared(until) != Some(*redis))
-        {
-            if pausing.server.is_none() {
-                return Err("Redis has not confirmed that it takes no writes".into());
-            }
-            os::kill_all_in(&Folders::from([redis]), None, os::now());
         }
         // Someone else may have sent SIGCONT.
         if let Some(server) = pausing.server
@@ -101,6 +99,14 @@ fn ride_out<T: Clone, W: Watcher>(
             if !std::mem::replace(&mut has_paused, true) {
                 warn(format!("the lease was not renewed: {} paused the server", W::NAME));
             }
+        }
+        unfenced_redis.take_if(|redis| watcher.spared(until) == Some(*redis));
+        let is_due = noticed.since(until) <= LATE || os::now().since(noticed) >= CONFIRMS_WITHIN;
+        if is_due && let Some(redis) = unfenced_redis.take() {
+            if pausing.server.is_none() {
+                return Err("Redis has not confirmed that it takes no writes".into());
+            }
+            os::kill_all_in(&Folders::from([redis]), None, os::now());
         }
         std::thread::sleep(POLL_INTERVAL);
     }

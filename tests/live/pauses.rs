@@ -79,11 +79,12 @@ impl Served {
         assert!(self.server.still_runs() && !self.session.is_finished());
         assert_eq!(self.cluster.count("node-1", "carts"), 1000);
     }
+}
 
-    fn replace_guard(&mut self) {
-        let state = self.cluster.node("node-1").join("state");
-        let guards = || quorate_fencing::guard::guards_of(&state);
-        let old = guards()[0];
+impl Cluster {
+    pub(crate) fn replace_guard(&self, node: &str) {
+        let state = self.node(node).join("state");
+        let old = quorate_fencing::guard::guards_of(&state)[0];
         os::signal(old, Signal::KILL);
         comes_true("a new guard", 30, || {
             let asked = quorate_fencing::guard::Guard::adopt(&state);
@@ -104,7 +105,7 @@ fn a_primary_rides_out_a_partition_and_the_deaths_of_its_guard_and_agent() {
         view.state == ClusterState::Critical && reports.any(|report| report.vote.is_paused)
     });
     println!("{}", served.cluster.quorate(&["status", "--output", "table"]).1);
-    served.replace_guard();
+    served.cluster.replace_guard("node-1");
     // The agent is the server's parent, whose exit must not wake it.
     served.cluster.lab().kill("node-1", What::Agent).unwrap();
     served.is_paused();
@@ -115,7 +116,7 @@ fn a_primary_rides_out_a_partition_and_the_deaths_of_its_guard_and_agent() {
         let mut reports = view.nodes.iter().filter_map(|node| node.report.as_ref());
         reports.any(|report| report.pids.agent == agent && report.pids.guard.is_some())
     });
-    served.replace_guard();
+    served.cluster.replace_guard("node-1");
     assert!(served.count() <= most, "a paused server acknowledged a commit");
     for node in ["node-2", "node-3"] {
         served.cluster.lab().heal(node).unwrap();

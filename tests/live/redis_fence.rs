@@ -108,12 +108,29 @@ fn writes_wait_through_a_lapse_and_the_same_connection_goes_on() {
             client.read_exact(&mut reply).is_err()
         });
         assert_eq!(filled.keys(&filled.primary), KEYS, "reads go on");
+        // Both successors find a deadline that has passed.
+        filled.cluster.replace_guard(&filled.primary);
+        filled.cluster.lab().kill(&filled.primary, What::Agent).unwrap();
+        filled.cluster.lab().start_agent(&filled.primary).unwrap();
         filled.replicas.iter().for_each(|node| filled.cluster.lab().heal(node).unwrap());
         client.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
         client.read_exact(&mut reply).unwrap();
         assert_eq!(&reply, b"+OK\r\n", "{engine:?}");
         assert_eq!(filled.cluster.steady().epoch, epoch);
     }
+}
+
+#[test]
+fn the_last_copy_outlives_a_pause_of_its_host() {
+    let mut filled = Filled::start(Engine::Redis, 2_000);
+    filled.lose_replicas();
+    let state = filled.cluster.dir(&filled.primary).join("state");
+    let (_, armed) = quorate_fencing::guard::Guard::adopt(&state).unwrap();
+    filled.cluster.lab().freeze(&filled.primary, What::Host, true).unwrap();
+    let late = armed.unwrap().until + quorate_model::Span::secs(1);
+    comes_true("the deadline to pass", 30, || os::now() > late);
+    filled.cluster.lab().freeze(&filled.primary, What::Host, false).unwrap();
+    filled.is_demoted();
 }
 
 #[test]

@@ -59,12 +59,27 @@ pub enum NotConnected {
     Silent,
 }
 
+/// What becomes of data that is still unacknowledged when a connection is closed, or its process dies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unsent {
+    Delivered,
+    Discarded,
+}
+
+fn with_pings(endpoint: Endpoint, ping_after: Duration) -> Endpoint {
+    endpoint
+        .http2_keep_alive_interval(ping_after)
+        .keep_alive_timeout(Duration::from_secs(2))
+        .keep_alive_while_idle(true)
+}
+
 /// A channel to the server `name` at `address` (`host:port`). It connects on first use and
 /// reconnects after a failure, each time with the current credentials.
 fn lazy_channel(
     address: &str,
     name: &str,
     credentials: &Credentials,
+    unsent: Unsent,
     minded: impl FnOnce(Endpoint) -> Endpoint,
 ) -> Result<Channel, Refused> {
     let bad = |why: String| Refused {
@@ -101,6 +116,9 @@ fn lazy_channel(
                 .map_err(|_| NotConnected::Failed("the connection timed out".into()))?
                 .map_err(refused)?;
             tcp.set_nodelay(true).map_err(refused)?;
+            if unsent == Unsent::Discarded {
+                tcp.set_zero_linger().map_err(refused)?;
+            }
             let config = Arc::clone(&credentials.current().await.client);
             let hello = TlsConnector::from(config).connect(server.clone(), tcp);
             let tls = tokio::time::timeout(HELLO_TIMEOUT, hello)
@@ -172,16 +190,28 @@ impl Client {
         credentials: &Credentials,
         ping_after: Duration,
     ) -> Result<Self, Refused> {
-        Self::connect(address, name, credentials, |endpoint| {
-            endpoint
-                .http2_keep_alive_interval(ping_after)
-                .keep_alive_timeout(Duration::from_secs(2))
-                .keep_alive_while_idle(true)
+        Self::connect(address, name, credentials, Unsent::Delivered, |it| {
+            with_pings(it, ping_after)
+        })
+    }
+    /// Like `with`, for an agent's messages to its peer. After a partition, the kernel would still deliver the
+    /// renewals of an agent that has since been restarted, and the voters would take that for a second agent.
+    ///
+    /// # Errors
+    /// [`Refused`] when the address cannot be used.
+    pub fn for_peer(
+        address: &str,
+        name: &str,
+        credentials: &Credentials,
+        ping_after: Duration,
+    ) -> Result<Self, Refused> {
+        Self::connect(address, name, credentials, Unsent::Discarded, |it| {
+            with_pings(it, ping_after)
         })
     }
     /// A client for receiving files. Its caller notices a silent server.
     pub fn bulk(address: &str, name: &str, credentials: &Credentials) -> Result<Self, Refused> {
-        Self::connect(address, name, credentials, |endpoint| {
+        Self::connect(address, name, credentials, Unsent::Delivered, |endpoint| {
             endpoint
                 .initial_stream_window_size(BULK_WINDOW)
                 .initial_connection_window_size(BULK_WINDOW)
@@ -192,9 +222,11 @@ impl Client {
         addresses: &str,
         name: &str,
         credentials: &Credentials,
+        unsent: Unsent,
         tune: impl Fn(Endpoint) -> Endpoint,
     ) -> Result<Self, Refused> {
-        let server = |at: &str| Ok((at.to_owned(), lazy_channel(at, name, credentials, &tune)?));
+        let server =
+            |at: &str| Ok((at.to_owned(), lazy_channel(at, name, credentials, unsent, &tune)?));
         let servers = addresses.split(',').map(str::trim).map(server).collect::<Result<_, _>>()?;
         Ok(Self { who: server_label(name), servers, current: Arc::default(), cluster: None })
     }
@@ -216,7 +248,7 @@ impl Client {
     /// # Errors
     /// [`Refused`] when the address or the certificates cannot be used.
     pub fn watcher(address: &str, name: &str, files: &TlsFiles) -> Result<Self, Refused> {
-        Self::connect(address, name, &read(files, address, name)?, |endpoint| endpoint)
+        Self::connect(address, name, &read(files, address, name)?, Unsent::Delivered, |it| it)
     }
     /// A user's client of their plane.
     ///

@@ -95,7 +95,8 @@ impl Peers {
         let mut all = BTreeMap::new();
         let lease = config.cluster.lease;
         for (node, route) in &config.routes {
-            let client = Client::with(&route.agent, node.as_str(), credentials, ping_after(lease))?;
+            let client =
+                Client::for_peer(&route.agent, node.as_str(), credentials, ping_after(lease))?;
             let (sender, receiver) = mpsc::channel(WAITING_MAX);
             let shut: Arc<AtomicBool> = Arc::default();
             let way = PeerLink { node: node.clone(), client, closed: shut.clone() };

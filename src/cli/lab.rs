@@ -269,7 +269,7 @@ struct Up {
     /// With --async: fail over automatically within this estimated lag, such as 5s.
     #[arg(long, value_name = "DURATION", requires = "asynchronous", value_parser = quorate_model::time::parse_duration)]
     accept_loss: Option<std::time::Duration>,
-    /// Duration of the primary's lease.
+    /// Duration of the primary's lease; 0s for the default of `cluster.yaml`.
     #[arg(long, default_value = "2s", value_parser = quorate_model::time::parse_duration)]
     lease: Duration,
     /// Wait for an operator before a failover.

@@ -26,7 +26,7 @@ pub struct Options {
     pub synchronous_standbys: usize,
     /// The number of regions, assigned to nodes round-robin. A single region is named `local`.
     pub regions: usize,
-    /// Lease in milliseconds.
+    /// Lease in milliseconds; 0 for the default of `cluster.yaml`.
     pub lease_ms: u64,
     /// The policy's failover strategy.
     pub strategy: Strategy,
@@ -319,12 +319,15 @@ fn add_topology(
     let regions = Vec::from_iter(regions);
     let database = options.engine.database();
     let waited_for = if database == DatabaseKind::Redis { 0 } else { options.synchronous_standbys };
+    let lease = match options.lease_ms {
+        0 => String::new(),
+        set => format!("lease_ms: {set}\n"),
+    };
     let mut cluster = format!(
         "# made by the lab\ncluster_id: {id}\nname: {name}\nenvironment: LAB\nregions: \
-            [{}]\nsynchronous_standbys: {}\nlease_ms: {}\nnodes:\n",
+            [{}]\nsynchronous_standbys: {}\n{lease}nodes:\n",
         regions.join(", "),
         waited_for.min(nodes.len().saturating_sub(1)),
-        options.lease_ms
     );
     for (i, node) in nodes.iter().enumerate() {
         let role = match i {

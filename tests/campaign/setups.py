@@ -29,6 +29,11 @@ EVENTS = ["switchover", "host_loss", "reboot", "setting", "rebuild", "restore_to
 ADDRESS_EVENTS = ["drain_holder", "thaw_holder", "stop_agent", "lose_sudo", "listen_on_loopback", "remove_address"]
 YEAR = {"is_year": True, "has_approvals": True, "steps": [Step(0, event) for event in EVENTS]}
 
+HICCUPS = {"has_default_timers": True, "steps": [
+    Step(0.5, "cut"), Step(3, "cut"), Step(20, "cut"), Step(2, "apart"), Step(7, "apart"), Step(20, "apart"),
+    Step(7, "apart", part="agent"), Step(7, "apart", part="guard"), Step(12, "cut", part="guard"),
+    Step(0.5, "pause_host"), Step(3, "pause_host"), Step(20, "pause_host")]}
+
 SETUPS = {
     "pgbouncer": Setup(databases(3, "postgres pgbouncer") | {"c1": "plane etcd", "c2": "plane etcd", "c3": "etcd"}),
     "regions": Setup(
@@ -58,6 +63,12 @@ SETUPS = {
     "pooler-address": replace(THREE_DATABASES, has_pooler_ip=True, steps=[Step(0, event) for event in ADDRESS_EVENTS]),
     "year": replace(THREE_DATABASES, **YEAR),
     "year-witness": replace(production(["db1", "db2"], ["w1"], keys={"synchronous_fallback": "alone", "logical_slots": "required"}), **YEAR),
+    "hiccups": Setup(databases(3, "postgres plane etcd"), has_own_etcd=True, **HICCUPS),
+    "hiccups-asynchronous": Setup(
+        databases(3, "postgres") | {"c1": "plane"},
+        keys={"synchronous_standbys": 0, "accept_estimated_loss": {"max_lag": "5s"}}, **HICCUPS),
+    "hiccups-redis": Setup(databases(3, "redis-server") | {"c1": "plane"}, keys={"engine": "redis"}, **HICCUPS),
+    "hiccups-both": Setup(databases(3, "postgres redis-server") | {"c1": "plane"}, keys={"engine": "postgres+redis"}, **HICCUPS),
     "starved": Setup(databases(3, "postgres") | {"c1": "plane"}, keys={"lease_ms": 1000}, steps=[Step(0, "starve")]),
 }
 

@@ -87,7 +87,9 @@ impl Exiting {
 
 impl Agent {
     pub(super) fn terminate(&mut self, cause: Cause) {
-        let is_primary = !matches!(self.machine.tenure(), LeaseState::None);
+        // A release that was interrupted may have left this agent frozen.
+        let is_released = self.config.state_dir.join(quorate_config::agent::RELEASED).exists();
+        let is_primary = !matches!(self.machine.tenure(), LeaseState::None) && !is_released;
         let why = match cause {
             Cause::Shutdown => "the host is shutting down",
             // Without its agent, the server would be paused and then killed.

@@ -124,7 +124,7 @@ pub(super) struct File {
     #[serde(default)]
     routes: BTreeMap<String, Route>,
     /// The interval between the agent's heartbeats, in milliseconds. The value is clamped to
-    /// between 10 and 60000. Default: derived from `lease_ms`, between 100 and 500 (500 for a 5 s
+    /// between 10 and 60000. Default: derived from `lease_ms`, between 100 and 500 (500 for the default
     /// lease).
     heartbeat_ms: Option<Millis>,
     /// How long the server stays [paused](../internals/protocol.md#pausing-the-server) after the primary's lease has

@@ -65,8 +65,8 @@ pub(super) struct File {
     #[serde(default)]
     detection: Option<Spanned<DetectionEntry>>,
     /// How long a former primary waits for a successor before it resumes as primary, in seconds. It
-    /// applies after an unfinished switchover and, unless `strategy` is `manual`, after a crash.
-    /// Default: 10.
+    /// applies after an unfinished switchover and, unless `strategy` is `manual`, after a crash. The wait ends early if
+    /// the plane finds the failover blocked, and resuming loses nothing. Default: 10.
     #[serde(default = "ten")]
     reclaim_after_s: Seconds,
     /// How long a plan waits for an operator before it expires, in seconds. If an approval workflow

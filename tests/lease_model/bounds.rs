@@ -47,6 +47,8 @@ pub enum Mutant {
     BumpsPastWinner,
     /// One of a paused server's processes keeps running.
     ChildEscapes,
+    /// The primary counts a short grant as a full one.
+    CountsFullLease,
 }
 
 /// The initial cluster, and how often each event may happen.
@@ -69,6 +71,8 @@ pub struct Bounds {
     pub confirming: usize,
     /// A server whose lease lapses is paused instead of killed. A release stands for the kill at the pause's limit.
     pub rides_out: bool,
+    /// The last renewal asks for half the lease.
+    pub shortens: bool,
     /// The first tick and the last. The first grants end at tick 2.
     pub start: u64,
     pub time: u64,
@@ -113,6 +117,7 @@ pub const QUIET: Bounds = Bounds {
     resumed: false,
     confirming: 0,
     rides_out: false,
+    shortens: false,
     start: 0,
     time: 3,
     claims: 1,

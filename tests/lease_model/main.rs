@@ -142,6 +142,20 @@ fn a_paused_primary_meets_a_winner_or_late_grants() {
     holds(Bounds { agent_crashes: 1, ..LAPSED });
 }
 
+const SHORTENED: Bounds = Bounds { shortens: true, time: 3, renewals: 2, ..LAPSED };
+
+#[test]
+fn a_short_renewal_follows_or_overtakes_a_full_one() {
+    holds(SHORTENED);
+    holds(Bounds { crashes: 1, renewals: 1, ..SHORTENED });
+}
+
+#[test]
+fn mutant_counts_a_short_grant_as_full_is_caught() {
+    let bounds = Bounds { mutant: Mutant::CountsFullLease, renewals: 1, claims: 1, ..SHORTENED };
+    fails(bounds, ONE_WRITER);
+}
+
 #[test]
 fn mutant_resumes_without_a_lease_is_caught() {
     fails(Bounds { mutant: Mutant::ResumesWithoutLease, ..LAPSED }, ONE_WRITER);

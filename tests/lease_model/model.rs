@@ -387,7 +387,8 @@ impl Model for Bounds {
             }
             Action::Renew(n) => {
                 world.left[1] -= 1;
-                world.renew(n);
+                let is_short = self.shortens && world.left[1] == 0;
+                world.renew(n, if is_short { quorate_model::Span(1) } else { TERMS.duration });
             }
             Action::Deliver(message, keep) => {
                 if keep {
@@ -508,7 +509,7 @@ impl Model for Bounds {
                 } else {
                     node.holder.as_mut()?.begin_stage(vec![old, target.clone()]);
                     node.target = Some(target);
-                    world.renew(n);
+                    world.renew(n, TERMS.duration);
                 }
             }
             Action::UseSync(n) => {
@@ -519,7 +520,7 @@ impl Model for Bounds {
                 let node = &mut world.nodes[n];
                 let target = node.target.take()?;
                 node.holder.as_mut()?.begin_stage(vec![target]);
-                world.renew(n);
+                world.renew(n, TERMS.duration);
                 world.resynced = true;
             }
         }

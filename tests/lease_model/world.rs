@@ -436,6 +436,8 @@ impl World {
                 if let Some(holder) = &mut node.holder {
                     if bounds.mutant == Mutant::CountsFromAnswer {
                         holder.granted(&ack.voter, now);
+                    } else if bounds.mutant == Mutant::CountsFullLease {
+                        holder.ack(&Ack { duration: TERMS.duration, ..ack });
                     } else {
                         holder.ack(&ack);
                     }
@@ -482,11 +484,12 @@ impl World {
 
     /// The primary asks every voter, its own first, to renew the lease. The request carries the
     /// stage of its synchronous sets.
-    pub fn renew(&mut self, n: usize) {
+    pub fn renew(&mut self, n: usize, duration: Span) {
         let now = Timestamp(self.time);
         let node = &mut self.nodes[n];
         let Some(holder) = &mut node.holder else { return };
         let renew = holder.renew(now, Some(TimelineHistory::default()), None, 0);
+        let renew = Renew { duration, ..renew };
         let own = node.voter.as_mut().unwrap().renew(now, &renew);
         if let Some(record) = own.persist {
             node.durable = record;

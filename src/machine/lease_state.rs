@@ -520,6 +520,7 @@ impl Machine {
                 stopping.get_or_insert((Digest::new(""), now + PLANNED_STOP_MAX));
             }
             machine.attempt = None;
+            machine.is_leaving = true;
             machine.set_goal(Goal::Stopped(Manner::Graceful), output);
         })
     }

@@ -347,6 +347,8 @@ pub struct Machine {
     found_at: Timestamp,
     founding: Founding,
     found_reclaim: Option<Timestamp>,
+    /// The agent is shutting down with its server.
+    is_leaving: bool,
     /// When a stopped former primary that has no upstream starts as a detached standby.
     idle_at: Option<Timestamp>,
     /// Newer shares that peers report having stored.
@@ -461,6 +463,7 @@ impl Machine {
             found_at: now,
             founding: Founding::Permitted,
             found_reclaim: None,
+            is_leaving: false,
             idle_at: None,
             kept_elsewhere: BTreeMap::new(),
             membership_change: None,

@@ -38,6 +38,10 @@ impl Machine {
                 self.cut(output);
             }
         }
+        if self.is_leaving {
+            // A claim that is never released would hide that this node has stopped cleanly.
+            self.found_reclaim = None;
+        }
         let Some(at) = self.found_reclaim else { return };
         let record = self.voter.record();
         let another = record.is_won() && record.holder.as_ref() != Some(&self.setup.me);

@@ -109,6 +109,20 @@ fn an_agent_gets_the_full_lease_before_it_exits() {
     assert_eq!(machine.holding_facts(machine.now).unwrap().left.as_millis(), 4_999);
 }
 
+#[test]
+fn an_agent_that_shuts_down_claims_no_epoch_that_it_could_not_release() {
+    for leaves in [false, true] {
+        let mut machine = primary(by_default("n1"));
+        if leaves {
+            drop(machine.leave(at(10)));
+        }
+        drop(machine.observed(at(20), super::tests::stopped(&machine)));
+        let resume = quorate_model::command::Instruction::ResumeNow;
+        machine.receive_instruction(at(2_020), resume, Ok(())).1.unwrap();
+        assert_eq!(machine.attempt.is_none(), leaves);
+    }
+}
+
 /// n2 has granted a short lease at 10 s. Returns how long after that it first supports n3. `probe` says, for the
 /// number of a probe, whether n1's host answers it and whether n3 replies meanwhile.
 fn supports_a_candidate_after(probe: impl Fn(u32) -> (bool, bool)) -> u64 {

@@ -26,8 +26,10 @@ const STEP: Span = Span::millis(100);
 pub struct Stakes {
     /// An unlogged table has rows, or a standby lacks a replication slot.
     pub has_uncopied_data: bool,
-    /// The policy lets a failover lose commits, or Redis's writes.
-    pub is_loss_accepted: bool,
+    /// The policy lets a failover lose commits.
+    pub may_lose_commits: bool,
+    /// The policy lets a failover lose Redis's writes.
+    pub may_lose_keys: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -87,21 +89,20 @@ impl Machine {
         Terms::for_duration(Span(duration).min(full.duration))
     }
 
-    /// The lease for what a failover would lose now; `None` if no one has accepted that loss.
+    /// The lease for what a failover would lose now; `None` unless the owner has accepted each database's loss.
     fn shortest_lease(&self, holder: &Holder) -> Option<Span> {
-        let Stakes { has_uncopied_data, is_loss_accepted } = self.short_lease.stakes;
+        let Stakes { has_uncopied_data, may_lose_commits, may_lose_keys } = self.short_lease.stakes;
         let database = self.setup.database;
         let warning = holder.durability_warning();
-        let is_lossless = database.durable_writes
-            && !database.has_companion
-            && holder.sync().sets.iter().all(|set| set.k > 0)
-            && warning.why.is_none()
-            && warning.excluded.is_empty()
-            && !has_uncopied_data;
-        if is_lossless {
-            return Some(LOSSLESS);
-        }
-        (is_loss_accepted || self.lag_limits().is_some()).then_some(LOSSY)
+        let loses_keys = !database.durable_writes || database.has_companion;
+        let loses_commits = database.durable_writes
+            && (holder.sync().sets.iter().any(|set| set.k == 0)
+                || warning.why.is_some()
+                || !warning.excluded.is_empty());
+        let is_accepted = !has_uncopied_data
+            && (!loses_keys || may_lose_keys)
+            && (!loses_commits || may_lose_commits || self.lag_limits().is_some());
+        is_accepted.then_some(if loses_keys || loses_commits { LOSSY } else { LOSSLESS })
     }
 
     fn may_shorten(&self, holder: &Holder) -> bool {

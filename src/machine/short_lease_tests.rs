@@ -54,15 +54,17 @@ fn lease_ms(setup: Setup, change: impl FnOnce(&mut Machine)) -> u64 {
 #[test]
 fn the_lease_is_short_only_while_a_failover_loses_nothing_or_the_loss_is_accepted() {
     assert_eq!(lease_ms(by_default("n1"), |_| ()), 1_500);
-    for (is_loss_accepted, expected) in [(false, 5_000), (true, 3_200)] {
-        let stakes = Stakes { has_uncopied_data: false, is_loss_accepted };
-        let uncopied =
-            |it: &mut Machine| it.note_stakes(Stakes { has_uncopied_data: true, ..stakes });
-        assert_eq!(lease_ms(by_default("n1"), uncopied), expected);
+    let accepted = Stakes { has_uncopied_data: false, may_lose_commits: true, may_lose_keys: true };
+    let uncopied = Stakes { has_uncopied_data: true, ..accepted };
+    assert_eq!(lease_ms(by_default("n1"), |it| it.note_stakes(uncopied)), 5_000);
+    for (is_accepted, expected) in [(false, 5_000), (true, 3_200)] {
+        // The other database's opt-in does not count.
         for kind in [DatabaseKind::Redis, DatabaseKind::PostgresRedis] {
             let setup = Setup { database: kind.capabilities(), ..by_default("n1") };
+            let stakes = Stakes { may_lose_keys: is_accepted, ..accepted };
             assert_eq!(lease_ms(setup, |it| it.note_stakes(stakes)), expected, "{kind:?}");
         }
+        let stakes = Stakes { may_lose_commits: is_accepted, ..accepted };
         let warning = Some(Suspicion { why: "synchronous_commit is off".into(), own_log: false });
         for (durability_warning, excluded) in [(warning, vec![]), (None, vec!["role etl".into()])] {
             let mut machine = primary(by_default("n1"));

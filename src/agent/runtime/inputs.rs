@@ -193,12 +193,11 @@ impl Agent {
             own.unlogged.is_some() && policy.unlogged_tables != UnloggedPolicy::Disposable
                 || standbys.any(lacks_slot)
         });
-        let is_loss_accepted = if cluster.engine.has_redis() {
-            policy.redis.accept_unknown_loss
-        } else {
-            policy.max_loss_bytes > 0
-        };
-        Stakes { has_uncopied_data, is_loss_accepted }
+        Stakes {
+            has_uncopied_data,
+            may_lose_commits: policy.max_loss_bytes > 0,
+            may_lose_keys: policy.redis.accept_unknown_loss,
+        }
     }
 
     pub(super) fn answered(&mut self, answered: Answered) {

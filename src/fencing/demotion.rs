@@ -15,6 +15,7 @@ use quorate_os as os;
 use quorate_os::FolderId;
 use quorate_wire::redis::{Connection, Error, Info, Login};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use crate::deadline::Deadline;
 
@@ -51,7 +52,7 @@ struct Shared {
     confirmed: Mutex<Option<Confirmed>>,
     /// Set in the agent, which leaves the end of a pause to the guard.
     ask_to_resume: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    pause_failed: tokio::sync::Notify,
+    shut_out: tokio::sync::Notify,
 }
 
 /// A server has confirmed that it takes no writes.
@@ -82,11 +83,11 @@ impl Demoter {
             due: Deadline::new()?,
             confirmed: Mutex::default(),
             ask_to_resume: OnceLock::new(),
-            pause_failed: tokio::sync::Notify::new(),
+            shut_out: tokio::sync::Notify::new(),
         });
         let demoter = Self(Arc::clone(&shared));
         os::on_own_thread("demoter", move || async move {
-            let mut worker = Worker { shared, server: None, may_pause: true };
+            let mut worker = Worker { shared, server: None, may_pause: true, is_full: false };
             loop {
                 worker.serve_next().await;
             }
@@ -107,9 +108,9 @@ impl Demoter {
         }
     }
 
-    /// Resolves when the clients could not be paused. The agent may have a connection left to demote the server.
-    pub async fn pause_failed(&self) {
-        self.0.pause_failed.notified().await;
+    /// Resolves when the clients could not be paused because of `maxclients`. The agent may have a connection left to demote the server.
+    pub async fn shut_out(&self) {
+        self.0.shut_out.notified().await;
     }
 
     /// Takes effect with the next call of `arm`.
@@ -152,6 +153,8 @@ struct Worker {
     server: Option<Connection>,
     /// False after an `UNPAUSE` without a reply, which could still undo a later pause.
     may_pause: bool,
+    /// The last connection was refused because of `maxclients`.
+    is_full: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -176,16 +179,23 @@ impl Worker {
 
     async fn fence(&mut self, target: &Target, begins: Timestamp, kill: Timestamp) {
         let began = os::now();
-        let paused_by = began + Span(target.lead.0 / 3);
-        if self.may_pause
+        let by = kill.max(began + target.lead);
+        // A slow server is waited for, but one that refuses must leave time for the demotion.
+        while self.may_pause
             && target.max_pause > Span::ZERO
-            && let Some(directory) = self.insist(target, Step::Pause, paused_by).await
+            && os::now().since(began) < Span(target.lead.0 / 3)
         {
-            return self.ride_out(target, directory, kill).await;
+            let attempt = timeout(os::now().until(by).std(), self.attempt(target, Step::Pause));
+            if let Ok(Some(directory)) = attempt.await {
+                return self.ride_out(target, directory, kill).await;
+            }
+            tokio::time::sleep(RETRY).await;
         }
-        self.shared.pause_failed.notify_one();
+        if std::mem::take(&mut self.is_full) {
+            self.shared.shut_out.notify_one();
+        }
         self.shared.due.clear(begins);
-        self.demote(target, kill, kill.max(began + target.lead)).await;
+        self.demote(target, kill, by).await;
     }
 
     /// Keeps the clients paused until there is a new deadline, or else demotes the server.
@@ -246,7 +256,7 @@ impl Worker {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        tokio::time::timeout(os::now().until(by).std(), attempts).await.ok()
+        timeout(os::now().until(by).std(), attempts).await.ok()
     }
 
     async fn attempt(&mut self, target: &Target, step: Step) -> Option<FolderId> {
@@ -255,7 +265,9 @@ impl Worker {
             None => {
                 let password = target.password.clone().map(Into::into);
                 let login = Login { user: target.user.clone(), password, tls: None };
-                Connection::unix(&target.socket, &login).await.ok()?
+                let opened = Connection::unix(&target.socket, &login).await;
+                self.is_full = opened.as_ref().is_err_and(Error::is_at_maxclients);
+                opened.ok()?
             }
         };
         let info = match step {

@@ -89,10 +89,10 @@ impl Fence {
         Ok(fence)
     }
 
-    /// Resolves when Redis could not be paused.
-    pub async fn pause_failed(&self) {
+    /// Resolves when Redis could not be paused because it accepts no connection.
+    pub async fn shut_out(&self) {
         match &self.demoter {
-            Some(demoter) => demoter.pause_failed().await,
+            Some(demoter) => demoter.shut_out().await,
             None => std::future::pending().await,
         }
     }

@@ -232,7 +232,7 @@ impl Driver {
         self.client_writes.note_own(result.is_ok());
         match &result {
             Ok(()) => self.setup.writes.complete(os::now()),
-            Err(error) if is_full(error) => self.setup.writes.skip(),
+            Err(error) if error.is_at_maxclients() => self.setup.writes.skip(),
             Err(Error::Refused(error)) => self.setup.writes.refuse(error.clone()),
             Err(Error::Unreachable(_)) => {}
         }
@@ -241,7 +241,7 @@ impl Driver {
         let error = match &result {
             Ok(()) => None,
             // Only the second connection is refused, which `poll` reports.
-            Err(error) if is_full(error) => None,
+            Err(error) if error.is_at_maxclients() => None,
             // Clients have logins of their own.
             Err(Error::Refused(error)) if is_of_redis_login(error) => None,
             Err(Error::Refused(error)) => Some(error.clone()),
@@ -261,10 +261,6 @@ impl Driver {
     }
 }
 
-fn is_full(error: &Error) -> bool {
-    matches!(error, Error::Refused(text) if text.contains("max number of clients"))
-}
-
 pub(super) fn explain(error: &Error) -> Message {
     if matches!(error, Error::Refused(error) if is_of_redis_login(error)) {
         return message!("Redis refuses the agent: {error}").hint(
@@ -280,7 +276,7 @@ pub(super) fn explain(error: &Error) -> Message {
         );
     }
     match error {
-        _ if is_full(error) => at_maxclients(message!("{error}")),
+        _ if error.is_at_maxclients() => at_maxclients(message!("{error}")),
         Error::Refused(_) => message!("Redis refuses the agent: {error}"),
         Error::Unreachable(_) => message!("Redis does not answer").because(error.to_string()),
     }

@@ -62,6 +62,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the server accepts no further connection.
+    pub fn is_at_maxclients(&self) -> bool {
+        matches!(self, Self::Refused(text) if text.contains("max number of clients"))
+    }
+
     /// Whether the server replied with this error code.
     pub fn is(&self, code: &str) -> bool {
         matches!(self, Self::Refused(text) if text.split(' ').next() == Some(code))
@@ -159,9 +164,7 @@ impl Connection {
             match opened.call::<()>(&["PING"]).await {
                 Err(error @ Error::Unreachable(_)) => Err(error),
                 // The server closes such a connection.
-                Err(Error::Refused(why)) if why.contains("max number of clients") => {
-                    Err(Error::Refused(why))
-                }
+                Err(error) if error.is_at_maxclients() => Err(error),
                 _ => Ok(opened),
             }
         };

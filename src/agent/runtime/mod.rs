@@ -62,7 +62,7 @@ use quorate_machine::{Effect, Found, Founding, Goal, LeaseState, Machine, Manner
 use quorate_messages::{PeerMessage, PeerReply};
 use quorate_model::command::{Command, CommandReply};
 use quorate_model::message::Message;
-use quorate_model::observation::{Checkpoint, NodeReport, ResourceFacts, ResourceState};
+use quorate_model::observation::{Checkpoint, NodeReport, ResourceFacts};
 use quorate_model::restore::RestoreStage;
 use quorate_model::{DataMark, NodeId, Span, Timestamp};
 use quorate_os as os;
@@ -537,13 +537,9 @@ async fn serve(
             Ok(()) = agent.reloaded.changed() => agent.adopt_configuration(),
             Some(request) = requests.recv() => agent.request(request),
             Some(kept) = kept(&mut agent.guard_supervisor) => agent.kept(&kept),
-            () = pause_failed(agent.fence.as_ref()) => {
-                // PostgreSQL is paused even if the Redis beside it is down.
-                let is_down = |redis: &ResourceFacts| matches!(redis.state, ResourceState::Stopped(_));
-                if !agent.facts.redis().is_some_and(is_down) {
-                    let output = agent.machine.pause_failed(os::now());
-                    agent.perform(output);
-                }
+            () = shut_out(agent.fence.as_ref()) => {
+                let output = agent.machine.pause_failed(os::now());
+                agent.perform(output);
             }
             seen = agent.adapter.seen.recv() => match seen {
                 Some(seen) => agent.seen(seen),
@@ -600,9 +596,9 @@ async fn shutdown_answer(asked: &mut Option<CauseCheck>) -> shutdown::Cause {
     }
 }
 
-async fn pause_failed(fence: Option<&Fence>) {
+async fn shut_out(fence: Option<&Fence>) {
     match fence {
-        Some(fence) => fence.pause_failed().await,
+        Some(fence) => fence.shut_out().await,
         None => std::future::pending().await,
     }
 }

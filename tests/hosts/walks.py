@@ -131,12 +131,34 @@ def _break_hosts(site, writers):
             _gap(f"{fault} of {host.name}, {way}", writer, limit)
         if fault != "reboot":
             host.boot()
-    site.healthy().run("systemctl stop quorate-agent")
-    until("the guard's log line", lambda: "the guard killed" in db2.attempt("journalctl -b -p err -u quorate-agent")[1])
-    db2.run("systemctl start quorate-agent")
-    site.healthy()
+    _stop_agents(site, writers)
     assert "CRITICAL" in "".join(site.follow("operate/hosts.md", "Logs"))
     assert not re.search(r"^\d{4}-| INFO |Some\(", db3.run("journalctl -o cat -t quorate"), re.M)
+
+
+def _stop_agents(site, writers):
+    print("  Restarts and stops of the primary's agent", flush=True)
+    primary = site.healthy()
+    postmaster = f"head -1 {site.data}/postmaster.pid"
+    server = primary.run(postmaster).strip()
+    writers[0].longest_gap()
+    primary.run("systemctl restart quorate-agent")
+    assert site.healthy() is primary
+    _gap("a restart of the agent", writers[0], 1)
+    site.hosts["db1"].run("quorate hold --for 10m --reason walk")
+    primary.run("systemctl kill --kill-who=main -s STOP quorate-agent")
+    until("the pause", lambda: primary.run(f"ps -o state= -p {server}").strip() == "T")
+    primary.run("systemctl kill --kill-who=main -s KILL quorate-agent")
+    until("the server to continue", lambda: primary.attempt("pg_isready")[0] == 0)
+    site.hosts["db1"].run("quorate resume")
+    assert site.healthy() is primary and primary.run(postmaster).strip() == server
+    assert "the guard paused the server" in primary.run("journalctl -b -p warning -u quorate-agent")
+    writers[0].longest_gap()
+    primary.run("systemctl stop quorate-agent")
+    assert "shut down" in primary.run(f"/usr/lib/postgresql/{site.version}/bin/pg_controldata {site.data}")
+    _gap("a stop of the agent", writers[0], 4)
+    primary.run("systemctl start quorate-agent")
+    assert site.healthy() is not primary
 
 
 def _change_nodes(site, writers):

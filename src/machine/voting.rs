@@ -1,6 +1,6 @@
 //! Handles peers' renewals, claims, releases and replies, and bootstraps the first voter set.
 
-use quorate_lease::{Ack, Refusal, ReleaseNotice, Renew};
+use quorate_lease::{Ack, ClaimRequest, Grant, Refusal, ReleaseNotice, Renew};
 use quorate_messages::{Hello, PeerMessage, PeerReply};
 use quorate_model::injected_bugs::{Bug, planted};
 use quorate_model::protection::PROTOCOL;
@@ -90,33 +90,9 @@ impl Machine {
                 PeerReply::Answer(answer)
             }
             PeerMessage::Claim(request) => {
-                if let Err(why) = approved {
-                    return refused(Refusal::NotApproved { why });
-                }
-                if self.voter.would_grant(now, &request, self.local()).is_ok()
-                    && let Some(why) = self.awaits_holder(now, &request)
-                {
-                    return refused(why);
-                }
-                let reported = self.voter.claim(now, &request, self.local());
-                Self::persist(output, reported.persist);
-                match reported.reply {
-                    Ok(mut grant) => {
-                        // Detach, so that the grant also holds after a restart of the database.
-                        let helps = matches!(&self.goal, Goal::Standby { upstream: Some(u), .. } if u.node != grant.candidate.node);
-                        if helps {
-                            self.cut(output);
-                        }
-                        output.effects.push(Effect::Report);
-                        self.testifier()(&mut grant.reported);
-                        PeerReply::Grant(grant)
-                    }
-                    Err(Refusal::Cutting) => {
-                        self.cut(output);
-                        refused(Refusal::Cutting)
-                    }
-                    Err(refusal) => refused(refusal),
-                }
+                let approved = approved.map_err(|why| Refusal::NotApproved { why });
+                let granted = approved.and_then(|()| self.grant_claim(now, &request, output));
+                granted.map_or_else(refused, PeerReply::Grant)
             }
             PeerMessage::Release(notice) => {
                 self.released(&notice, output);
@@ -140,6 +116,33 @@ impl Machine {
                 }
             }
         }
+    }
+
+    fn grant_claim(
+        &mut self,
+        now: Timestamp,
+        request: &ClaimRequest,
+        output: &mut Output,
+    ) -> Result<Grant, Refusal> {
+        if self.voter.would_grant(now, request, self.local()).is_ok()
+            && let Some(why) = self.awaits_holder(now, request)
+        {
+            return Err(why);
+        }
+        let reported = self.voter.claim(now, request, self.local());
+        Self::persist(output, reported.persist);
+        if reported.reply == Err(Refusal::Cutting) {
+            self.cut(output);
+        }
+        let mut grant = reported.reply?;
+        // Detach, so that the grant also holds after a restart of the database.
+        let helps = matches!(&self.goal, Goal::Standby { upstream: Some(u), .. } if u.node != grant.candidate.node);
+        if helps {
+            self.cut(output);
+        }
+        output.effects.push(Effect::Report);
+        self.testifier()(&mut grant.reported);
+        Ok(grant)
     }
 
     fn released(&mut self, notice: &ReleaseNotice, output: &mut Output) {

@@ -119,14 +119,7 @@ async fn session(
     // Every command on this stream is that plane's, and the agent has no other stream.
     obeyed.admit(leader::token_in(&announced)).await?;
     leaderless.send_replace(None);
-    let founding = if announced.contains_key(wire::FOUNDED) {
-        Founding::Repeated
-    } else {
-        Founding::Permitted
-    };
-    let protocol = announced.get(wire::PROTOCOL_KEY).and_then(|it| it.to_str().ok()?.parse().ok());
-    let attached = Inward::Attached { founding, protocol: protocol.unwrap_or_default() };
-    if requests.send(attached).await.is_err() {
+    if requests.send(attached(&announced)).await.is_err() {
         return Ok(());
     }
     let _reporters = start_reporters(reloader, vitals, reads, &up);
@@ -216,6 +209,17 @@ async fn session(
             }
         }
     }
+}
+
+/// What the plane has announced with its reply.
+fn attached(announced: &tonic::metadata::MetadataMap) -> Inward {
+    let founding = if announced.contains_key(wire::FOUNDED) {
+        Founding::Repeated
+    } else {
+        Founding::Permitted
+    };
+    let protocol = announced.get(wire::PROTOCOL_KEY).and_then(|it| it.to_str().ok()?.parse().ok());
+    Inward::Attached { founding, protocol: protocol.unwrap_or_default() }
 }
 
 /// The tasks end when the set is dropped.

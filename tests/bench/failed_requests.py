@@ -26,11 +26,14 @@ INTERVAL_MS = 15
 JARS = ":".join(f"/usr/share/java/{name}.jar" for name in ["postgresql", "HikariCP", "slf4j-api", "slf4j-nop"])
 # How long the clients must have worked before an event, and after it.
 STEADY_S = 3
+APART_S = 7
 
 Request = namedtuple("Request", "number began ended error")
 
 
 class Quorate(Production):
+    keeps_planes_apart = True
+
     def install(self):
         super().install()
         assert comes_true(lambda: self.quorate("backup", "run").returncode == 0, 120, every=2), "there is no first backup"
@@ -45,7 +48,21 @@ class Quorate(Production):
         view = self.status()
         # The plane on a new primary's host soon hands the lead to another.
         return (view.get("state") == "healthy" and not view.get("failover_unavailable")
-                and any(plane["role"] == "leader" and plane["name"] != view["primary"] for plane in view["planes"]))
+                and (not self.keeps_planes_apart or self.leader() not in (None, view["primary"])))
+
+    def leader(self):
+        return next((plane["name"] for plane in self.status().get("planes", []) if plane["role"] == "leader"), None)
+
+    def lead_from_primary(self):
+        """A plane that does not know its host stays the leader there."""
+        if self.keeps_planes_apart:
+            self.keeps_planes_apart = False
+            for host in self.running("plane"):
+                host.root("sed -i '/^host:/d' /etc/quorate/plane.yaml")
+                host.restart("plane")
+            assert comes_true(lambda: self.leader() and self.is_healthy(), 60, every=1), "no plane leads"
+        if (leader := self.leader()) != self.primary():
+            self.switchover("--to", leader)
 
     def ask(self, *words):
         done = self.quorate(*words)
@@ -54,6 +71,8 @@ class Quorate(Production):
     def prepare(self, event):
         """Whether the primary's host has the poolers' address matters only if that host is lost."""
         self.quorate("reset-limits", "--reason", "measured")
+        if event == "host-plane":
+            return self.lead_from_primary()
         [holder] = self.pooler_ip_hosts()
         if event.startswith("host") and (holder.name == self.primary()) != (event == "host-address"):
             self.switchover(*["--to", holder.name] * (event == "host-address"))
@@ -126,6 +145,15 @@ def run(site, event, sizes):
         began = primary.crash("postgres") * 1000
     elif event.startswith("host"):
         primary.kill()
+    elif event == "hang":
+        primary.freeze("postgres")
+    elif event == "apart":
+        databases = site.running("postgres")
+        for host, other in itertools.permutations(databases, 2):
+            host.drop_packets_to(other)
+        time.sleep(APART_S)
+        for host in databases:
+            host.heal()
     else:
         {"switchover": site.switchover, "restart": site.restart, "settings": lambda: site.set(f"shared_buffers={next(sizes)}MB")}[event]()
     time.sleep(STEADY_S)
@@ -135,6 +163,8 @@ def run(site, event, sizes):
     await_health()
     if event in ("restart", "settings"):
         assert all(started != before[name] for name, started in servers().items()), "a server did not restart"
+    elif event == "apart":
+        assert (site.primary(), servers()) == (primary.name, before), "the partition was not ridden out"
     else:
         assert site.primary() != primary.name, f"{primary.name} is still the primary"
     lost = {request.number for request in requests if not request.error} - set(site.sql(site.primary(), "SELECT n FROM orders"))
